@@ -16,7 +16,7 @@ pip and uv.
     bench   measurements     guest   rebuild the guest program (downloads a C compiler)
     test-containers  compose.yaml with podman: a round, a killed container, a restart of all
     soak    100 random kills across 20 rounds; nobody may be able to tell
-    torch   install PyTorch for the tests that need it (900 MB on the disk)
+    torch   install PyTorch and Opacus for the tests that need them (900 MB on the disk)
     spark   install PySpark for those of the example with Spark, which want Java too (480 MB)
     engine  the proplet's tests with the newest Wasmtime of the package index; run it on a schedule
     clean   remove everything that was ever written here
@@ -53,7 +53,7 @@ COMPILER = ("--group", "guest")
 FUZZER = ("--group", "fuzz")
 
 #: For tests that are skipped without them.
-TORCH = "torch==2.13.0"
+TORCH = ("torch==2.13.0", "opacus>=1.6,<2")
 SPARK = ("pyspark==4.3.0", "pyarrow>=21")  # the latter for sources in Python
 
 #: Processors for which Wasmtime has no wheel; pip would only say that it found none.
@@ -284,7 +284,7 @@ def torch(args: "list[str]") -> None:
     developer_tools()
     if not (BIN / "pip").exists():
         run(BIN / "python", "-m", "ensurepip", "--default-pip")
-    run(BIN / "python", "-m", "pip", "--disable-pip-version-check", "install", *args, TORCH)
+    run(BIN / "python", "-m", "pip", "--disable-pip-version-check", "install", *args, *TORCH)
 
 
 def spark(args: "list[str]") -> None:
