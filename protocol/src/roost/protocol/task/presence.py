@@ -5,6 +5,7 @@ from enum import StrEnum
 from typing import Final
 
 from pydantic import Field
+from roost.protocol.task.budgets import Budget
 from roost.protocol.task.fields import Attempt, ShortText
 from roost.protocol.task.runtimes import HEALTH, SERVICES, SHARES, STREAMS, SUMS
 from roost.wire.ids import DerivedId, Id
@@ -87,6 +88,11 @@ class Presence(Message):
         default_factory=dict,
         max_length=1024,
         description="of these mounts nothing leaves but private sums, of at least so many devices",
+    )
+    budgets: dict[Id, Budget] = Field(
+        default_factory=dict,
+        max_length=1024,
+        description="of these mounts nothing leaves but what is counted, and so much is spent",
     )
     programs: tuple[Id, ...] = Field(
         default=(),
