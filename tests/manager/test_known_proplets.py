@@ -180,6 +180,16 @@ def test_two_devices_with_one_name_are_told(world: World) -> None:
     assert "rivals_at" not in told
 
 
+def test_two_that_go_on_taking_turns_stay_told(world: World) -> None:
+    """The warning ends soon after the last turn, and never between two."""
+    for turn in range(int(2 * RIVALS_TOLD_S / 10)):
+        world.presence("cellar", boot_id=f"b{turn}", device_boot_id=f"d{turn % 2}")
+        world.wait(10)
+        assert turn < 2 or "rivals_at" in world.health("cellar")
+    speak(world, 300, "cellar")
+    assert "rivals_at" not in world.health("cellar")
+
+
 def test_two_processes_with_one_name_are_told(world: World) -> None:
     """Of one device; the one that was there first takes its connection back."""
     for turn in range(3):

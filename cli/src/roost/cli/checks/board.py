@@ -142,7 +142,7 @@ def service(here: Here, now: datetime) -> Iterator[Finding]:
         return  # it cannot run before it has joined again
     twin = words.twin([each for each in here.said if now - each.at < _LONG_AGO])
     last = words.reason(here.lines)
-    if twin is not None:
+    if twin is not None and not (here.pid and words.is_steady(here.said, now)):
         name = here.settings.get("ROOST_PROPLET_ID")
         yield fault(
             here.what,
@@ -157,7 +157,8 @@ def service(here: Here, now: datetime) -> Iterator[Finding]:
             yield still
             return
         yield ok(here.what, success.BOARD_RUNS, pid=here.pid)
-        yield from _line(here, now)
+        if twin is None:  # else that was the cause, and is over
+            yield from _line(here, now)
     else:
         helps = logged.cure(last or "", "")
         yield fault(

@@ -30,6 +30,7 @@ _TWIN: Final = ("another process connected with this client id", "session taken 
 _UNWRITABLE: Final = "cannot write to "
 _WRITES: Final = ("state.writable_again", STARTED)
 _SHORT: Final = timedelta(seconds=2)
+_STEADY: Final = timedelta(minutes=1)
 _MANY: Final = 5
 _ERRORS: Final = 3
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
@@ -157,6 +158,12 @@ def twin(said: Sequence[Said]) -> Said | None:
         if before.event == CONNECTED and each.event == LOST and each.at - before.at < _SHORT
     ]
     return told or (short[0] if len(short) >= _MANY else None)
+
+
+def is_steady(said: Sequence[Said], now: datetime) -> bool:
+    """Whether its last connection has lasted longer than a twin would let it."""
+    began = next((each.at for each in reversed(said) if each.event == CONNECTED), now)
+    return now - began > _STEADY and next(cut_off(said), None) is None
 
 
 def unsteady(said: Sequence[Said]) -> list[Said]:

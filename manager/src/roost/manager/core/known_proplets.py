@@ -21,8 +21,8 @@ LOOK_EVERY_S: Final = 60.0
 SILENT_S: Final = 60.0
 """Longer than tasks are left with a silent proplet: after a restart of the broker all come back."""
 HEARD_EVERY_S: Final = 600.0
-RIVALS_TOLD_S: Final = 3600.0
-"""So long after the last time."""
+RIVALS_TOLD_S: Final = 180.0
+"""So long after the last time; two that run take turns within seconds."""
 _STARTS: Final = 4
 _STOPPED: Final = "it was stopped, or its device was shut down"
 _LOST: Final = "it went without a goodbye: no network, no power, or a crash"
@@ -119,7 +119,7 @@ def _compare(known: KnownProplet, card: Presence, at: float) -> KnownProplet:
         for earlier in known.starts[:-1]
         for one, other, last in zip(start, earlier, known.starts[-1], strict=True)
     )
-    if is_rival and known.rivals_at is not None and at < known.rivals_at + HEARD_EVERY_S:
+    if is_rival and known.rivals_at is not None and at < known.rivals_at + LOOK_EVERY_S:
         return known
     rivals_at = at if is_rival else known.rivals_at
     return replace(known, starts=(*known.starts, start)[-_STARTS:], rivals_at=rivals_at)
