@@ -395,6 +395,13 @@ SITE = {
         "schedule report", "proplet2 was never seen; known: attic, ", "roost schedule add report",
         None,
     ),
+    "a schedule is for a label that no board has": Fault(
+        lambda site: (
+            schedule("lights", selector={"room": "attik"})(site),
+            runs("tasks/schedules/lights/set", "program:lights", TaskStatus.QUEUED)(site),
+        ),
+        "schedule lights", "it wants room=attik", "roost schedule add lights", None,
+    ),
     "a schedule's run hangs": Fault(
         lambda site: (
             *(
@@ -850,6 +857,18 @@ def test_a_board_that_is_well(joined: Joined, roost: Roost) -> None:
     assert doctor.code == 0, doctor
     assert found["proplet attic"]["found"] == f"runs with pid {os.getpid()}"
     assert found["broker"]["level"] == "ok"
+
+
+@pytest.mark.system
+def test_a_twin_that_is_gone_is_no_trouble(joined: Joined, roost: Roost) -> None:
+    """Regression: the warning stayed for an hour after the copy was switched off."""
+    connected = "[info     ] broker.connected"
+    joined.say(*(connected, GONE) * 6, connected)
+    lock = lock_state(joined.state)
+    try:
+        assert [each for each in roost("doctor", "--json").json if each["level"] != "ok"] == []
+    finally:
+        os.close(lock)
 
 
 @pytest.mark.parametrize("form", ["console", "json"])

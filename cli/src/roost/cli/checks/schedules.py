@@ -1,6 +1,6 @@
 """Schedules that do not run, or not always."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from roost.cli.checks.finding import WARNING, Finding, fault
 from roost.cli.views import local_time
@@ -11,13 +11,15 @@ _NAMED = 20
 
 
 def all_of(
-    schedules: Iterable[ScheduleState], boards: Collection[str], held: Collection[str]
+    schedules: Iterable[ScheduleState],
+    boards: Mapping[str, Mapping[str, str]],
+    held: Collection[str],
 ) -> Iterator[Finding]:
     """What is the matter with those that are not paused.
 
     Args:
         schedules: those.
-        boards: all that were ever seen.
+        boards: all that were ever seen, with their labels.
         held: tasks that wait for their board, of which that is said.
     """
     for schedule in schedules:
@@ -32,8 +34,25 @@ def all_of(
             why = f"{', '.join(strange[:_NAMED])} was never seen; known: {known}"
             cause, cure = "is for a board that is not there", f"{again} --on replaces it"
             yield fault(what, cause, cure, why=why, level=WARNING)
-        if schedule.last_run is None or schedule.last_run.task_id not in held:
+        if not is_for_somebody(schedule, boards):
+            why = _other_labels(schedule.selector or {}, boards.values())
+            cause, cure = "is for labels that no board has", f"{again} --on replaces it"
+            yield fault(what, cause, cure, why=why, level=WARNING)
+        elif schedule.last_run is None or schedule.last_run.task_id not in held:
             yield from _left_out(schedule, what)
+
+
+def is_for_somebody(schedule: ScheduleState, boards: Mapping[str, Mapping[str, str]]) -> bool:
+    """Whether a board was ever seen that has all labels of a schedule."""
+    wanted = (schedule.selector or {}).items()
+    return not wanted or any(wanted <= labels.items() for labels in boards.values())
+
+
+def _other_labels(wanted: Mapping[str, str], boards: Iterable[Mapping[str, str]]) -> str:
+    """Say which labels are wanted, and which boards have instead."""
+    found = {f"{name}={has[name]}" for has in boards for name in wanted if name in has}
+    theirs = f"there are {', '.join(sorted(found)[:_NAMED])}" if found else "none has such a label"
+    return f"it wants {', '.join(f'{name}={value}' for name, value in wanted.items())}; {theirs}"
 
 
 def paused(schedules: Iterable[ScheduleState]) -> Iterator[Finding]:

@@ -32,7 +32,11 @@ def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Findi
         if row["drain"] or row["status"] == PresenceStatus.OFFLINE
     }
     held = {each.task_id for each in launched if each.proplet in told}
-    yield from schedules.all_of(planned, site.names(Kind.PROPLET), held)
+    cards = filter(None, map(site.presence, site.names(Kind.PROPLET)))
+    labels = {card.proplet_id: card.selected_by for card in cards}
+    yield from schedules.all_of(planned, labels, held)
+    in_vain = {each.schedule_id for each in planned if not schedules.is_for_somebody(each, labels)}
+    launched = [each for each in launched if tasks.schedule_of(each) not in in_vain]
     yield from tasks.all_of(launched, {each.schedule_id for each in planned}, now)
     yield from waiting.all_of(launched, told - {*explained}, now)
     yield from rounds.silent(site)

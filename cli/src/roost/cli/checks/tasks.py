@@ -98,7 +98,7 @@ def failing(tasks: Iterable[TaskState], schedules: Collection[str]) -> Iterator[
     runs: dict[tuple[str | None, ...], list[TaskState]] = defaultdict(list)
     for task in tasks:
         if task.since and task.state.final and task.state is not TaskStatus.CANCELLED:
-            schedule = _schedule(task)
+            schedule = schedule_of(task)
             # A schedule may have been given another program or board since it failed.
             of = (task.image, task.proplet) if schedule is None else (task.group and task.proplet,)
             runs[schedule, *of].append(task)
@@ -140,7 +140,7 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
             )
 
 
-def _schedule(task: TaskState) -> str | None:
+def schedule_of(task: TaskState) -> str | None:
     """The schedule of which a task is a run."""
     topic = "" if task.launch is None else task.launch.topic
     order = SCHEDULE_SET.match(topic) or SCHEDULE_RUN.match(topic)
