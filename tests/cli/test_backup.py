@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import importlib
 import os
 import shutil
@@ -17,12 +18,14 @@ from pathlib import Path
 import pytest
 from roost.chassis.schema import SCHEMA_VERSION
 from roost.chassis.store import Store
+from roost.cli.checks import stored
 from roost.cli.errors import CliError
 from roost.cli.state import StateDir
 from roost.cli.upkeep import series
 from roost.cli.upkeep.archive import FORM, Label, pack
 from roost.cli.upkeep.restoring import MIGRATIONS
 from roost.cli.upkeep.snapshot import snapshot
+from roost.model_server.core.states import Version
 from roost.proplet.adapters.sum_keys import SumKeys
 
 from .conftest import Answer
@@ -417,6 +420,38 @@ def test_what_cannot_be_restored_takes_nobodys_place(tmp_path: Path) -> None:
             tmp_path, 1, datetime(2026, 12, 2, tzinfo=UTC), lambda into: into.write_text("x")
         )
     assert files(tmp_path) == {earlier.name}
+
+
+def stored_model(site: StateDir) -> Path:
+    """Let the model server know the site's model, and return its file."""
+    sha256 = hashlib.sha256(b"model").hexdigest()
+    version = Version("m", 1, "fl/models/m_v1", "d", sha256, 5, "json", None, "p", released=True)
+    file = site.root / "model-server/state.sqlite"
+    with closing(Store(file, {"version": Version}, ())) as store, store:
+        store.put(("version", version.id), version)
+    return site.root / "model-server/models/m_v1.json"
+
+
+@pytest.mark.parametrize(("content", "what"), [(None, "is gone"), ("m0del", "is damaged")])
+def test_a_lost_model_is_named_and_its_backup_stays(
+    site: StateDir, roost: Roost, tmp_path: Path, content: str | None, what: str
+) -> None:
+    """Regression: nobody said so, and each day a backup that had it went (UPKEEP-009)."""
+    folder, model = tmp_path / "backups", stored_model(site)
+    answer = roost("backup", tmp_path / "whole", "--state", site.root)
+    assert (answer.code, answer.err) == (0, "")
+    folder.mkdir()
+    (tmp_path / "whole").rename(folder / "roost-20200101-000000.backup")
+    shutil.copy(folder / "roost-20200101-000000.backup", folder / "roost-20200102-000000.backup")
+    model.unlink()
+    if content is not None:
+        model.write_text(content)
+    answer = roost("backup", folder, "--keep", 1, "--state", site.root)
+    assert (answer.code, f"m_v1.json {what}" in answer.err) == (0, True)
+    assert [each.name < "roost-20200102" for each in series.all_of(folder)] == [True, False]
+    (found,) = stored.models(site)
+    assert f"m_v1.json {what}" in found.found
+    assert "`roost restore BACKUP --state OTHER`" in found.found
 
 
 def test_the_next_one_is_due_a_day_after_the_last(tmp_path: Path) -> None:

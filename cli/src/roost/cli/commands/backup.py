@@ -12,7 +12,7 @@ from roost.chassis.version import roost_version
 from roost.cli import success
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call, local
-from roost.cli.upkeep import series
+from roost.cli.upkeep import lost_models, series
 from roost.cli.upkeep.archive import FORM, Label, pack, unpack
 from roost.cli.upkeep.restoring import refuse_newer_states
 from roost.cli.upkeep.snapshot import snapshot
@@ -92,7 +92,14 @@ def _write(call: Call, file: Path, *, with_data: bool) -> int:
     """Write a backup, and return how many files it has."""
     label = Label(FORM, roost_version(), datetime.now(UTC), with_data)
     with snapshot(call.state, with_data=with_data) as folder:
-        return pack(folder, label, file)
+        files = pack(folder, label, file)
+        lost = lost_models.find(folder)
+    if lost is not None:
+        call.out.note(
+            f"warning: this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
+            f"{call.state.option}` says how to get them back"
+        )
+    return files
 
 
 def _tell(call: Call, file: Path, files: int, *, with_data: bool) -> None:

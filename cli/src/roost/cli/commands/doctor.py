@@ -7,7 +7,7 @@ from itertools import chain
 
 import click
 from roost.cli import success
-from roost.cli.checks import board, broker, logged, machine, owned, services, shell, way
+from roost.cli.checks import board, broker, logged, machine, owned, services, shell, stored, way
 from roost.cli.checks.finding import PROBLEM, WARNING, Finding, each_of
 from roost.cli.options import Call, remote
 from roost.cli.output import paint, wants_colour
@@ -70,6 +70,7 @@ def _look_at_site(call: Call) -> Iterator[Finding]:
         machine.limits(call),
         owned.programs(call),
         owned.private_data(call),
+        stored.models(call.state),
         broker.site(call),
         broker.store(call),
         broker.certificates(call),

@@ -12,7 +12,8 @@ from typing import Final
 from roost.chassis.errors import StateNewer
 from roost.chassis.schema import check_whole
 from roost.cli.errors import CliError
-from roost.cli.upkeep.archive import Label, unpack
+from roost.cli.upkeep import lost_models
+from roost.cli.upkeep.archive import unpack
 from roost.cli.upkeep.restoring import refuse_newer_states
 from roost.cli.upkeep.snapshot import DATABASE
 
@@ -21,6 +22,8 @@ _NAME: Final = "roost-%Y%m%d-%H%M%S.backup"
 
 def add(folder: Path, keep: int, now: datetime, write: Callable[[Path], object]) -> Path:
     """Add a backup to a folder, and remove those before the last ones.
+
+    One that lacks models takes the place of none that may have them.
 
     Args:
         folder: Where they are.
@@ -37,11 +40,11 @@ def add(folder: Path, keep: int, now: datetime, write: Callable[[Path], object])
     partial.unlink(missing_ok=True)
     try:
         write(partial)
-        open_once(partial)
+        has_models = open_once(partial)
         partial.rename(file)
     finally:
         partial.unlink(missing_ok=True)
-    for old in all_of(folder)[:-keep]:
+    for old in all_of(folder)[:-keep] if has_models else all_of(folder)[keep:-1]:
         old.unlink()
     return file
 
@@ -62,15 +65,15 @@ def due(folder: Path, every: timedelta, now: datetime) -> timedelta:
     return timedelta(0)
 
 
-def open_once(file: Path) -> Label:
-    """Restore a backup into a folder that goes at once, and look at each database.
+def open_once(file: Path) -> bool:
+    """Restore a backup into a folder that goes at once; return whether it has all its models.
 
     Raises:
         CliError: it could not be gone on from.
     """
     folder = Path(tempfile.mkdtemp(prefix=".roost-test-", dir=file.parent))
     try:
-        label = unpack(file, folder)
+        unpack(file, folder)
         refuse_newer_states(folder)
         for path in folder.rglob(DATABASE):
             with closing(sqlite3.connect(path)) as database:
@@ -80,6 +83,6 @@ def open_once(file: Path) -> Label:
             f"the new backup cannot be restored, earlier ones stay: {problem}"
         ) from problem
     else:
-        return label
+        return lost_models.find(folder) is None
     finally:
         shutil.rmtree(folder, ignore_errors=True)
