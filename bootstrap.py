@@ -19,6 +19,7 @@ pip and uv.
     torch   install PyTorch and Opacus for the tests that need them (900 MB on the disk)
     spark   install PySpark for those of the example with Spark, which want Java too (480 MB)
     engine  the proplet's tests with the newest Wasmtime of the package index; run it on a schedule
+    swift   build and test the Swift package for iPhone apps (downloads Swift if there is none)
     clean   remove everything that was ever written here
 
 What follows the target is passed on: `python3 bootstrap.py up --proplets 3`.
@@ -317,6 +318,12 @@ def guest(args: "list[str]") -> None:
         run(BIN / "python", ROOT / folder / "build.py", *args)
 
 
+def swift(args: "list[str]") -> None:
+    """Build and test the Swift package for iPhone apps; fetches Swift where there is none."""
+    developer_tools()
+    run(BIN / "python", ROOT / "swift_build.py", *args)
+
+
 def clean(args: "list[str]") -> None:
     """Remove the environment, the state, caches and build output."""
     del args
@@ -374,6 +381,7 @@ TARGETS = {
         spark,
         engine,
         guest,
+        swift,
         clean,
     )
 }
