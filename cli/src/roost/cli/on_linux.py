@@ -32,6 +32,18 @@ def on_linux(command: Callable[..., Any]) -> Callable[..., Any]:
     return called
 
 
+def not_on_windows(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Let a command end at once on Windows, with the way on."""
+
+    @functools.wraps(command)
+    def called(*args: Any, **options: Any) -> Any:
+        if sys.platform == "win32":
+            raise _refused()
+        return command(*args, **options)
+
+    return called
+
+
 def stand_in(name: str) -> click.Command:
     """What a command is where its module cannot even be imported."""
 
