@@ -31,14 +31,20 @@ enum {
     LANES = 4, /* blocks made at once */
     /* Numbers that go through all steps together. They stay in the cache under thousands of keys,
      * and a file can be opened again for each piece: a server adds more of them than it may hold
-     * open. */
-    PIECE = 1 << 15,
+     * open. Smaller pieces cost more, as an engine hands each use of a file to another thread. */
+    PIECE = 1 << 17,
 };
 
 /* Where the 32-bit counter of blocks ends. */
 static const uint64_t MOST = (uint64_t)BLOCK << 32;
 
+/* Added to a double, it leaves the nearest whole number in the low 32 bits. */
+static const double ROUNDER = 0x1.8p52;
+
 typedef uint32_t lanes __attribute__((vector_size(4 * LANES)));
+typedef float reals __attribute__((vector_size(4 * LANES)));
+typedef double doubles __attribute__((vector_size(4 * LANES)));
+typedef __typeof__((doubles){0} > 0) wide;
 typedef uint8_t bytes __attribute__((vector_size(4 * LANES)));
 
 typedef struct {
@@ -64,7 +70,7 @@ typedef struct {
 static union {
     uint32_t numbers[PIECE];
     float floats[PIECE];
-    lanes aligned;
+    lanes groups[PIECE / LANES];
 } total, part;
 
 static const char *unfinished; /* OUT, once it is begun */
@@ -97,6 +103,9 @@ static const char *decimal(uint64_t value) {
 
 /* Masks */
 
+/* Loops over the state are unrolled so that it lies in registers: twice as fast as in memory. */
+#define UNROLLED _Pragma("GCC unroll 16")
+
 static inline lanes rotate(lanes x, int bits) { return x << bits | x >> (32 - bits); }
 
 /* By whole bytes: one instruction instead of three. */
@@ -128,7 +137,7 @@ static inline void add_words(lanes *to, const lanes *w, lanes flip) {
     const lanes blocks[LANES] = {
         __builtin_shufflevector(a, b, 0, 1, 4, 5), __builtin_shufflevector(a, b, 2, 3, 6, 7),
         __builtin_shufflevector(c, d, 0, 1, 4, 5), __builtin_shufflevector(c, d, 2, 3, 6, 7)};
-    for (int i = 0; i < LANES; i++) to[i * 4] = ((to[i * 4] ^ flip) + blocks[i]) ^ flip;
+    UNROLLED for (int i = 0; i < LANES; i++) to[i * 4] = ((to[i * 4] ^ flip) + blocks[i]) ^ flip;
 }
 
 /* Adds a mask from a block on to the total; it may write up to the next multiple of 64 numbers. */
@@ -141,17 +150,19 @@ static void add_mask(const mask *m, uint32_t block, size_t count) {
     const lanes flip = (lanes){0} + m->flip;
     for (size_t at = 0; at < count; at += BLOCK * LANES, start[12] += LANES) {
         lanes s[BLOCK];
-        memcpy(s, start, sizeof s);
+        UNROLLED for (int i = 0; i < BLOCK; i++) s[i] = start[i];
         for (int round = 0; round < 20; round += 2) {
-            for (int i = 0; i < 4; i++) quarter_round(s + i, s + 4 + i, s + 8 + i, s + 12 + i);
-            for (int i = 0; i < 4; i++) {
+            UNROLLED for (int i = 0; i < 4; i++) {
+                quarter_round(s + i, s + 4 + i, s + 8 + i, s + 12 + i);
+            }
+            UNROLLED for (int i = 0; i < 4; i++) {
                 int j = (i + 1) % 4, k = (i + 2) % 4, l = (i + 3) % 4;
                 quarter_round(s + i, s + 4 + j, s + 8 + k, s + 12 + l);
             }
         }
-        for (int i = 0; i < BLOCK; i++) s[i] += start[i];
+        UNROLLED for (int i = 0; i < BLOCK; i++) s[i] += start[i];
         lanes *to = (lanes *)(total.numbers + at);
-        for (int i = 0; i < 4; i++) add_words(to + i, s + 4 * i, flip);
+        UNROLLED for (int i = 0; i < 4; i++) add_words(to + i, s + 4 * i, flip);
     }
 }
 
@@ -190,16 +201,28 @@ static _Noreturn void refuse(const input *in, uint64_t first) {
          in->limit_text, "; scale the numbers down, or raise the limit");
 }
 
+static inline doubles clamp(doubles x, double limit) {
+    const doubles high = (doubles){0} + limit, low = -high;
+    const wide above = x > high, below = x < low;
+    return (doubles)((above & (wide)high) | (below & (wide)low) | (~(above | below) & (wide)x));
+}
+
 /* Turns floats into steps, in place. */
 static void encode(const input *in, uint64_t first, size_t count) {
-    uint32_t beyond = 0;
-    for (size_t i = 0; i < count; i++) beyond |= !(fabsf(part.floats[i]) <= in->most);
-    if (beyond) refuse(in, first);
+    const size_t groups = (count + LANES - 1) / LANES;
+    for (size_t i = count; i < groups * LANES; i++) part.floats[i] = 0;
+    lanes within = ~(lanes){0};
+    for (size_t i = 0; i < groups; i++) {
+        within &= (lanes)((reals)(part.groups[i] & INT32_MAX) <= in->most);
+    }
+    if (!(within[0] & within[1] & within[2] & within[3])) refuse(in, first);
     const double limit = in->limit, steps = in->steps;
-    for (size_t i = 0; i < count; i++) {
-        double value = part.floats[i];
-        value = value > limit ? limit : value < -limit ? -limit : value;
-        part.numbers[i] = (uint32_t)(int32_t)rint(value * steps);
+    for (size_t i = 0; i < groups; i++) {
+        const reals four = (reals)part.groups[i];
+        const doubles low = clamp((doubles){four[0], four[1]}, limit) * steps;
+        const doubles high = clamp((doubles){four[2], four[3]}, limit) * steps;
+        part.groups[i] =
+            __builtin_shufflevector((lanes)(low + ROUNDER), (lanes)(high + ROUNDER), 0, 2, 4, 6);
     }
 }
 
@@ -224,11 +247,11 @@ static void run(const job *j, const char *path) {
     for (uint64_t done = 0; done < j->count; done += PIECE) {
         uint64_t first = j->first + done, left = j->count - done;
         size_t count = left < PIECE ? (size_t)left : PIECE;
-        memset(&total, 0, sizeof total);
+        memset(&total, 0, count * sizeof *total.numbers);
         for (size_t i = 0; i < j->input_count; i++) {
             read_part(&j->inputs[i], first, count);
             if (j->inputs[i].steps != 0) encode(&j->inputs[i], first, count);
-            for (size_t k = 0; k < count; k++) total.numbers[k] += part.numbers[k];
+            for (size_t k = 0; k * LANES < count; k++) total.groups[k] += part.groups[k];
         }
         for (size_t i = 0; i < j->mask_count; i++) {
             add_mask(&j->masks[i], (uint32_t)(first / BLOCK), count);

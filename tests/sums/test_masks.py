@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[2]
 MODULE = ROOT / "chassis/src/roost/sums/masks.wasm"
 VECTORS: dict[str, Any] = json.loads(Path(__file__).with_name("vectors.json").read_text())
 KEY = "0123456789abcdef" * 4
-PIECE = 1 << 15  # what it adds at once
+PIECE = 1 << 17  # what it adds at once
 
 
 @pytest.fixture(scope="module", autouse=True)
