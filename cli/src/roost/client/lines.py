@@ -6,10 +6,14 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from math import inf
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, Self, TypeAlias
+
+from roost.client.waits import Wait
+from roost.protocol.round.messages import CurvePoint, MeasureOn, RoundComplete
 
 Name: TypeAlias = tuple[tuple[int, str], ...]
 Place: TypeAlias = tuple[float, Name, str]
+DRAWN: Final = ("accuracy", "loss", "num_samples")
 _DIGITS: Final = re.compile(r"([0-9]+)")
 
 
@@ -21,12 +25,38 @@ class Result(NamedTuple):
         made: Topic of the model that it made, if it made one.
         measured: How good the base is on samples that nobody trains on.
         trained: What the participants saw while they trained.
+        updates: How many counted.
+        samples: From how many they were learned.
+        duration_s: How long it took.
+        traffic: Bytes that travelled.
+        evaluation: How good the model that it made is, if a round did nothing but measure it.
+        test: The same on a test set.
     """
 
     base: str | None
     made: str | None
     measured: Mapping[str, float]
     trained: Mapping[str, float]
+    updates: int
+    samples: int
+    duration_s: float
+    traffic: int
+    evaluation: Mapping[str, float]
+    test: Mapping[str, float]
+
+    @classmethod
+    def of(cls, told: RoundComplete | CurvePoint) -> Self:
+        """Keep only what is drawn: there may be many."""
+        is_test = isinstance(told, RoundComplete) and told.measure_on is MeasureOn.ALL
+        later = (told.evaluation, told.test) if isinstance(told, CurvePoint) else ({}, {})
+        measured, trained, evaluation, test = (
+            {name: found[name] for name in DRAWN if name in found}
+            for found in ({} if is_test else told.base_evaluation, told.metrics, *later)
+        )
+        return cls(
+            told.base_model, told.model_topic, measured, trained, told.updates, told.samples,
+            told.duration_s, told.traffic, evaluation, test,
+        )  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -43,6 +73,9 @@ class Line:
         began_at: When it was first heard of; None: it was there before.
         since: When its status last changed; None: before the dashboard looked.
         result: Of a round that has ended: what curves are drawn of.
+        waits: Of a device: why it begins no task now.
+        cpu_s: Of a task that has run: its processor seconds, 0 if its device does not tell.
+        summed: Of a task: whether what it put out left only inside a sum; None: it put out nothing.
     """
 
     id: str
@@ -54,6 +87,9 @@ class Line:
     began_at: float | None = None
     since: float | None = None
     result: Result | None = None
+    waits: Wait | None = None
+    cpu_s: float | None = None
+    summed: bool | None = None
 
     @cached_property
     def place(self) -> Place:

@@ -8,7 +8,7 @@ messages when somebody asks.
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache, lru_cache
@@ -17,17 +17,20 @@ from math import inf
 from typing import Any, Final, NamedTuple, TypeVar
 
 from roost.chassis.received import Received
+from roost.client import waits
+from roost.client.belonging import Belonging
+from roost.client.device_history import DeviceHistory
 from roost.client.lateness import RECENT, Lateness, lateness
 from roost.client.lines import Line, Lines, Name, Result
 from roost.client.moments import unix_seconds
 from roost.client.things import Round, proplet_fields
+from roost.client.waits import Wait
 from roost.protocol.phone import topics as phones
+from roost.protocol.phone.messages import PhoneLine, PhonesState
 from roost.protocol.round import topics as learning
 from roost.protocol.round.messages import (
-    CurvePoint,
     ExperimentCurve,
     ExperimentState,
-    MeasureOn,
     ModelIndex,
     RoundComplete,
     RoundState,
@@ -37,7 +40,7 @@ from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
-from roost.protocol.task.state import TaskState
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import derive
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
@@ -48,7 +51,9 @@ KEPT_S: Final = 7 * 86_400.0
 """So long after its end the broker keeps a task's state, and unless told otherwise a round's."""
 ROUNDS_KEPT: Final = 200
 """As many as a coordinator remembers, unless it is told otherwise."""
-DRAWN: Final = ("accuracy", "loss")
+_HELD_UP: Final = 100
+"""Of so many tasks of a device it is told that they change with what keeps it from work."""
+_ONLINE: Final = PresenceStatus.ONLINE
 _MARK: Final = BYTE_ORDER_MARK.encode()
 
 AnyMessage = TypeVar("AnyMessage", bound=Message)
@@ -80,7 +85,7 @@ SOURCES: Final = (
     (learning.COORDINATOR_STATE, None),
     (tasks.WORKLOADS_STATE, None),
     (phones.CARD, None),
-    (phones.PHONES, None),
+    (phones.PHONES, Kind.PROPLET),
 )
 """The topics that are read, and the things that they tell of; None: of a service."""
 
@@ -121,10 +126,18 @@ class _Sketch(NamedTuple):
     is_of_round: bool = False
     result: Result | None = None
     since: float | None = None
+    waits: Wait | None = None
+    cpu_s: float | None = None
+    summed: bool | None = None
 
 
 class Site:
-    """All that is known; changed by `apply` and `forget` alone."""
+    """All that is known; changed by `apply` and `forget` alone.
+
+    Attributes:
+        time: When it was told anything last, in Unix seconds.
+        changes: How often things of each kind have changed: what was made of them holds till then.
+    """
 
     def __init__(self, kept_s: float = KEPT_S, *, keeps_read: bool = False) -> None:
         """Know nothing yet.
@@ -133,9 +146,15 @@ class Site:
             kept_s: So many seconds after their end the broker keeps rounds and experiments.
             keeps_read: Whether to keep each message as it was read, too: for who shows all of them.
         """
+        self.time = 0.0
+        self.changes = dict.fromkeys(Kind, 0)
         self._kept_s = kept_s
         self._kept: dict[str, Kept] = {}
         self._lines = {kind: Lines() for kind in Kind}
+        self._belonging = {kind: Belonging() for kind in (Kind.TASK, Kind.ROUND)}
+        self._histories: dict[str, DeviceHistory] = {}
+        self._curves: dict[str, dict[int, Result]] = {}
+        self._phones: dict[str, PhoneLine] = {}
         self._index = ModelIndex()
         self._lateness: Lateness | None = None
         self._keeps_read = keeps_read
@@ -148,6 +167,7 @@ class Site:
             received: From one of the topics in `SOURCES`.
             at: When it came, in Unix seconds.
         """
+        self.time = at
         message = _message(received)
         payload = b"" if message is None else received.payload.removeprefix(_MARK)
         until = None if received.expiry_s is None else at + received.expiry_s
@@ -171,6 +191,7 @@ class Site:
             at: The time; what was kept until then is gone.
             unseen: What has not come since this time is gone as well.
         """
+        self.time = at
         over = [
             topic
             for topic, kept in self._kept.items()
@@ -215,7 +236,23 @@ class Site:
 
     def unfinished(self, kind: Kind) -> Iterator[Line]:
         """Yield what has not ended: in lists it comes first."""
-        return takewhile(lambda line: line.ended_at == inf, self._lines[kind].falling())
+        return takewhile(_is_unfinished, self._lines[kind].falling())
+
+    def parts(self, kind: Kind, whole: str) -> Collection[str]:
+        """Return the ids of an experiment's rounds, or of a round's tasks."""
+        return self._belonging[kind].parts(whole)
+
+    def tasks_at(self, proplet: str) -> Lines:
+        """Return the tasks of a device."""
+        return self._belonging[Kind.TASK].at(proplet)
+
+    def spent(self, experiment_id: str) -> tuple[int, float]:
+        """Return how many tasks of an experiment are known to have run, and their CPU seconds."""
+        return self._belonging[Kind.TASK].spent(experiment_id)
+
+    def history(self, proplet: str) -> DeviceHistory:
+        """Return what happened to a device that is listed."""
+        return self._histories[proplet]
 
     def read(self, topic: Topic, message: type[AnyMessage], id_: str = "") -> AnyMessage | None:
         """Return what is kept on a topic; None: nothing."""
@@ -265,18 +302,33 @@ class Site:
         """Return how a task stands that is listed."""
         return self.existing(tasks.STATE, TaskState, id_)
 
+    def holds_up(self, task: TaskState) -> Wait | None:
+        """Return why a task does not get on at its device, or failed there."""
+        device = self._lines[Kind.PROPLET].get(task.proplet or "")
+        is_next = device is not None and task.state is TaskStatus.DISPATCHED
+        others = self._busy_with(task) if is_next else 0
+        return waits.of_task(task, None if device is None else device.waits, others)
+
+    def _busy_with(self, task: TaskState) -> int:
+        """Return how many tasks run where this one is to begin, if they leave no room; else 0."""
+        presence = self.presence(task.proplet or "")
+        assert presence is not None
+        slots = 1 if presence.proplet_id in self._phones else presence.slots
+        held = (self._lines[Kind.TASK].get(each) for each in presence.unfinished)
+        running = sum(each is not None and each.status == TaskStatus.RUNNING for each in held)
+        return running if slots is not None and running >= slots else 0
+
     def round(self, id_: str) -> Round:
         """Return what is known of a round that is listed."""
         state = self.read(learning.ROUND_STATE, RoundState, id_)
         return Round(id_, state, self.read(learning.ROUND_COMPLETE, RoundComplete, id_))
 
-    def points(self, experiment_id: str) -> Iterator[CurvePoint]:
-        """Yield the numbers of an experiment's rounds, in order."""
+    def points(self, experiment_id: str) -> Iterator[tuple[int, Result]]:
+        """Yield the numbers of an experiment's rounds, in order, with what came of each."""
         state = self.read(learning.EXPERIMENT_STATE, ExperimentState, experiment_id)
         parts = learning.curve_parts(experiment_id, state.rounds_completed + 1) if state else ()
         for topic in parts:
-            if (kept := self._kept.get(topic)) is not None:
-                yield from ExperimentCurve.model_validate_json(kept.payload).points
+            yield from self._curves.get(topic, {}).items()
 
     def late(self) -> Lateness:
         """Return who was late in the last rounds that made a model."""
@@ -290,20 +342,62 @@ class Site:
 
     def _follow(self, topic: str) -> Iterator[Change]:
         """Bring the lines up to date with a topic that has changed."""
-        _, kind, id_ = _source(topic)
-        if kind is Kind.MODEL:
+        source, kind, id_ = _source(topic)
+        if source is learning.MODEL_INDEX:
             yield from self._follow_index()
-            return
-        if kind is None:
-            return
-        line = self._line(kind, id_, self._kept.get(topic))
+        elif source is phones.PHONES:
+            yield from self._follow_phones()
+        elif source is learning.EXPERIMENT_CURVE:
+            yield from self._follow_curve(topic, id_)
+        elif kind is not None:
+            yield from self._renew(kind, id_, self._kept.get(topic))
+
+    def _renew(self, kind: Kind, id_: str, news: Kept | None) -> Iterator[Change]:
+        """Make the line of a thing anew."""
+        before, line = self._lines[kind].get(id_), self._line(kind, id_, news)
         if kind is Kind.ROUND and (line is None or line.result is not None):
             self._lateness = None
         if line is not None:
             self._lines[kind].put(line)
         elif not self._lines[kind].remove(id_):
             return
+        if (belonging := self._belonging.get(kind)) is not None:
+            belonging.replace(before, line)
+        self.changes[kind] += 1
         yield Change(kind, id_)
+        if kind is Kind.PROPLET:
+            yield from self._follow_device(id_, before, line)
+
+    def _follow_device(self, id_: str, before: Line | None, line: Line | None) -> Iterator[Change]:
+        """Keep a device's history, and yield its tasks that wait for something else than before."""
+        if line is None:
+            del self._histories[id_]
+            return
+        feels = self.read(tasks.TELEMETRY, Telemetry, id_) if line.status == _ONLINE else None
+        history = self._histories.setdefault(id_, DeviceHistory())
+        history.note(line, self.time, None if feels is None else feels.load)
+        if line.waits != (before and before.waits):
+            held = takewhile(_is_unfinished, self.tasks_at(id_).falling())
+            yield from (Change(Kind.TASK, each.id) for each in islice(held, _HELD_UP))
+
+    def _follow_phones(self) -> Iterator[Change]:
+        """Yield the phones of which their bridge says something else than before."""
+        before, said = self._phones, self.read(phones.PHONES, PhonesState) or PhonesState()
+        self._phones = {each.device: each for each in said.phones}
+        for name in sorted({*before, *self._phones}):
+            if before.get(name) != self._phones.get(name):
+                yield from self._renew(Kind.PROPLET, name, None)
+
+    def _follow_curve(self, topic: str, experiment_id: str) -> Iterator[Change]:
+        """Keep the numbers of some rounds ready: lists of experiments need all of them."""
+        kept = self._kept.get(topic)
+        if kept is None:
+            del self._curves[topic]
+        else:
+            points = ExperimentCurve.model_validate_json(kept.payload).points
+            self._curves[topic] = {each.round: Result.of(each) for each in points}
+        if experiment_id in self._lines[Kind.EXPERIMENT]:
+            yield Change(Kind.EXPERIMENT, experiment_id)
 
     def _follow_index(self) -> Iterator[Change]:
         """Yield the models that the index lists otherwise than before."""
@@ -337,16 +431,17 @@ class Site:
             since=sketch.since
             or (before.since if before and before.status == sketch.status else happened),
             result=sketch.result,
+            waits=sketch.waits,
+            cpu_s=sketch.cpu_s,
+            summed=sketch.summed,
         )
 
     def _sketch(self, kind: Kind, id_: str) -> _Sketch | None:
         """Read what matters for lists."""
         if kind is Kind.PROPLET and (presence := self.presence(id_)):
-            return _Sketch(presence.status, since=self._since(id_, presence.status))
+            return self._sketch_device(presence)
         if kind is Kind.TASK and (task := self.read(tasks.STATE, TaskState, id_)):
-            last = topic_of(tasks.STATE, id_) if task.state.final else None
-            is_of_round = task.launch is not None and task.launch.topic in _OF_ROUNDS
-            return _Sketch(task.state, last, task.proplet, task.group, is_of_round)
+            return _sketch_task(id_, task)
         if kind is Kind.SCHEDULE and (
             planned := self.read(tasks.SCHEDULE_STATE, ScheduleState, id_)
         ):
@@ -360,17 +455,22 @@ class Site:
             return self._sketch_round(id_)
         return None
 
-    def _since(self, proplet_id: str, status: str) -> float | None:
-        """Return since when a device is as it is, if its manager knows."""
-        state = self.read(tasks.PROPLET_STATE, PropletState, proplet_id)
-        if state is None or state.since is None or state.status != status:
-            return None
-        return unix_seconds(state.since)
+    def _sketch_device(self, presence: Presence) -> _Sketch:
+        """Since when a device is as it is, its manager may know."""
+        id_ = presence.proplet_id
+        state = self.read(tasks.PROPLET_STATE, PropletState, id_)
+        since = state.since if state is not None and state.status == presence.status else None
+        feels = self.read(tasks.TELEMETRY, Telemetry, id_)
+        return _Sketch(
+            presence.status,
+            since=unix_seconds(since) if since else None,
+            waits=waits.of_device(presence, feels, state, self._phones.get(id_)),
+        )
 
     def _sketch_round(self, id_: str) -> _Sketch | None:
         if outcome := self.read(learning.ROUND_COMPLETE, RoundComplete, id_):
             last = topic_of(learning.ROUND_COMPLETE, id_)
-            return _Sketch(outcome.outcome, last, result=_result(outcome))
+            return _Sketch(outcome.outcome, last, result=Result.of(outcome))
         state = self.read(learning.ROUND_STATE, RoundState, id_)
         if state is None:
             return None
@@ -384,6 +484,23 @@ class Site:
             return inf
         kept = self._kept[last]
         return kept.at if kept.until is None else min(kept.at, kept.until - kept_s)
+
+
+def _sketch_task(id_: str, task: TaskState) -> _Sketch:
+    summed = [each.sum is not None for each in task.outputs or ()]
+    return _Sketch(
+        task.state,
+        topic_of(tasks.STATE, id_) if task.state.final else None,
+        task.proplet,
+        task.group,
+        is_of_round=task.launch is not None and task.launch.topic in _OF_ROUNDS,
+        cpu_s=(task.usage.cpu_s or 0.0) if task.state.final and task.usage else None,
+        summed=all(summed) if summed else (False if task.stdout_tail else None),
+    )
+
+
+def _is_unfinished(line: Line) -> bool:
+    return line.ended_at == inf
 
 
 def _by_name(line: Line) -> tuple[Name, str]:
@@ -407,18 +524,6 @@ def _message(received: Received) -> Message | None:
         return topic.payload.decode(received.payload) if topic and topic.payload else None
     except Refused:
         return None
-
-
-def _result(outcome: RoundComplete) -> Result:
-    """Keep of an outcome only what is drawn: there may be many."""
-    measured, trained = (
-        {name: float(found[name]) for name in DRAWN if name in found}
-        for found in (
-            {} if outcome.measure_on is MeasureOn.ALL else outcome.base_evaluation,
-            outcome.metrics,
-        )
-    )
-    return Result(outcome.base_model, outcome.model_topic, measured, trained)
 
 
 def topic_of(topic: Topic, id_: str = "") -> str:

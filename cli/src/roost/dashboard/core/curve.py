@@ -1,17 +1,17 @@
 """Curves: how good models got, over the rounds of an experiment or the versions of a model."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain
-from typing import Final, NamedTuple, TypeVar
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import pairwise
+from typing import Final, TypeVar
 
 from pydantic import Field
-from roost.client.evaluations import evaluations
-from roost.client.lines import Result
 from roost.client.read_model import Kind, Site
-from roost.dashboard.core.items import Item
-from roost.dashboard.core.making import experiment_of
-from roost.protocol.round.topics import MODEL
-from roost.wire.ids import DERIVED_SEPARATOR
+from roost.dashboard.core import results
+from roost.dashboard.core.items import Item, Verdict
+from roost.dashboard.core.steps import Step, model_of, of_experiment, of_model
+from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.topics import EXPERIMENT_STATE
 
 POINTS: Final = 500
 
@@ -29,19 +29,18 @@ class Curve(Item):
         description="on samples that nobody trains on; the round that follows measures it"
     )
     loss: tuple[float | None, ...] = Field(description="as accuracy")
+    samples: tuple[int | None, ...] = Field(description="on how many these were measured")
     training_accuracy: tuple[float | None, ...] = Field(
         description="average over the participants while they trained"
     )
     training_loss: tuple[float | None, ...]
     models: tuple[str | None, ...] = Field(description="topics")
-
-
-class _Made(NamedTuple):
-    """A version, the round that made it, and what its participants saw while they trained."""
-
-    topic: str | None
-    round_id: str | None
-    trained: Mapping[str, float]
+    traffic: tuple[int | None, ...] = Field(description="bytes that travelled in the round")
+    breaks: tuple[int, ...] = Field(
+        description="no column: the places of rows, from 0, whose version does not descend from "
+        "that of the row before; no line joins the two"
+    )
+    verdict: Verdict
 
 
 def curve(site: Site, experiment_id: str, points: int = POINTS) -> Curve:
@@ -52,16 +51,11 @@ def curve(site: Site, experiment_id: str, points: int = POINTS) -> Curve:
         experiment_id: Which experiment.
         points: How many rounds at most: more are thinned, the first and the last stay.
     """
-    told = list(site.points(experiment_id))
-    found = {each.round: _Made(each.model_topic, None, each.metrics) for each in told}
-    found = {number: made for number, made in found.items() if made.topic is not None}
-    for round_id, result in _rounds(site):
-        number = round_id.rpartition(DERIVED_SEPARATOR)[2]
-        if experiment_of(round_id) == experiment_id and number.isdecimal():
-            found[int(number)] = _Made(result.made, round_id, result.trained)
-    measured = [(each.base_model, each.base_evaluation) for each in told]
-    measured += [(each.model_topic, each.evaluation) for each in told]
-    return _drawn(site, found, points, measured)
+    steps = of_experiment(site, experiment_id)
+    state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
+    if state is None:
+        return _drawn(steps, points, results.going(steps, "after round"))
+    return _drawn(steps, points, results.verdict_on(site, state, steps))
 
 
 def curve_of_model(site: Site, name: str, points: int = POINTS) -> Curve:
@@ -72,17 +66,11 @@ def curve_of_model(site: Site, name: str, points: int = POINTS) -> Curve:
         name: Which model.
         points: How many versions at most.
     """
-    line = site.index.models.get(name)
-    found = {
-        each.version: _Made(each.topic, None, each.metrics)
-        for each in (line.versions if line else ())
-        if each.metrics or each.evaluation
-    }
-    for round_id, result in _rounds(site):
-        ids = MODEL.match(result.made or "")
-        if ids is not None and ids["name"] == name:
-            found[int(ids["version"])] = _Made(result.made, round_id, result.trained)
-    return _drawn(site, found, points)
+    steps = of_model(site, name)
+    if not _is_trained(site, name):
+        return _drawn(steps, points, results.result(site, steps, "version"))
+    unbroken = steps[max(_breaks(steps), default=0) :]
+    return _drawn(steps, points, results.going(unbroken, "with version"))
 
 
 def thin(points: Sequence[Point], most: int) -> Sequence[Point]:
@@ -95,32 +83,38 @@ def thin(points: Sequence[Point], most: int) -> Sequence[Point]:
     return [points[round(n * step)] for n in range(most)]
 
 
-def _drawn(
-    site: Site,
-    found: Mapping[int, _Made],
-    points: int,
-    told: Iterable[tuple[str | None, Mapping[str, float]]] = (),
-) -> Curve:
+def _is_trained(site: Site, name: str) -> bool:
+    """Tell whether a round or an experiment works on a model now."""
+    bases = [site.round(line.id).fields["model_uri"] for line in site.unfinished(Kind.ROUND)]
+    running = (line.id for line in site.unfinished(Kind.EXPERIMENT))
+    bases += [site.existing(EXPERIMENT_STATE, ExperimentState, id_).model_topic for id_ in running]
+    return name in map(model_of, bases)
+
+
+def _breaks(steps: Sequence[Step]) -> list[int]:
+    """Return the places of versions that were made from an older one than the one before them."""
+    return [
+        place
+        for place, (before, step) in enumerate(pairwise(steps), 1)
+        if step.parent is not None and step.parent < before.version
+    ]
+
+
+def _drawn(steps: Sequence[Step], points: int, verdict: Verdict) -> Curve:
     """Put the columns together."""
-    results = (line.result for line in site.lines(Kind.ROUND).values())
-    bases = ((each.base, each.measured) for each in results if each)
-    measured = evaluations(chain(bases, told), site.index)
-    shown = thin(sorted(found.items()), points)
-    quality = [measured.get(made.topic, {}) for _, made in shown]
-    trained = [made.trained for _, made in shown]
+    places = thin(range(len(steps)), points)
+    shown = [steps[place] for place in places]
+    samples = (each.evaluation.get("num_samples") for each in shown)
     return Curve(
-        rounds=tuple(number for number, _ in shown),
-        round_ids=tuple(made.round_id for _, made in shown),
-        accuracy=tuple(each.get("accuracy") for each in quality),
-        loss=tuple(each.get("loss") for each in quality),
-        training_accuracy=tuple(each.get("accuracy") for each in trained),
-        training_loss=tuple(each.get("loss") for each in trained),
-        models=tuple(made.topic for _, made in shown),
+        rounds=tuple(each.number for each in shown),
+        round_ids=tuple(each.round_id for each in shown),
+        accuracy=tuple(each.evaluation.get("accuracy") for each in shown),
+        loss=tuple(each.evaluation.get("loss") for each in shown),
+        samples=tuple(None if count is None else round(count) for count in samples),
+        training_accuracy=tuple(each.trained.get("accuracy") for each in shown),
+        training_loss=tuple(each.trained.get("loss") for each in shown),
+        models=tuple(each.topic for each in shown),
+        traffic=tuple(None if each.result is None else each.result.traffic for each in shown),
+        breaks=tuple(sorted({bisect_left(places, place) for place in _breaks(steps)} - {0})),
+        verdict=verdict,
     )
-
-
-def _rounds(site: Site) -> Iterator[tuple[str, Result]]:
-    """Yield the rounds that made a model."""
-    for line in site.lines(Kind.ROUND).values():
-        if line.result is not None and line.result.made is not None:
-            yield line.id, line.result

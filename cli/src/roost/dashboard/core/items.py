@@ -1,9 +1,10 @@
 """What readers get: one class for each kind of thing, its fields named as on the wire."""
 
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
+from roost.client.waits import Wait
 from roost.protocol.round.messages import MeasureOn, ModelVersion
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
@@ -26,6 +27,45 @@ class Item(BaseModel):
     model_config = ConfigDict(frozen=True, protected_namespaces=())
 
 
+class Verdict(Item):
+    """Where a model is going, or what came of it."""
+
+    tone: Literal["early", "better", "same", "worse", "done", "failed"] = Field(
+        description="changes only by more than the samples that measure the model are uncertain"
+    )
+    headline: str
+    detail: str
+
+
+class BestVersion(Item):
+    """The version of an experiment that people take."""
+
+    model: str
+    version: int
+    topic: str
+    round: int = Field(description="the number of the round that made it")
+    accuracy: float | None
+    loss: float | None
+
+
+class Leaves(Item):
+    """What stays on a device and what leaves it, in plain words."""
+
+    stays: tuple[str, ...]
+    leaves: tuple[str, ...]
+    readers: str = Field(description="who can read what leaves")
+    caution: str
+
+
+class Working(Item):
+    """What one device does for a round."""
+
+    proplet: str
+    done: float | None = Field(description="from 0 to 1; null: it works, and does not tell")
+    text: str = Field(description="in words that follow its name")
+    waits: Wait | None
+
+
 class PropletItem(Item):
     """A device that has connected at least once."""
 
@@ -40,6 +80,7 @@ class PropletItem(Item):
         default=None, description="once it is back: when it had gone, in UTC"
     )
     trouble: str | None = Field(default=None, description="what keeps it from taking tasks on")
+    waits: Wait | None = Field(default=None, description="why it begins no task now")
     last_trouble: str | None = Field(
         default=None, description="the last one that it told of, also while it is away"
     )
@@ -98,6 +139,9 @@ class TaskItem(Item):
     attempt: int = 0
     reason: str | None = None
     message: str | None = None
+    waits: Wait | None = Field(
+        default=None, description="why it does not get on at its device, or was refused there"
+    )
     exit_code: int | None = None
     stdout_tail: str | None = Field(default=None, description="what it printed last")
     stderr_tail: str | None = None
@@ -137,6 +181,7 @@ class RoundItem(Item):
     model_topic: str | None = Field(default=None, description="the model that it made")
     worse_than: int | None = None
     samples: int = 0
+    traffic: int = Field(default=0, description="bytes that travelled")
     metrics: Mapping[str, float] = {}
     base_evaluation: Mapping[str, int | float] = {}
     measure_on: MeasureOn | None = Field(
@@ -177,6 +222,34 @@ class ExperimentItem(Item):
         default=None, description="about how long it goes on, by its last rounds"
     )
     message: str | None = None
+    measuring: bool = Field(
+        default=False, description="whether it has ended, and its last version is being measured"
+    )
+    far: str = Field(description="how far it is, or how it ended, in words")
+    verdict: Verdict
+    accuracy: float | None = Field(description="of the newest version that was measured")
+    loss: float | None = Field(description="as accuracy")
+    goal: str | None = Field(description="what ends it before its last round, in words")
+    goal_accuracy: float | None
+    best: BestVersion | None = Field(
+        description="the best of its versions that are kept; the newest, if none was measured"
+    )
+    best_accuracy: float | None = Field(description="of its best version, kept or not")
+    best_loss: float | None = Field(description="as best_accuracy")
+    duration_s: float = Field(
+        default=0.0,
+        description="of its rounds that made a version, together; in this sum and the next two, "
+        "rounds and tasks that are forgotten count as the mean of the others",
+    )
+    traffic: int = Field(default=0, description="bytes that travelled in these rounds")
+    cpu_s: float | None = Field(
+        default=None, description="processor seconds of the devices that tell them"
+    )
+    settings: Mapping[str, str] = Field(description="what its order set, in words, by label")
+    differs: Mapping[str, str] = Field(
+        description="the settings in which it is not as more than half of the experiments are"
+    )
+    leaves: Leaves | None = Field(description="of each participant; null: its order is not known")
     order: dict[str, object] | None = Field(default=None, description="what started it")
     ended_at: Moment = None
 

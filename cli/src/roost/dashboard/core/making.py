@@ -6,6 +6,8 @@ from typing import Any, Final
 
 from roost.client.lines import Line
 from roost.client.read_model import Kind, Site
+from roost.client.waits import Cause
+from roost.dashboard.core import leaving, results
 from roost.dashboard.core.items import (
     ExperimentItem,
     Item,
@@ -15,6 +17,7 @@ from roost.dashboard.core.items import (
     TaskItem,
     WholeRound,
 )
+from roost.dashboard.core.settings_told import differs, settings
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.protocol.task.schedule import ScheduleState
@@ -41,6 +44,7 @@ def _proplet(site: Site, line: Line) -> Fields:
         **site.proplet(line.id),
         "proplet": line.id,
         "since": line.since,
+        "waits": line.waits,
         "late": rounds.late[line.id],
         "recent_rounds": rounds.invited[line.id],
     }
@@ -49,8 +53,10 @@ def _proplet(site: Site, line: Line) -> Fields:
 def _task(site: Site, line: Line) -> Fields:
     """Show a task as its manager tells it."""
     state = site.task(line.id)
+    waits = site.holds_up(state)
     return {
         **vars(state),
+        "waits": None if waits is None or waits.reason is Cause.FAILED else waits,
         "outputs": state.outputs or (),
         "round_id": round_of(site, line.id),
         "devices": None if state.tally is None else state.tally.proplets,
@@ -85,7 +91,14 @@ def experiment_of(round_id: str) -> str | None:
 
 
 def _experiment(site: Site, line: Line) -> Fields:
-    return vars(site.existing(EXPERIMENT_STATE, ExperimentState, line.id))
+    state = site.existing(EXPERIMENT_STATE, ExperimentState, line.id)
+    return {
+        **vars(state),
+        **results.figures(site, state),
+        "settings": settings(site, line.id),
+        "differs": differs(site, line.id),
+        "leaves": leaving.of_experiment(state.order),
+    }
 
 
 def _model(site: Site, line: Line) -> Fields:

@@ -1,24 +1,30 @@
 """What runs now, and what needs a hand."""
 
-from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice, takewhile
 from math import inf
 from typing import Final
 
 from pydantic import Field
-from roost.client.lines import Line
+from roost.client.lines import Line, natural
 from roost.client.read_model import Kind, Site, topic_of
-from roost.dashboard.core.items import ExperimentItem, Item, TaskItem, WholeRound
+from roost.client.waits import Cause, Wait
+from roost.dashboard.core.items import ExperimentItem, Item, TaskItem, WholeRound, Working
 from roost.dashboard.core.making import is_part, item
+from roost.dashboard.core.progress import AtWork, at_work, workers
 from roost.protocol.round.messages import CoordinatorState, RoundStatus
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE, STATE, TELEMETRY
+from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE, STATE
 from roost.wire.topic import Topic
 
 SHOWN: Final = 50
+_TOLD_ANYWAY: Final = (Cause.DISK_FULL, Cause.TROUBLE)
+"""Of these a person hears whether or not something waits for the device."""
+_PASS: Final = (Cause.BUSY, Cause.FAILED)
+"""Nobody can do anything about these while a round runs."""
 
 
 class Trouble(Item):
@@ -31,6 +37,7 @@ class Trouble(Item):
         default=None, description="proplet, task, round, experiment, model or schedule"
     )
     id: str | None = None
+    since: float | None = Field(default=None, description="Unix seconds, if anybody knows")
 
 
 class Counts(Item):
@@ -55,9 +62,14 @@ class Now(Item):
         description="experiments, rounds and tasks that have not ended; rounds of an experiment "
         "and tasks of a round are shown by these alone"
     )
+    at_work: Mapping[str, AtWork] = Field(description="how far the running rounds are, by id")
     needs_a_hand: tuple[Trouble, ...]
     counts: Counts
     broker: Broker
+
+
+_Rounds = Sequence[tuple[WholeRound, Sequence[Working]]]
+"""Those that run, and what their devices do."""
 
 
 def look(site: Site, *, connected: bool) -> Now:
@@ -69,9 +81,19 @@ def look(site: Site, *, connected: bool) -> Now:
     """
     proplets = site.lines(Kind.PROPLET)
     online = sum(line.status == PresenceStatus.ONLINE for line in proplets.rising())
+    running = tuple(_running(site))
+    rounds = [
+        (each, workers(site, each.round_id, measures=each.measure_on is not None))
+        for each in running
+        if isinstance(each, WholeRound)
+    ]
     return Now(
-        running=tuple(_running(site)),
-        needs_a_hand=tuple(_troubles(site, connected=connected)),
+        running=running,
+        at_work={
+            each.round_id: at_work(devices, each.updates, each.k_of_n or 0)
+            for each, devices in rounds
+        },
+        needs_a_hand=tuple(_troubles(site, rounds, connected=connected)),
         counts=Counts(
             proplets_online=online,
             proplets=len(proplets),
@@ -93,7 +115,7 @@ def _running(site: Site) -> Iterator[ExperimentItem | WholeRound | TaskItem]:
         yield from (e for e in found if isinstance(e, ExperimentItem | WholeRound | TaskItem))
 
 
-def _troubles(site: Site, *, connected: bool) -> Iterator[Trouble]:
+def _troubles(site: Site, rounds: _Rounds, *, connected: bool) -> Iterator[Trouble]:
     if not connected:
         yield Trouble(
             what="No connection to the broker",
@@ -105,6 +127,7 @@ def _troubles(site: Site, *, connected: bool) -> Iterator[Trouble]:
     yield from _of_models(site)
     yield from _of_last_round(site)
     yield from _of_devices(site)
+    yield from _of_waiting(site, rounds)
     yield from _of_services(site)
     yield from _of_schedules(site)
 
@@ -123,6 +146,7 @@ def _of_beginning(site: Site) -> Iterator[Trouble]:
             what="There is no model yet",
             why="A round trains one that is there.",
             cure="`roost model init --arch mlp --layers 64,32,10` makes one.",
+            kind=Kind.MODEL,
         )
 
 
@@ -140,23 +164,68 @@ def _saying(
 def _of_devices(site: Site) -> Iterator[Trouble]:
     """Devices that are online and say what keeps them from working."""
     yield from _of_names(site)
-    there = (e for e in site.lines(Kind.PROPLET).rising() if e.status == PresenceStatus.ONLINE)
-    names = _saying(site, there, TELEMETRY, lambda said: b'"trouble"' in said)
-    for name in names[:SHOWN]:
-        if why := site.proplet(name)["trouble"]:
-            yield Trouble(
-                what=f"{name} takes no tasks",
-                why=why,
-                cure="Mend that on the device; it goes on by itself.",
-                kind=Kind.PROPLET,
-                id=name,
-            )
-    if len(names) > SHOWN:
+    lines = site.lines(Kind.PROPLET).rising()
+    found = [(e.id, e.waits) for e in lines if e.waits and e.waits.reason in _TOLD_ANYWAY]
+    for name, waits in found[:SHOWN]:
         yield Trouble(
-            what=f"{len(names) - SHOWN:,} more devices have trouble",
+            what=f"{name} {waits.text}",
+            why=site.proplet(name)["trouble"],
+            cure="Mend that on the device; it goes on by itself.",
+            kind=Kind.PROPLET,
+            id=name,
+            since=waits.since,
+        )
+    if len(found) > SHOWN:
+        yield Trouble(
+            what=f"{len(found) - SHOWN:,} more devices have trouble",
             why="Each says which in the list of devices.",
             cure="Mend that on the devices; they go on by themselves.",
         )
+
+
+def _of_waiting(site: Site, rounds: _Rounds) -> Iterator[Trouble]:
+    """Devices without which a round or a task does not get on; each once."""
+    found: dict[str, tuple[Wait, str]] = {}
+    for name, waits, why in chain(_holding_rounds(rounds), _holding_tasks(site)):
+        if waits.reason not in (*_TOLD_ANYWAY, *_PASS):
+            found.setdefault(name, (waits, why))
+    for name in sorted(found, key=natural)[:SHOWN]:
+        waits, why = found[name]
+        yield Trouble(
+            what=f"{name} {waits.text}",
+            why=why,
+            cure=waits.cure,
+            kind=Kind.PROPLET,
+            id=name,
+            since=waits.since,
+        )
+    if len(found) > SHOWN:
+        yield Trouble(
+            what=f"Work waits for {len(found) - SHOWN:,} more devices",
+            why="Each says why in the list of devices.",
+            cure="It goes on by itself when they do.",
+        )
+
+
+def _holding_rounds(rounds: _Rounds) -> Iterator[tuple[str, Wait, str]]:
+    """Yield the devices that do not work, of rounds that the others cannot close alone."""
+    for found, devices in rounds:
+        held = [(e.proplet, e.waits) for e in devices if e.waits and e.waits.reason != Cause.BUSY]
+        if len(held) > (found.participants or 0) - (found.k_of_n or 0):
+            why = f"Round {found.round_id} needs more updates than the others can give."
+            yield from ((name, waits, why) for name, waits in held)
+
+
+def _holding_tasks(site: Site) -> Iterator[tuple[str, Wait, str]]:
+    """Yield the devices at which a task waits; services speak for themselves."""
+    for device in site.lines(Kind.PROPLET).rising():
+        if device.waits is None:
+            continue
+        held = takewhile(lambda line: line.ended_at == inf, site.tasks_at(device.id).falling())
+        for task in (site.task(each.id) for each in islice(held, SHOWN) if not each.is_of_round):
+            if task.service is None and (waits := site.holds_up(task)) is not None:
+                yield device.id, waits, f"Task {task.task_id} waits for it."
+                break
 
 
 def _of_names(site: Site) -> Iterator[Trouble]:

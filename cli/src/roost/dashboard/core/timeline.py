@@ -5,13 +5,15 @@ tasks of a round are launched when it begins; so they give each bar its place.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from pydantic import Field
 from roost.client.lateness import ACCEPTED, MISSING
 from roost.client.read_model import Kind, Site, topic_of
+from roost.client.waits import Wait
 from roost.dashboard.core.items import Item, WholeRound
 from roost.dashboard.core.making import item
+from roost.dashboard.core.progress import working
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import STATE
@@ -42,6 +44,9 @@ class Lane(Item):
         default={}, description="if the round only measured a model: how good it is there"
     )
     bars: tuple[Bar, ...]
+    done: float | None = Field(default=None, description="from 0 to 1; null: nobody knows")
+    text: str = Field(default="", description="what it does or did, in words that follow its name")
+    waits: Wait | None = Field(default=None, description="why it does not get on, or failed")
 
 
 class Closing(Item):
@@ -99,10 +104,18 @@ def timeline(site: Site, round_id: str) -> Timeline | None:
             rounds_late=found.staleness.get(name, 0),
             evaluation=_measured(runs.get(name)) if found.measure_on else {},
             bars=tuple(_bars(runs.get(name), begins.get(name, begin), found.verdicts.get(name))),
+            **_doing(site, name, runs.get(name), found),
         )
         for name in sorted({*names, *runs})
     )
     return Timeline(from_=begin, to=end, kth=_closing(lanes, found), devices=lanes)
+
+
+def _doing(site: Site, name: str, run: _Run | None, found: WholeRound) -> dict[str, Any]:
+    if run is None:
+        return {}
+    now = working(site, name, run.state, measures=found.measure_on is not None)
+    return {"done": now.done, "text": now.text, "waits": now.waits}
 
 
 def _measured(run: _Run | None) -> dict[str, int | float]:
@@ -113,9 +126,8 @@ def _measured(run: _Run | None) -> dict[str, int | float]:
 
 def _runs(site: Site, round_id: str, found: WholeRound) -> Iterator[tuple[str, _Run]]:
     """Yield the round's tasks, by participant."""
-    begins = round_id + DERIVED_SEPARATOR
-    others = (name for name in site.lines(Kind.TASK) if name.startswith(begins))
-    names = (*found.verdicts, *found.staleness, *(name.removeprefix(begins) for name in others))
+    others = (each.rpartition(DERIVED_SEPARATOR)[2] for each in site.parts(Kind.TASK, round_id))
+    names = (*found.verdicts, *found.staleness, *others)
     for name in dict.fromkeys(names):
         task_id = derive(_trained_for(round_id, found.staleness.get(name, 0)), name)
         state = site.read(STATE, TaskState, task_id)

@@ -1,0 +1,33 @@
+"""What is told at the address of one version, and of one device."""
+
+from fastapi import APIRouter, HTTPException
+from roost.dashboard.adapters.watch import Watched
+from roost.dashboard.core.history import History, history
+from roost.dashboard.core.versions import About, about
+
+router = APIRouter(tags=["See"])
+
+
+@router.get(
+    "/models/{name}/versions/{version}/about",
+    summary="How good a version is, who made it, and its ancestors",
+)
+def _about(watch: Watched, name: str, version: int) -> About:
+    with watch.reading() as site:
+        found = about(site, name, version)
+    if found is None:
+        raise HTTPException(
+            404, f"no version {version} of {name} is kept; /api/v1/models lists those that are"
+        )
+    return found
+
+
+@router.get("/proplets/{name}/history", summary="A device's rounds and load, and what leaves it")
+def _history(watch: Watched, name: str) -> History:
+    with watch.reading() as site:
+        found = history(site, name)
+    if found is None:
+        raise HTTPException(
+            404, f"nothing is known of proplet {name}; /api/v1/proplets lists the others"
+        )
+    return found

@@ -1,0 +1,135 @@
+"""What stays on a device, what leaves it, and who can read that; in the words of a phone's page."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from roost.client.lines import Line
+from roost.client.read_model import Site
+from roost.client.words import counted, size
+from roost.dashboard.core.items import Leaves
+from roost.protocol.phone.messages import BridgeCard
+from roost.protocol.phone.topics import CARD
+from roost.protocol.round.messages import UpdateType
+from roost.protocol.task.presence import Presence
+from roost.wire.names import some
+
+_NAMED: Final = 5
+_FEWEST_IN_SUM: Final = 3
+_PROGRESS: Final = "Progress while it works, and error messages"
+_TABLE: Final = (
+    "Of a table, when a model is made for it: the names of its columns, its words and classes, and "
+    "the sums of its numbers"
+)
+_OWN: Final = "The names of its data, its load and memory, and battery and warmth if it knows them"
+_TOOK_PART: Final = "That it took part, and when"
+_PLAIN: Final = (
+    "Whoever runs this Roost, or may start work on it, can read what leaves. Whoever may look at "
+    "this page sees the progress, and gets the model."
+)
+_SUMMED: Final = (
+    "Of numbers for a private sum nobody can read more than the total of all devices, not even "
+    "whoever runs this Roost. Devices that put their heads together can take their own from it."
+)
+_ALSO: Final = "Whoever runs this Roost can read all else that leaves."
+_NO_HTTPS: Final = "Its page has no HTTPS, so anybody in its network can read it, too."
+_GIVES_AWAY: Final = "What was learned can give away something about the data it was learned from."
+_MODEL_TELLS: Final = "The model can still give away something about the data of all devices."
+
+
+def of_experiment(order: Mapping[str, Any] | None) -> Leaves | None:
+    """Return what leaves each participant of an experiment; None: its order is not known."""
+    if order is None:
+        return None
+    data = (order.get("hyperparams") or {}).get("dataset", "train")
+    stays = (f"Each row of its data “{data}”",)
+    if order.get("update_type") != UpdateType.SUM:
+        leaves = (_learned(""), _PROGRESS)
+        return Leaves(stays=stays, leaves=leaves, readers=_PLAIN, caution=_GIVES_AWAY)
+    leaves = (_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TOOK_PART)
+    return Leaves(stays=stays, leaves=leaves, readers=f"{_SUMMED} {_ALSO}", caution=_MODEL_TELLS)
+
+
+def of_device(site: Site, presence: Presence) -> Leaves:
+    """Return what has left a device, as far as its tasks are remembered; or else what would."""
+    sent = [
+        each for each in site.tasks_at(presence.proplet_id).falling() if each.summed is not None
+    ]
+    plain = [each for each in sent if each.is_of_round and not each.summed]
+    summed = [each for each in sent if each.summed]
+    others = len(sent) - len(plain) - len(summed)
+    only_sums = bool(presence.mounts) and set(presence.mounts) <= set(presence.sums_of)
+    is_plain, is_summed = bool(plain) or not (summed or only_sums), bool(summed) or only_sums
+    leaves = [
+        *([_learned(_so_far(site, plain)), _PROGRESS] if is_plain else []),
+        *([_masked(_least(site, presence, summed)), _TOOK_PART] if is_summed else []),
+        *([f"What {counted(others, 'other task')} put out or printed"] if others else []),
+        *([] if only_sums else [_TABLE]),
+        _OWN,
+    ]
+    readers = [_SUMMED, _ALSO] if is_summed else [_PLAIN]
+    if _is_phone(presence) and _is_open(site):
+        readers.append(_NO_HTTPS)
+    return Leaves(
+        stays=tuple(_stays(presence)),
+        leaves=tuple(leaves),
+        readers=" ".join(readers),
+        caution=" ".join([_GIVES_AWAY if is_plain else _MODEL_TELLS, *_unguarded(presence)]),
+    )
+
+
+def _learned(so_far: str) -> str:
+    return (
+        f"What was learned: the model’s new numbers{so_far}, how many examples there were, how "  # noqa: RUF001
+        "well it went"
+    )
+
+
+def _masked(least: int) -> str:
+    return f"Masked numbers for a private sum of at least {least:,} devices"
+
+
+def _so_far(site: Site, rounds: Sequence[Line]) -> str:
+    """Say how often numbers left that can be read, and how many bytes the most were of late."""
+    if not rounds:
+        return " (none so far)"
+    usages = (site.task(each.id).usage for each in rounds[:_NAMED])
+    most = max((each.out_bytes or 0 for each in usages if each is not None), default=0)
+    return f" (in {counted(len(rounds), 'round')}{f', lately {size(most)} each' if most else ''})"
+
+
+def _least(site: Site, presence: Presence, summed: Sequence[Line]) -> int:
+    """Return of how many devices the last sum had to be, or the next one has to."""
+    outputs = (site.task(summed[0].id).outputs or ()) if summed else ()
+    asked = [each.sum.at_least for each in outputs if each.sum is not None]
+    return min(asked or presence.sums_of.values())
+
+
+def _stays(presence: Presence) -> Iterator[str]:
+    if _is_phone(presence):
+        yield "Its drawings, and each row of its table"
+        yield "Everything else on it: its page cannot see that"
+    elif presence.mounts:
+        yield f"Each row of its data {_quoted(presence.mounts)}"
+    else:
+        yield "It has no data that Roost knows of"
+
+
+def _unguarded(presence: Presence) -> Iterator[str]:
+    """Rows stay because programs leave them there: of that only a device's owner can make sure."""
+    if names := [each for each in presence.mounts if each not in presence.guarded]:
+        cure = "" if _is_phone(presence) else ", unless its owner chooses with `roost data allow`"
+        yield f"Any program that is started here may read {_quoted(names)}, and pass it on{cure}."
+
+
+def _quoted(names: Sequence[str]) -> str:
+    return some([f"“{each}”" for each in names], _NAMED)
+
+
+def _is_phone(presence: Presence) -> bool:
+    return presence.labels.get("kind") == "phone"
+
+
+def _is_open(site: Site) -> bool:
+    """Tell whether phones reach their bridge without encryption."""
+    card = site.read(CARD, BridgeCard)
+    return card is not None and (card.url or "").startswith("http:")

@@ -1,0 +1,95 @@
+"""How far each device is in a round that runs."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from pydantic import Field
+from roost.client.lines import natural
+from roost.client.read_model import Kind, Site
+from roost.client.words import about, counted
+from roost.dashboard.core.items import Item, Working
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.ids import DERIVED_SEPARATOR
+
+SHOWN: Final = 24
+_COUNTS: Final = (("epoch", "epochs"), ("step", "steps"), ("step", "of"))
+"""How programs say how far they are, and how far they will go."""
+_TELLS_PACE_S: Final = 2.0
+"""Before that, starting up is most of the time."""
+_ENDS: Final = {
+    TaskStatus.SUCCEEDED: "sent",
+    TaskStatus.CANCELLED: "was stopped",
+    TaskStatus.EXPIRED: "ran out of time",
+}
+
+
+class AtWork(Item):
+    """A round that runs, device by device."""
+
+    done: float = Field(description="how far it is, from 0 to 1")
+    text: str = Field(description="the same in words")
+    devices: tuple[Working, ...] = Field(
+        description=f"by name; of more than {SHOWN} those that wait, and the slowest"
+    )
+    more: int = Field(description="how many are left out")
+
+
+def workers(site: Site, round_id: str, *, measures: bool) -> list[Working]:
+    """Return what each device does that has a task in a round."""
+    return [
+        working(site, each.rpartition(DERIVED_SEPARATOR)[2], site.task(each), measures=measures)
+        for each in site.parts(Kind.TASK, round_id)
+    ]
+
+
+def at_work(devices: Sequence[Working], updates: int, needed: int) -> AtWork:
+    """Return how far a round is.
+
+    Args:
+        devices: What each participant does.
+        updates: How many were accepted.
+        needed: How many close the round: it is as far as so many of the quickest are.
+    """
+    shares = sorted((each.done or 0.0 for each in devices), reverse=True)[:needed]
+    urgent = sorted(devices, key=lambda e: (e.waits is None, e.done or 0.0, natural(e.proplet)))
+    shown = sorted(urgent[:SHOWN], key=lambda each: natural(each.proplet))
+    return AtWork(
+        done=min(1.0, max(sum(shares), updates) / max(1, needed)),
+        text=f"{updates:,} of {counted(needed, 'update')} {'is' if updates == 1 else 'are'} in",
+        devices=tuple(shown),
+        more=len(devices) - len(shown),
+    )
+
+
+def working(site: Site, proplet: str, task: TaskState, *, measures: bool) -> Working:
+    """Return what a device does for a round, which trains unless it only measures."""
+    waits = site.holds_up(task)
+    done: float | None = float(task.state is TaskStatus.SUCCEEDED)
+    if task.state is TaskStatus.RUNNING:
+        done, text = _running(task, "measures" if measures else "trains")
+    elif task.state is TaskStatus.DISPATCHED:
+        text = "fetches model and program"
+    else:
+        text = _ENDS.get(task.state) or f"waits: {task.message or 'the manager gave no reason'}"
+    return Working(proplet=proplet, done=done, text=waits.text if waits else text, waits=waits)
+
+
+def _running(task: TaskState, doing: str) -> tuple[float | None, str]:
+    """Return how far a program has come, if it tells: what goes into a private sum does not."""
+    found = _counted(task.progress or {})
+    if found is None:
+        return None, doing
+    unit, part, whole = found
+    text, spent = f"{unit} {part:,} of {whole:,}", task.durations.running_s
+    if 0 < part < whole and spent >= _TELLS_PACE_S:
+        text += f", {about(spent * (whole - part) / part)} left"
+    return part / whole, text
+
+
+def _counted(progress: Mapping[str, object]) -> tuple[str, int, int] | None:
+    """Return in what a program counts, how many it has done, and of how many."""
+    for unit, all_ in _COUNTS:
+        part, whole = progress.get(unit), progress.get(all_)
+        if type(part) is int and type(whole) is int and 0 <= part <= whole and 0 < whole < 2**53:
+            return unit, part, whole
+    return None

@@ -1,0 +1,124 @@
+"""What an experiment was set to, in words, and in what it differs from the others."""
+
+import json
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+from roost.client.lines import natural
+from roost.client.read_model import Kind, Site, topic_of
+from roost.client.words import image_text
+from roost.protocol.round.messages import ExperimentStart, ExperimentState
+from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.wire.names import some
+
+_LABELS: Final = {
+    "hyperparams.lr": "Learning rate",
+    "hyperparams.epochs": "Passes over the data",
+    "hyperparams.batch_size": "Batch size",
+    "hyperparams.dataset": "Data",
+    "participants": "Devices",
+    "participants_per_round": "Devices in each round",
+    "k_of_n": "Updates needed",
+    "model_uri": "Began with",
+    "task_wasm_image": "Program",
+    "strategy": "Averaged by",
+    "update_type": "Updates travel as",
+    "timeout_s": "Seconds for a round",
+    "until.accuracy": "Ends at accuracy",
+    "until.loss": "Ends at loss",
+    "until.patience": "Ends after rounds without progress",
+    "until.seconds": "Ends after seconds",
+    "until.megabytes": "Ends after MB",
+}
+"""In the order in which they are shown; the others follow under the names that orders have."""
+_PLACES: Final = {name: place for place, name in enumerate(_LABELS)}
+_GROUPS: Final = ("hyperparams", "strategy_settings", "until")
+_UNTOLD: Final = ("v", "rounds")
+_UNSET: Final = "default"
+_NAMED, _LONGEST, _REMEMBERED = 3, 120, 4096
+
+_usual: Final[WeakKeyDictionary[Site, tuple[int, Mapping[str, str | None]]]] = WeakKeyDictionary()
+"""Of a site, as of which change: lists would count it anew for each row."""
+
+
+def settings(site: Site, experiment_id: str) -> Mapping[str, str]:
+    """Return what an experiment's order set, by label; what has its default is left out."""
+    return _settings(site.kept[topic_of(EXPERIMENT_STATE, experiment_id)].payload)
+
+
+def differs(site: Site, experiment_id: str) -> dict[str, str]:
+    """Return the settings in which an experiment is not as more than half of all are."""
+    own = settings(site, experiment_id)
+    if not own:  # its order was too long to be told
+        return {}
+    usual = _usual_of(site)
+    told = {label: own.get(label, _UNSET) for label in (*own, *usual)}
+    return {
+        label: text
+        for label, text in told.items()
+        if text != usual[label] and (label in own or usual[label] is not None or _are_few(site))
+    }
+
+
+def _are_few(site: Site) -> bool:
+    """Tell whether it says something of an experiment that it did not set what another one did."""
+    return len(site.lines(Kind.EXPERIMENT)) <= _NAMED
+
+
+def _usual_of(site: Site) -> Mapping[str, str | None]:
+    """Return by label what more than half of the experiments have; None: they do not agree."""
+    known = _usual.get(site)
+    if known is None or known[0] != site.changes[Kind.EXPERIMENT]:
+        orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := settings(site, each))]
+        counts: dict[str, Counter[str]] = {}
+        for order in orders:
+            for label, text in order.items():
+                counts.setdefault(label, Counter())[text] += 1
+        usual: dict[str, str | None] = {}
+        for label, count in counts.items():
+            count[_UNSET] += len(orders) - count.total()
+            ((text, most),) = count.most_common(1)
+            usual[label] = text if 2 * most > len(orders) else None
+        known = _usual[site] = site.changes[Kind.EXPERIMENT], usual
+    return known[1]
+
+
+@lru_cache(maxsize=_REMEMBERED)
+def _settings(state: bytes) -> Mapping[str, str]:
+    order = ExperimentState.model_validate_json(state).order or {}
+    found = sorted(_flat(order), key=lambda each: (_PLACES.get(each[0], len(_PLACES)), each[0]))
+    return {_LABELS.get(name, name.removeprefix("hyperparams.")): text for name, text in found}
+
+
+def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    for name, value in order.items():
+        field = ExperimentStart.model_fields.get(name)
+        if name in _UNTOLD or value is None or (field is not None and value == field.default):
+            continue
+        if name in _GROUPS and isinstance(value, dict):
+            yield from ((f"{name}.{k}", _text(v)) for k, v in value.items() if v is not None)
+        else:
+            yield name, _in_words(name, value, order)
+
+
+def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
+    if name == "participants":
+        return some(sorted(value, key=natural), _NAMED)
+    if name == "k_of_n":
+        invited = order.get("participants_per_round") or len(order.get("participants", ()))
+        return "all" if value == invited else _text(value)
+    if name == "model_uri":
+        return " v".join(value.removeprefix("fl/models/").rsplit("_v", 1))
+    if name == "task_wasm_image":
+        return _text(image_text(value))
+    return "a private sum" if (name, value) == ("update_type", "sum") else _text(value)
+
+
+def _text(value: object) -> str:
+    if isinstance(value, float):
+        return f"{value:.12g}"
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return text if len(text) <= _LONGEST else f"{text[: _LONGEST - 1]}…"

@@ -1,0 +1,89 @@
+"""Whether a model still improves, as far as the samples that measure it can show.
+
+An accuracy `p` on `n` samples is uncertain by its standard error, the root of `p (1 - p) / n`: 2.3
+points for 92 % on 142 samples. The trend changes only by a difference of twice that, or when for
+long there was no gain of even one standard error. It follows from the numbers alone, so it is the
+same for every reader, and after every restart.
+"""
+
+from collections.abc import Mapping, Sequence
+from math import sqrt
+from typing import Final, Literal, NamedTuple
+
+from roost.client.words import counted, percent
+
+Tone = Literal["early", "better", "same", "worse"]
+Numbers = Mapping[str, float]
+
+_SURE: Final = 2.0
+"""Standard errors that chance seldom explains."""
+_ASSUMED: Final = 100
+"""Samples, where nobody says how many there were."""
+_LEAST_ACCURACY, _LEAST_LOSS = 0.002, 0.01
+"""However many samples there are, training itself trembles: by so much, and by such a share."""
+_PATIENCE, _SLOWER = 5, 3
+"""Gains come ever more slowly: so many versions are waited for, and a third of those before."""
+_FALLS: Final = 2
+"""So many versions in a row make it worse: one may be an accident."""
+
+
+class Trend(NamedTuple):
+    """Where a model is going.
+
+    Attributes:
+        tone: Which way.
+        since: The place of the last version that differed from those before.
+    """
+
+    tone: Tone
+    since: int
+
+
+def measure_of(measured: Sequence[Numbers]) -> str | None:
+    """Return by what versions are judged: models that predict numbers have no accuracy."""
+    return next((name for name in ("accuracy", "loss") if any(name in m for m in measured)), None)
+
+
+def gain(before: Numbers, after: Numbers, measure: str) -> float:
+    """Return by how many standard errors a version is better than another one."""
+    samples = max(1, min(before.get("num_samples", _ASSUMED), after.get("num_samples", _ASSUMED)))
+    was, now = before[measure], after[measure]
+    if measure == "loss":  # the mean of n squared errors is uncertain by the root of 2 / n of it
+        return (was - now) / (abs(was) * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
+    share = (min(1.0, max(0.0, was)) * samples + 1) / (samples + 2)  # never quite certain
+    return (now - was) / max(_LEAST_ACCURACY, sqrt(share * (1 - share) / samples))
+
+
+def trend(measured: Sequence[Numbers], measure: str) -> Trend:
+    """Return where a model is going after these versions, each of which has that measure."""
+    tone: Tone = "early"
+    since = falls = 0
+    for place, numbers in enumerate(measured):
+        gained = gain(measured[since], numbers, measure)
+        falls = falls + 1 if gained <= -_SURE else 0
+        if gained >= (1 if tone == "better" else _SURE):
+            tone, since = "better", place
+        elif falls >= _FALLS:
+            tone, since, falls = "worse", place, 0
+        elif place - since >= _PATIENCE + (since + 1) / _SLOWER:
+            tone = "same"
+    return Trend(tone, since)
+
+
+def said(numbers: Numbers, measure: str) -> str:
+    """How good a version is, such as `93.0% right` or `a loss of 0.271`."""
+    value = figure(numbers, measure)
+    return f"{value} right" if measure == "accuracy" else f"a loss of {value}"
+
+
+def figure(numbers: Numbers, measure: str) -> str:
+    """The same without words."""
+    value = numbers[measure]
+    return percent(value) if measure == "accuracy" else f"{float(f'{value:.3g}'):,.10g}"
+
+
+def samples_of(numbers: Numbers, *, is_test: bool = False) -> str:
+    """On what a version was measured, such as `142 samples that no device trains on`."""
+    count = numbers.get("num_samples")
+    samples = "samples" if count is None else counted(round(count), "sample")
+    return f"{samples} of the test set" if is_test else f"{samples} that no device trains on"
