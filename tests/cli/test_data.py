@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.cli import digits
-from roost.cli.digits import Split, deal, load_digits, split_off_test
 from roost.cli.errors import UsageProblem
 from roost.cli.state import StateDir
+from roost.client import digits
+from roost.client.digits import Split, deal, load_digits, split_off_test
 
 from tests.properties import examples
 

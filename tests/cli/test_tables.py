@@ -7,9 +7,9 @@ from typing import Any, cast
 
 import numpy as np
 import pytest
-from roost.cli.tables import for_tables
 from roost.client.connection import Wire
 from roost.client.finding import broker_url
+from roost.client.table_models import for_tables
 from roost.protocol.round.model import parse_model
 from roost.tables import schema_from_json
 from safetensors.numpy import save_file
@@ -132,7 +132,7 @@ def test_places_alone_are_not_averaged(running: Running, roost: Roost) -> None:
 def test_a_script_reads_a_table_in_its_own_way() -> None:
     """Nobody is asked for columns, and all take part that have the program."""
     order = {"task_wasm_image": "program:pumps", "model_uri": "pumps"}
-    whole = for_tables(cast("Any", None), cast("Any", None), "attic", order)
+    whole = for_tables(cast("Any", None), "attic", order)
     assert whole == {**order, "hyperparams": {"dataset": "attic"}}
 
 

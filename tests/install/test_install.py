@@ -24,7 +24,7 @@ GENERATED = (
     "client_wasm/fl-client.wasm",
     "ios_bridge/page/index.html",
     "dashboard/page/index.html",
-    "cli/digits.csv.gz",
+    "client/digits.csv.gz",
     "cli/workloads/federated-learning.toml",
 )
 

@@ -11,7 +11,6 @@ from roost.cli.background import BackgroundRoost, running_roost
 from roost.cli.broker import BrokerPlan, parse_url
 from roost.cli.broker.embedded import LACKS
 from roost.cli.demo_told import Told
-from roost.cli.digits import Split
 from roost.cli.digits_data import MOUNT, TEST_SPLIT, deal_digits
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.follow import ExperimentTeller
@@ -20,9 +19,10 @@ from roost.cli.output import Output
 from roost.cli.ports import free_port, holder_of
 from roost.cli.progress import complete_text, percent
 from roost.cli.state import StateDir
-from roost.cli.welcome import MLP_HYPERPARAMS, first_steps, own_name
+from roost.cli.welcome import first_steps, own_name
 from roost.client.architectures import accuracy
 from roost.client.connection import Wire, all_kept
+from roost.client.digits import HYPERPARAMS, LAYERS, Split
 from roost.client.finding import is_open
 from roost.client.ids import fresh_id
 from roost.client.models import find_version, fresh_model, publish_first
@@ -36,10 +36,8 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import ROUND_COMPLETE
 
-ROUNDS = 15
 TARGET = 0.95
 PROPLETS = 5
-LAYERS = [64, 32, 10]
 SEED = 0
 _ID = "demo-v"
 _ROUND_S = 120.0
@@ -189,7 +187,7 @@ def _course(out: Output, wire: Wire, rounds: int, found: Mapping[str, Any], told
         model_uri=base.topic,
         task_wasm_image=found["image"],
         participants=tuple(found["proplets"]),
-        hyperparams=dict(MLP_HYPERPARAMS),
+        hyperparams=dict(HYPERPARAMS),
         k_of_n=len(found["proplets"]),
         timeout_s=_ROUND_S,
     )

@@ -1,15 +1,14 @@
 """The demo's data: handwritten digits in the proplets' folders, the test split outside them."""
 
 import numpy as np
-from roost.cli.digits import Split, deal, load_digits, split_off_test, write_xy
 from roost.cli.state import StateDir
+from roost.client.demo import MOUNT
+from roost.client.digits import ALPHA, Split, demo_parts, write_xy
 
 #: Folder below the state folder's data/ with the samples that no proplet sees.
 TEST_SPLIT = "digits-test"
-#: Guests see a proplet's own part as /data/train.
-MOUNT = "train"
-ALPHA = 0.5
-_AT_LEAST = 20
+
+__all__ = ["ALPHA", "MOUNT", "TEST_SPLIT", "deal_digits"]
 
 
 def deal_digits(
@@ -23,8 +22,7 @@ def deal_digits(
     Raises:
         UsageProblem: there are too many proplets.
     """
-    train, test = split_off_test(load_digits(), seed)
-    parts = deal(train, len(names), seed, alpha=alpha, at_least=_AT_LEAST)
+    parts, test = demo_parts(len(names), seed, alpha)
     write_xy(state.held_back(TEST_SPLIT), test)
     rows: list[dict[str, object]] = []
     for name, part in zip(names, parts, strict=True):

@@ -5,9 +5,9 @@ from collections.abc import Collection, Container, Sequence
 
 from roost.chassis.blobs import file_sha256
 from roost.chassis.received import Received
-from roost.cli.images import PROGRAM
 from roost.cli.views import Row
 from roost.client.connection import Wire, read
+from roost.client.images import PROGRAM
 from roost.client_wasm import guest_path
 from roost.images.attached import is_attachment
 from roost.images.errors import ImageError, ImageRefused

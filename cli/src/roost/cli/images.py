@@ -13,7 +13,7 @@ from roost.chassis.errors import ChassisError
 from roost.chassis.transfer import Fetcher
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call
-from roost.client.connection import OPERATOR, Wire
+from roost.client.connection import Wire
 from roost.images.access import Access
 from roost.images.errors import ImageError, ImageRefused
 from roost.images.manifest import LARGER, Manifest
@@ -21,10 +21,8 @@ from roost.images.reference import BLOB, SCHEME, Reference, blob_of, parse
 from roost.images.registry import Registry
 from roost.images.signature import Content, Signature, read_beside, read_bundle
 from roost.wire.blob import BLOB_MANIFEST, BLOB_SIGNATURES
-from roost.wire.blob import Manifest as BlobManifest
 from roost.wire.refusal import Refused
 
-PROGRAM = "application/wasm"
 MAX_MB = 1024
 
 
@@ -177,31 +175,6 @@ def blob_signatures(wire: Wire, owner: str, sha256: str) -> tuple[Signature, ...
     topic = BLOB_SIGNATURES.format(owner=owner, sha256=sha256)
     received = wire.retained(topic)
     return () if received is None else read_bundle(received.payload, topic)
-
-
-def bundle_of(program: Path) -> Path:
-    """Where the bundle of a program's signatures lies in the folder of images."""
-    return program.with_suffix(".signatures")
-
-
-def offer_image(wire: Wire, file: Path) -> BlobManifest:
-    """Publish a program as a blob, and the bundle of signatures beside it if there is one.
-
-    Raises:
-        CliError: the broker refused it.
-        NoBroker: the broker went away meanwhile.
-    """
-    manifest = wire.offer(file, content_type=PROGRAM)
-    bundle = bundle_of(file)
-    if bundle.exists():
-        publish_bundle(wire, manifest.sha256, bundle.read_bytes())
-    return manifest
-
-
-def publish_bundle(wire: Wire, sha256: str, bundle: bytes) -> None:
-    """Put signatures beside a blob of the operator's."""
-    topic = BLOB_SIGNATURES.format(owner=OPERATOR, sha256=sha256)
-    wire.publish(topic, bundle, retain=True, expiry_s=None)
 
 
 def default_logins() -> Path | None:

@@ -16,10 +16,10 @@ from roost.chassis.logs import configure, get_logger
 from roost.chassis.ports import Token
 from roost.chassis.received import Received
 from roost.cli.errors import CliError
-from roost.cli.images import offer_image
 from roost.cli.report import report
 from roost.cli.state import RELEASES
 from roost.client.connection import Wire, image_reference, read
+from roost.client.images import offer_image
 from roost.client.retained import all_rounds, model_index, online_proplets
 from roost.client_wasm import guest_digest, guest_path, released_guests
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, CoordinatorState

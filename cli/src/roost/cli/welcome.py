@@ -10,11 +10,10 @@ from pathlib import Path
 from roost.chassis.settings import BrokerSettings
 from roost.cli.broker import BrokerPlan
 from roost.cli.state import StateDir
+from roost.client.demo import HYPERPARAMS
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 from roost.protocol.round.topics import MODEL, ROUND_COMPLETE, ROUND_START, ROUND_STATE
 from roost.site.phones import Invited
-
-MLP_HYPERPARAMS: Mapping[str, object] = {"epochs": 3, "lr": 0.05, "batch_size": 10, "momentum": 0.9}
 
 
 def own_name() -> str:
@@ -36,7 +35,7 @@ def round_message(
         "model_uri": model,
         "task_wasm_image": image,
         "participants": list(participants),
-        "hyperparams": dict(MLP_HYPERPARAMS),
+        "hyperparams": dict(HYPERPARAMS),
         "k_of_n": len(participants),
         "timeout_s": 120,
     }

@@ -8,10 +8,10 @@ from pathlib import Path
 import click
 from pydantic import ValidationError
 from roost.cli import success
-from roost.cli.commands.image import check_module
 from roost.cli.errors import UsageProblem
 from roost.cli.field_options import Row, field_options, in_parts
 from roost.cli.options import Call, local, pairs, together
+from roost.client.images import check_module
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, run_guest
 from roost.protocol.task.request import Limits
 from roost.protocol.task.state import TaskStatus

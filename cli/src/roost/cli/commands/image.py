@@ -7,24 +7,20 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.chassis.blobs import file_sha256
-from roost.chassis.files import replacing
 from roost.cli.commands import signing
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.image_views import COLUMNS, image_rows, module_row, tag_rows
-from roost.cli.images import MAX_MB, ImageFinder, Reach, bundle_of, offer_image, spoken
+from roost.cli.images import MAX_MB, ImageFinder, Reach, spoken
 from roost.cli.options import Call, output_option, remote
 from roost.cli.output import saving
 from roost.cli.views import tell_if_cut
 from roost.client.connection import image_reference
+from roost.client.images import check_module, keep_image, offer_image
 from roost.images.errors import ImageRefused
 from roost.images.push import ACTIONS, push_image
 from roost.images.reference import SCHEME, parse
 from roost.images.talk import Talk
 from roost.images.wasm import read_module
-
-_MODULE_MAGIC = b"\0asm\x01\0\0\0"
-_COMPONENT_MAGIC = b"\0asm\x0d\0\x01\0"
 
 
 @click.group(name="image")
@@ -81,7 +77,7 @@ def push(call: Call, reach: Reach, app: Path, target: str | None) -> None:
     if target is not None:
         reference = _push_oci(app, target, reach)
     else:
-        kept = _keep(app, call.state.images)
+        kept = keep_image(app, call.state.images, signing.keep_signature)
         with call.wire() as wire:
             reference = image_reference(offer_image(wire, kept).sha256)
     call.out.result({"image": reference, "file": str(app), "size": app.stat().st_size}, reference)
@@ -164,39 +160,6 @@ def _told(name: str, value: object) -> str:
     if isinstance(value, bool):
         value = "yes" if value else "no"
     return f"{name}: {'-' if value is None else value}"
-
-
-def check_module(app: Path) -> None:
-    """Refuse what cannot be a guest.
-
-    Raises:
-        UsageProblem: it is no core Wasm module.
-    """
-    try:
-        with app.open("rb") as file:
-            head = file.read(len(_MODULE_MAGIC))
-    except OSError as problem:
-        raise UsageProblem(f"cannot read {app}: {problem.strerror}") from problem
-    if head == _COMPONENT_MAGIC:
-        raise UsageProblem(
-            f"{app} is a Wasm component; proplets run core modules: build it for wasm32-wasi "
-            "(preview 1)"
-        )
-    if head != _MODULE_MAGIC:
-        raise UsageProblem(f"{app} is not a Wasm module: compile it for wasm32-wasi first")
-
-
-def _keep(app: Path, folder: Path) -> Path:
-    """Copy a program, and the bundle of its signatures, to where `roost up` finds it."""
-    folder.mkdir(parents=True, exist_ok=True)
-    digest = file_sha256(app)
-    same = next(iter(folder.glob(f"*-{digest[:12]}.wasm")), None)
-    kept = same or folder / f"{app.stem}-{digest[:12]}.wasm"
-    signing.keep_signature(app, bundle_of(kept))
-    if not kept.exists():
-        with app.open("rb") as content, replacing(kept) as out:
-            shutil.copyfileobj(content, out)
-    return kept
 
 
 signing.add_to(group, registries)

@@ -12,7 +12,7 @@ from roost.cli.orders import merge
 from roost.cli.output import saving
 from roost.cli.progress import evaluation_text, metrics_text
 from roost.cli.table_options import answers_from, reading_options, table_problems
-from roost.cli.tables import DEFAULT_HIDDEN, parse_hidden, publish_for_tables
+from roost.cli.tables import DEFAULT_HIDDEN, parse_hidden
 from roost.cli.views import Row
 from roost.client.answering import Newest
 from roost.client.architectures import MAX_WIDTH
@@ -27,6 +27,7 @@ from roost.client.models import (
 from roost.client.predicting import predict_rows
 from roost.client.retained import model_index
 from roost.client.table import dump
+from roost.client.table_models import Survey, publish_for_tables
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_NAME_PATTERN, ModelIndex
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import MODEL
@@ -111,9 +112,8 @@ def init(
             raise UsageProblem("--data makes a model of its own: leave out --arch and --layers")
         with call.wire() as wire:
             names = merge(None, {"participants": participants}).get("participants")
-            version = publish_for_tables(
-                call, wire, name, mount, names, parse_hidden(hidden), seed
-            )[0]
+            survey = Survey(wire, call.timeout_s, call.out.note)
+            version = publish_for_tables(survey, name, mount, names, parse_hidden(hidden), seed)[0]
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
     )

@@ -12,17 +12,10 @@ import click
 from roost.chassis.files import write_whole
 from roost.cli import success
 from roost.cli.errors import CliError, UsageProblem
-from roost.cli.images import (
-    Found,
-    ImageFinder,
-    Reach,
-    blob_signatures,
-    bundle_of,
-    publish_bundle,
-    spoken,
-)
+from roost.cli.images import Found, ImageFinder, Reach, blob_signatures, spoken
 from roost.cli.options import Call, local, remote
 from roost.client.connection import OPERATOR
+from roost.client.images import bundle_of, publish_bundle
 from roost.images.push import ACTIONS, push_signature
 from roost.images.reference import SCHEME, blob_of, parse
 from roost.images.signature import (

@@ -21,7 +21,6 @@ from urllib.parse import quote
 
 import click
 from roost.chassis.program import GivenTask, given_tasks
-from roost.cli.tables import ask_columns
 from roost.cli.upstream.closed_rounds import end_closed
 from roost.cli.upstream.last_update import ABOVE, FROM_ABOVE, LastUpdate
 from roost.cli.upstream.short_update import shorten
@@ -34,6 +33,7 @@ from roost.client.models import line_of, publish_next
 from roost.client.retained import model_index, online_proplets
 from roost.client.rounds import Policy, policy_fields
 from roost.client.site import Roost
+from roost.client.table_models import ask_columns
 from roost.protocol.round.label import without_label
 from roost.protocol.round.means import SPREAD, WORST_TENTH
 from roost.protocol.round.messages import (
