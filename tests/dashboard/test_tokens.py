@@ -43,7 +43,7 @@ def test_a_browser_exchanges_its_token_for_a_cookie() -> None:
     wrong = desk.call("POST", "/api/v1/session", json={"token": "x"})
     assert (wrong.status_code, "set-cookie" in wrong.headers) == (401, False)
     answer = desk.call("POST", "/api/v1/session", json={"token": TOKENS.viewer})
-    assert answer.json() == {"may_order": False}
+    assert answer.json() == {"role": "viewer", "may_order": False}
     said = answer.headers["set-cookie"].lower()
     assert "httponly" in said
     assert "samesite=strict" in said

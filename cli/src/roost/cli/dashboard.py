@@ -4,13 +4,18 @@ The port is opened here and handed on, so that no other program takes it while t
 or is restarted.
 """
 
+import json
 import os
 import socket
+from collections.abc import Sequence
 from dataclasses import dataclass
+from ipaddress import ip_address
 from typing import Final
 
 from roost.cli.errors import NoBroker, UsageProblem
 from roost.cli.ports import holder_of
+from roost.cli.state import StateDir
+from roost.site.settings import bracketed, own_addresses
 
 #: Its name as a service.
 DASHBOARD: Final = "dashboard"
@@ -21,6 +26,8 @@ _HOST = "ROOST_DASHBOARD_HOST"
 _FIRST = 8080
 _TRIES = 100
 _MOST = 65535
+#: No browser opens the address that stands for all.
+_LOOPBACK = {"0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}  # noqa: S104 - is not listened on
 
 
 @dataclass(frozen=True)
@@ -40,6 +47,32 @@ class Door:
         """What the dashboard must be told."""
         port = self.listening.getsockname()[1]  # the environment may say otherwise, even `off`
         return {"ROOST_DASHBOARD_SOCKET": str(self.listening.fileno()), _PORT: str(port)}
+
+    def lines(self, state: StateDir) -> list[str]:
+        """Say where the page is, and what other machines need to open it."""
+        host, port = self.listening.getsockname()[:2]
+        here = f"See and steer it in a browser: {self.url}"
+        address = ip_address(host.partition("%")[0])
+        if address.is_loopback:
+            return [here]
+        others = own_addresses(host)[:1] if address.is_unspecified else ()
+        orders, looks = (
+            state.service(DASHBOARD) / f"{who}-token" for who in ("operator", "viewer")
+        )
+        return [
+            here,
+            *(f"From other machines: http://{bracketed(each)}:{port}" for each in others),
+            f"It asks for a token: that in {orders} lets order, that in {looks} lets look.",
+        ]
+
+
+def folders(state: StateDir, proplets: Sequence[str]) -> dict[str, str]:
+    """Settings that tell the dashboard where this machine keeps data and programs."""
+    data = {name: str(state.proplet(name) / "data") for name in proplets}
+    return {
+        "ROOST_DASHBOARD_DEVICES": json.dumps(data),
+        "ROOST_DASHBOARD_IMAGES": str(state.images),
+    }
 
 
 def open_door(said: str | None = None) -> Door | None:
@@ -70,7 +103,7 @@ def open_door(said: str | None = None) -> Door | None:
             f"port {wanted}, for the dashboard, is {taken}; leave --dashboard-port and {_PORT} out "
             f"to take a free one, or say {OFF}"
         )
-    shown = f"[{host}]" if ":" in host else host
+    shown = bracketed(_LOOPBACK.get(host, host))
     return Door(found, f"http://{shown}:{found.getsockname()[1]}")
 
 

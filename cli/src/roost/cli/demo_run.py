@@ -22,7 +22,8 @@ from roost.cli.state import StateDir
 from roost.cli.welcome import first_steps, own_name
 from roost.client.architectures import accuracy
 from roost.client.connection import Wire, all_kept
-from roost.client.digits import HYPERPARAMS, LAYERS, Split
+from roost.client.demo import HYPERPARAMS, LAYERS, SEED
+from roost.client.digits import Split
 from roost.client.finding import is_open
 from roost.client.ids import fresh_id
 from roost.client.models import find_version, fresh_model, publish_first
@@ -38,7 +39,6 @@ from roost.protocol.round.topics import ROUND_COMPLETE
 
 TARGET = 0.95
 PROPLETS = 5
-SEED = 0
 _ID = "demo-v"
 _ROUND_S = 120.0
 _FETCH_S = 20.0

@@ -7,6 +7,7 @@ https://doi.org/10.24432/C50P49, CC BY 4.0, in the form in which scikit-learn sh
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -108,6 +109,22 @@ def _draw_owners(
         for part, own in enumerate(np.split(rows, cuts.round().astype(np.int64))):
             owners[own] = part
     return owners
+
+
+def are_in(folders: Iterable[Path]) -> bool:
+    """Tell whether each of these folders holds some of the digits, and nothing else."""
+    whole = load_digits()
+    known = {(x.tobytes(), int(y)) for x, y in zip(whole.x, whole.y, strict=True)}
+    for folder in folders:
+        try:
+            if {each.name for each in folder.iterdir()} != {"x.npy", "y.npy"}:
+                return False
+            xs, ys = (np.load(folder / name, mmap_mode="r") for name in ("x.npy", "y.npy"))
+            if not all((x.tobytes(), int(y)) in known for x, y in zip(xs, ys, strict=True)):
+                return False
+        except (OSError, ValueError, TypeError, EOFError):
+            return False
+    return True
 
 
 def write_xy(folder: Path, samples: Split) -> None:

@@ -6,6 +6,7 @@ from typing import Final
 from roost.chassis.service import Context, Every, Wiring, load_settings, serve
 from roost.client.connection import reply_name
 from roost.client.read_model import Site
+from roost.dashboard.adapters.machine import Machine
 from roost.dashboard.adapters.server import WebServer, is_local, names_of, open_socket
 from roost.dashboard.adapters.tokens import Tokens
 from roost.dashboard.adapters.watch import Watch
@@ -30,6 +31,9 @@ def build(settings: DashboardSettings, context: Context) -> Wiring:
         names_of(listening) if is_open else None,
         None if is_open else Tokens.of(settings.state_dir),
         settings.dashboard_site,
+        Machine(
+            settings.dashboard_devices, settings.dashboard_images or settings.state_dir / "images"
+        ),
     )
     return Wiring(
         core=IdleCore(),

@@ -22,6 +22,16 @@ class DashboardSettings(ServiceSettings):
         default=None,
         description="folder of a broker that boards reach, to invite them; default: it cannot",
     )
+    dashboard_devices: dict[str, Path] = Field(
+        default={},
+        description="data folders of the devices that this machine plays, as a JSON object by "
+        "name: the page can give data to these alone",
+    )
+    dashboard_images: Path | None = Field(
+        default=None,
+        description="folder of Wasm programs that can be run by name; default: images in the state "
+        "folder",
+    )
     dashboard_socket: int | None = Field(
         default=None,
         ge=3,

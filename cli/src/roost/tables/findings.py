@@ -1,7 +1,12 @@
 """What is told of a table: what was done by itself, and what only its owner can answer."""
 
+import re
+from ast import literal_eval
 from collections.abc import Sequence
 from dataclasses import dataclass
+
+#: An option, and its value in Python's quotes or as one word.
+_OPTION = re.compile(r"""--([a-z-]+)(?: (?:('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|(?!--)(\S+)))?""")
 
 
 class TableProblem(Exception):  # noqa: N818 - as its messages begin
@@ -38,6 +43,16 @@ class Question:
 
     def __str__(self) -> str:
         return f"{self.text}; answer with {' or '.join(self.options)}"
+
+    def answers(self) -> list[list[tuple[str, str | None]]]:
+        """Return each answer as names of options with their values; None for one without."""
+        return [
+            [
+                (name, literal_eval(quoted) if quoted else word or None)
+                for name, quoted, word in _OPTION.findall(each)
+            ]
+            for each in self.options
+        ]
 
 
 class OpenQuestions(TableProblem):

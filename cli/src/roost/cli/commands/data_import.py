@@ -1,6 +1,5 @@
 """`roost data import`: somebody's table as private data of a proplet."""
 
-import datetime as dt
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -11,13 +10,9 @@ from roost.cli.digits_data import MOUNT
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
 from roost.cli.table_options import answers_from, reading_options, table_problems
+from roost.client.column_values import counts_text, values_text
 from roost.client.ids import require_id
-from roost.client.table import rounded
 from roost.tables import Column, Imported, Predict, import_table
-
-_SHOWN = 8
-_HALF_A_SECOND = 1 / 120
-
 
 replace_option = click.option("--replace", is_flag=True, help="Overwrite existing data.")
 
@@ -151,37 +146,18 @@ def _report(call: Call, done: Imported, where: dict[str, object]) -> None:
 
 def _columns(done: Imported) -> Iterator[dict[str, object]]:
     for column in done.features:
-        yield {"column": column.name, "holds": _kind(column), "values": _values(column)}
+        yield {"column": column.name, "holds": _kind(column), "values": values_text(column)}
     label = done.label
-    values = _counts({name: count for name, (_, count) in label.classes.items()})
-    yield {"column": label.column.name, "holds": "label", "values": values or _values(label.column)}
+    values = counts_text({name: count for name, (_, count) in label.classes.items()})
+    yield {
+        "column": label.column.name,
+        "holds": "label",
+        "values": values or values_text(label.column),
+    }
 
 
 def _kind(column: Column) -> str:
     return f"{column.kind}, {column.unit}" if column.unit else column.kind
-
-
-def _values(column: Column) -> str:
-    if column.kind == "words":
-        return _counts(column.words)
-    if column.kind == "yes/no":
-        return _counts({"yes": int(column.total), "no": column.count - int(column.total)})
-    return " to ".join(_value(column, value) for value in (column.least, column.most))
-
-
-def _value(column: Column, value: float) -> str:
-    if column.kind == "date":
-        return str(dt.date(1970, 1, 1) + dt.timedelta(value))
-    if column.kind == "time":
-        return f"{int(value)}:{int(value % 1 * 60 + _HALF_A_SECOND):02}"
-    return rounded(value, 6)
-
-
-def _counts(words: Mapping[str, int]) -> str:
-    # A word that another one stands for has no rows of its own.
-    told = [f"{word} ({count})" for word, count in words.items() if count]
-    more = f", … {len(told) - _SHOWN} more" if len(told) > _SHOWN else ""
-    return ", ".join(told[:_SHOWN]) + more
 
 
 def _tell_if_unknown(call: Call, proplet: str) -> None:

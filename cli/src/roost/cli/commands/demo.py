@@ -4,8 +4,9 @@ import os
 import sys
 
 import click
-from roost.cli.demo_run import ROUNDS, run_demo
+from roost.cli.demo_run import run_demo
 from roost.cli.options import Call, local
+from roost.client.demo import ROUNDS
 
 
 @click.command("demo")

@@ -5,7 +5,7 @@ from typing import Final
 
 from fastapi import APIRouter, Response
 from pydantic import BaseModel, Field
-from roost.dashboard.adapters.ordering import refusals
+from roost.dashboard.adapters.refusals import refusals
 from roost.dashboard.adapters.watch import Watched
 
 _TYPES: Final = {"json": "application/json", "safetensors": "application/octet-stream"}

@@ -9,12 +9,10 @@ from http import HTTPStatus
 from typing import Final
 
 from roost.dashboard.adapters.problems import problem
-from roost.wire.blob import INLINE_LIMIT
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 _SAFE: Final = ("GET", "HEAD")
-_JSON: Final = "application/json"
 ALWAYS: Final = {
     "Content-Security-Policy": "default-src 'self'; img-src 'self' data:; "
     "style-src 'self' 'unsafe-inline'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
@@ -62,14 +60,6 @@ class OwnSiteOnly:
         is_own = origin is None or origin.partition("://")[2].lower() == host
         if not is_own or (headers.get("sec-fetch-site") == "cross-site" and _asks_data(scope)):
             return HTTPStatus.FORBIDDEN, "requests from pages of other sites are refused"
-        sent = headers.get("content-type", "").partition(";")[0].strip().lower()
-        if scope["method"] not in _SAFE and sent != _JSON:
-            # A form of another site could send anything else.
-            return HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"send JSON, as Content-Type {_JSON}"
-        length = headers.get("content-length", "0")
-        if not length.isdecimal() or int(length[:20]) > INLINE_LIMIT:
-            said = f"an order has {INLINE_LIMIT} bytes at most: offer large inputs as blobs"
-            return HTTPStatus.REQUEST_ENTITY_TOO_LARGE, said
         return None
 
 

@@ -5,7 +5,7 @@ from typing import Literal
 
 from fastapi import APIRouter, Request
 from pydantic import BaseModel, Field
-from roost.dashboard.adapters.ordering import refusals
+from roost.dashboard.adapters.refusals import refusals
 from roost.dashboard.adapters.watch import Watched
 from roost.wire.ids import Id
 

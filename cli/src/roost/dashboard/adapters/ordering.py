@@ -1,40 +1,26 @@
 """What can be ordered: the messages that the `roost` command sends, with the same refusals."""
 
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager
-from http import HTTPStatus
-from typing import Annotated, Any, Final
+import re
+from typing import Any
 
-from fastapi import APIRouter, Body, HTTPException, Response
+from fastapi import APIRouter, Response
 from pydantic import BaseModel, Field
-from roost.client.errors import NoBroker, NotFound, RoostError, UsageProblem, WaitedTooLong
+from roost.client.connection import Wire
+from roost.client.errors import UsageProblem
+from roost.client.ids import require_id
 from roost.client.read_model import Kind
 from roost.client.schedules import pause_schedule, schedule_state
 from roost.client.tasks import run_schedule
-from roost.dashboard.adapters.reading import JSON, as_json
-from roost.dashboard.adapters.watch import Watch, Watched
+from roost.dashboard.adapters.answers import Wait, one, started
+from roost.dashboard.adapters.refusals import ANSWER_S, refusals
+from roost.dashboard.adapters.watch import Watched
+from roost.dashboard.core.described import JSON
 from roost.dashboard.core.items import ExperimentItem, ScheduleItem, TaskItem, WholeRound
-from roost.protocol.round.messages import ExperimentStart, ModelVersion, RoundStart
-from roost.protocol.task.request import TaskRequest
+from roost.dashboard.core.orders import ExperimentOrder, RoundOrder, TaskOrder
+from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.task.schedule import PauseSchedule
-from roost.wire.message import Message
 
-STATUS: Final = {
-    NotFound: HTTPStatus.NOT_FOUND,
-    UsageProblem: HTTPStatus.UNPROCESSABLE_ENTITY,
-    NoBroker: HTTPStatus.SERVICE_UNAVAILABLE,
-    WaitedTooLong: HTTPStatus.GATEWAY_TIMEOUT,
-}
-"""What the library's errors are over HTTP; all others are conflicts with what there is."""
-
-_ORDERS: Final = (RoundStart, ExperimentStart, TaskRequest)
-_ANSWER_S: Final = 30.0
-_REF: Final = "#/components/schemas/{model}"
-_WAITING: Final = threading.BoundedSemaphore(16)
-"""Orders that wait hold a thread each, and some must be left for readers."""
-
-Fields = Annotated[dict[str, Any], Body()]
+Fields = dict[str, Any]
 
 router = APIRouter(tags=["Order"])
 
@@ -51,55 +37,20 @@ class Back(BaseModel):
     version: int = Field(ge=0)
 
 
+class StartedExperiment(ExperimentItem):
+    """An experiment, and what is worth telling of its start."""
+
+    notes: tuple[str, ...] = ()
+
+
 class New(BaseModel):
     """What the new task is called."""
 
     task_id: str | None = Field(default=None, description="null: chosen for you")
 
 
-@contextmanager
-def refusals(
-    places: threading.Semaphore = _WAITING, what: str = "orders wait for an answer"
-) -> Iterator[None]:
-    """Answer with the words of whoever refused.
-
-    Args:
-        places: How many may be at it at the same time.
-        what: What there is too much of once none is left.
-    """
-    if not places.acquire(blocking=False):
-        raise HTTPException(HTTPStatus.SERVICE_UNAVAILABLE, f"too many {what}; try again soon")
-    try:
-        yield
-    except RoostError as error:
-        status = STATUS.get(type(error), HTTPStatus.CONFLICT)
-        raise HTTPException(status, str(error)) from error
-    finally:
-        places.release()
-
-
-def parts() -> dict[str, Any]:
-    """Return the descriptions of what the messages' fields consist of, by name."""
-    schemas = [each.model_json_schema(ref_template=_REF) for each in _ORDERS]
-    return {name: part for each in schemas for name, part in each.get("$defs", {}).items()}
-
-
-def fields_of(message: type[Message]) -> dict[str, Any]:
-    """Return the description of a body: a message's fields, of which none must be there."""
-    schema = message.model_json_schema(ref_template=_REF)
-    schema.pop("required", None)
-    schema.pop("$defs", None)
-    return {"requestBody": {"required": True, "content": {JSON: {"schema": schema}}}}
-
-
-@router.post(
-    "/rounds",
-    status_code=201,
-    response_model=WholeRound,
-    summary="Start a round",
-    openapi_extra=fields_of(RoundStart),
-)
-def _start_round(watch: Watched, fields: Fields) -> Response:
+@router.post("/rounds", status_code=201, response_model=WholeRound, summary="Start a round")
+def _start_round(watch: Watched, order: RoundOrder, wait: Wait = 0) -> Response:
     """Answer once the coordinator has taken the order.
 
     What is left out is chosen as `roost round start` does: the newest version of `global_model`,
@@ -107,25 +58,39 @@ def _start_round(watch: Watched, fields: Fields) -> Response:
     there may be a `program`, the name of one that devices allow.
     """
     with refusals():
-        name = watch.sharing.roost().rounds.order(fields)
-    return _started(watch, Kind.ROUND, name)
+        name = watch.sharing.roost().rounds.order(order.fields)
+    return started(watch, Kind.ROUND, name, wait)
 
 
 @router.post(
-    "/experiments",
-    status_code=201,
-    response_model=ExperimentItem,
-    summary="Start an experiment",
-    openapi_extra=fields_of(ExperimentStart),
+    "/experiments", status_code=201, response_model=StartedExperiment, summary="Start an experiment"
 )
-def _start_experiment(watch: Watched, fields: Fields) -> Response:
+def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) -> Response:
     """Answer once the coordinator has taken the order.
 
-    What is left out is chosen as for a round.
+    What is left out is chosen as for a round. With `data` the devices are asked what columns their
+    tables have; `notes` in the answer say who is left out, and why.
     """
+    roost, notes = watch.sharing.roost(), list[str]()
     with refusals():
-        name = watch.sharing.roost().experiments.order(fields).experiment_id
-    return _started(watch, Kind.EXPERIMENT, name)
+        fields = order.fields
+        if order.data is not None:
+            with roost.wire() as wire:
+                fields = _for_tables(wire, order.data, fields, notes)
+        name = roost.experiments.order(fields).experiment_id
+    return started(watch, Kind.EXPERIMENT, name, wait, notes=notes)
+
+
+def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Fields:
+    from roost.client import orders, table_models  # noqa: PLC0415 - load NumPy
+
+    fields = orders.with_labels(wire, orders.naming_program(given))
+    model = fields.get("model_uri", data)
+    if "/" not in model and not re.fullmatch(MODEL_NAME_PATTERN, model):
+        raise UsageProblem(f"{model!r} cannot be a model's name: say another one as model_uri")
+    for each in fields.get("participants", ()):
+        require_id("proplet", each)
+    return table_models.for_tables(table_models.Survey(wire, ANSWER_S, notes.append), data, fields)
 
 
 @router.post(
@@ -137,23 +102,20 @@ def _stop(watch: Watched, experiment_id: str, why: Reason | None = None) -> Resp
     with refusals():
         reason = "stopped" if why is None else why.reason
         watch.sharing.roost().experiments(experiment_id).stop(reason)
-    return Response(as_json(watch, Kind.EXPERIMENT, experiment_id), media_type=JSON)
+    return one(watch, Kind.EXPERIMENT, experiment_id)
 
 
 @router.post(
-    "/tasks",
-    status_code=201,
-    response_model=TaskItem,
-    summary="Run a program on a proplet",
-    openapi_extra=fields_of(TaskRequest),
+    "/tasks", status_code=201, response_model=TaskItem, summary="Run a program on a proplet"
 )
-def _launch(watch: Watched, fields: Fields) -> Response:
+def _launch(watch: Watched, order: TaskOrder, wait: Wait = 0) -> Response:
     """Answer once the manager has taken the order. Only `image` must be there."""
     with refusals():
+        fields = order.fields
         if "image" not in fields:
             raise UsageProblem("name the image to run, such as blob:… or program:…")
         name = watch.sharing.roost().tasks.launch(**fields).task_id
-    return _started(watch, Kind.TASK, name)
+    return started(watch, Kind.TASK, name, wait)
 
 
 @router.post(
@@ -162,12 +124,12 @@ def _launch(watch: Watched, fields: Fields) -> Response:
     response_model=TaskItem,
     summary="Run a task once more, as a new one",
 )
-def _rerun(watch: Watched, task_id: str, new: New | None = None) -> Response:
+def _rerun(watch: Watched, task_id: str, new: New | None = None, wait: Wait = 0) -> Response:
     """Whoever launched it. The answer is the new task."""
     with refusals():
         new_id = None if new is None else new.task_id
         name = watch.sharing.roost().tasks.rerun(task_id, new_id).task_id
-    return _started(watch, Kind.TASK, name)
+    return started(watch, Kind.TASK, name, wait)
 
 
 @router.post("/tasks/{task_id}/cancel", response_model=TaskItem, summary="End a task")
@@ -175,7 +137,7 @@ def _cancel(watch: Watched, task_id: str, why: Reason | None = None) -> Response
     """Answer once it has ended."""
     with refusals():
         watch.sharing.roost().tasks.cancel(task_id, "cancelled" if why is None else why.reason)
-    return Response(as_json(watch, Kind.TASK, task_id), media_type=JSON)
+    return one(watch, Kind.TASK, task_id)
 
 
 @router.post(
@@ -185,8 +147,8 @@ def _cancel(watch: Watched, task_id: str, why: Reason | None = None) -> Response
 )
 def _pause(watch: Watched, name: str, order: PauseSchedule | None = None) -> Response:
     with refusals(), watch.sharing.roost().wire() as wire:
-        pause_schedule(wire, name, _ANSWER_S, pause=order is None or order.pause)
-    return Response(as_json(watch, Kind.SCHEDULE, name), media_type=JSON)
+        pause_schedule(wire, name, ANSWER_S, pause=order is None or order.pause)
+    return one(watch, Kind.SCHEDULE, name)
 
 
 @router.post(
@@ -195,12 +157,12 @@ def _pause(watch: Watched, name: str, order: PauseSchedule | None = None) -> Res
     response_model=TaskItem,
     summary="Run the task of a schedule now",
 )
-def _run_schedule(watch: Watched, name: str) -> Response:
+def _run_schedule(watch: Watched, name: str, wait: Wait = 0) -> Response:
     """The planned runs stay as they are. The answer is the new task."""
     with refusals(), watch.sharing.roost().wire() as wire:
         schedule_state(wire, name)
-        task = run_schedule(wire, name, _ANSWER_S)
-    return _started(watch, Kind.TASK, task.task_id)
+        task = run_schedule(wire, name, ANSWER_S)
+    return started(watch, Kind.TASK, task.task_id, wait)
 
 
 @router.post(
@@ -214,8 +176,3 @@ def _roll_back(watch: Watched, name: str, to: Back) -> Response:
     with refusals():
         version = watch.sharing.roost().models.roll_back(to.version, name)
     return Response(version.model_dump_json(), media_type=JSON)
-
-
-def _started(watch: Watch, kind: Kind, id_: str) -> Response:
-    headers = {"Location": f"/api/v1/{kind}s/{id_}"}
-    return Response(as_json(watch, kind, id_), HTTPStatus.CREATED, headers, JSON)

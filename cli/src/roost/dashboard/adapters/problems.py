@@ -1,21 +1,26 @@
 """Refusals and failures, as ``application/problem+json`` (RFC 9457)."""
 
+from collections.abc import Sequence
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from pydantic import BaseModel, Field
+from roost.dashboard.core.described import PROBLEM
+from roost.dashboard.core.questions import Question
+from roost.protocol.round.messages import MODEL_NAME_PATTERN
+from roost.wire.ids import ID_PATTERN
+from roost.wire.message import complaint
 from starlette.exceptions import HTTPException
 from starlette.responses import JSONResponse
 
-CONTENT_TYPE: Final = "application/problem+json"
 _IN_WORDS: Final = {
-    "json_invalid": "it is no JSON",
-    "string_pattern_mismatch": "use 1 to 64 letters, digits, dots, dashes and underscores, and "
-    "begin with a letter or a digit",
+    f"^{ID_PATTERN}$": "use 1 to 64 letters, digits, dots, dashes and underscores, and begin with "
+    "a letter or a digit",
+    f"^{MODEL_NAME_PATTERN}$": "use 1 to 32 letters, digits and dashes, with _ between words",
 }
-"""What is wrong with a field, by pydantic's name for it; others have good words already."""
+"""What is wrong with a field, by the pattern that it does not fit."""
 
 
 class Problem(BaseModel):
@@ -25,12 +30,39 @@ class Problem(BaseModel):
     title: str = Field(description="the status in words")
     status: int
     detail: str = Field(description="what is wrong, and what to do")
+    questions: list[Question] | None = Field(default=None, description="of a table: what is open")
+    taken: list[str] | None = Field(default=None, description="devices that have such data already")
+    command: str | None = Field(default=None, description="what a device's owner runs instead")
 
 
-def problem(status: int, detail: str, headers: dict[str, str] | None = None) -> JSONResponse:
+class Refusal(HTTPException):
+    """A problem that says more than its words.
+
+    Attributes:
+        more: Further fields of `Problem`.
+    """
+
+    def __init__(self, status: int, detail: str, **more: Any) -> None:
+        """Refuse a request."""
+        super().__init__(status, detail)
+        self.more = more
+
+
+def problem(
+    status: int, detail: str, headers: dict[str, str] | None = None, **more: Any
+) -> JSONResponse:
     """Return a problem as a response."""
-    said = Problem(title=HTTPStatus(status).phrase, status=status, detail=detail)
-    return JSONResponse(said.model_dump(), status, headers, CONTENT_TYPE)
+    said = Problem(title=HTTPStatus(status).phrase, status=status, detail=detail, **more)
+    return JSONResponse(said.model_dump(exclude_none=True), status, headers, PROBLEM)
+
+
+def _complaint(error: Any) -> str:
+    pattern = error.get("ctx", {}).get("pattern")
+    return _IN_WORDS.get(pattern) or complaint(error)
+
+
+def _where(location: Sequence[str | int]) -> str:
+    return ".".join(map(str, location[1:])) or "the body"
 
 
 def tell_problems(app: FastAPI) -> None:
@@ -43,7 +75,8 @@ def tell_problems(app: FastAPI) -> None:
             said = (
                 f"{request.method} {request.url.path} does nothing; /api/ describes what there is"
             )
-        return problem(error.status_code, said, dict(error.headers or {}))
+        more = error.more if isinstance(error, Refusal) else {}
+        return problem(error.status_code, said, dict(error.headers or {}), **more)
 
     @app.exception_handler(Exception)
     def _failed(_request: Request, _error: Exception) -> JSONResponse:
@@ -52,9 +85,5 @@ def tell_problems(app: FastAPI) -> None:
 
     @app.exception_handler(RequestValidationError)
     def _invalid(_request: Request, error: RequestValidationError) -> JSONResponse:
-        said = "; ".join(
-            f"{'.'.join(str(part) for part in each['loc'][1:] if part != 0) or 'the body'}: "
-            f"{_IN_WORDS.get(each['type'], each['msg'])}"
-            for each in error.errors()
-        )
+        said = "; ".join(f"{_where(each['loc'])}: {_complaint(each)}" for each in error.errors())
         return problem(HTTPStatus.UNPROCESSABLE_ENTITY, said)

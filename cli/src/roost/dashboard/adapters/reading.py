@@ -5,9 +5,11 @@ from typing import Annotated, Final
 from fastapi import APIRouter, HTTPException, Query, Response
 from pydantic import BaseModel, Field
 from roost.client.read_model import Kind
+from roost.dashboard.adapters.answers import Wait, one, unknown
 from roost.dashboard.adapters.watch import Watch, Watched
 from roost.dashboard.core import now
 from roost.dashboard.core.curve import POINTS, Curve, curve, curve_of_model
+from roost.dashboard.core.described import JSON
 from roost.dashboard.core.items import (
     ExperimentItem,
     Item,
@@ -28,7 +30,6 @@ MOST: Final = 1000
 DEFAULT: Final = 100
 LEFT_OUT: Final = frozenset(WholeRound.model_fields) - frozenset(RoundItem.model_fields)
 """What only a single thing shows: it grows with the number of participants."""
-JSON: Final = "application/json"
 
 Points = Annotated[int, Query(ge=1, le=10_000, description="how many at most; more are thinned")]
 Status = Annotated[str, Field(description="only what stands so; several with commas")]
@@ -134,7 +135,7 @@ def _proplets(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Response:
 
 @router.get("/proplets/{name}", response_model=PropletItem, summary="One device")
 def _proplet(watch: Watched, name: str) -> Response:
-    return _one(watch, Kind.PROPLET, name)
+    return one(watch, Kind.PROPLET, name)
 
 
 @router.get("/tasks", response_model=Tasks, summary="Tasks, the newest first")
@@ -143,8 +144,8 @@ def _tasks(watch: Watched, asked: Annotated[_OfTasks, Query()]) -> Response:
 
 
 @router.get("/tasks/{task_id}", response_model=TaskItem, summary="One task")
-def _task(watch: Watched, task_id: str) -> Response:
-    return _one(watch, Kind.TASK, task_id)
+def _task(watch: Watched, task_id: str, wait: Wait = 0) -> Response:
+    return one(watch, Kind.TASK, task_id, wait)
 
 
 @router.get("/schedules", response_model=Schedules, summary="Tasks by the clock, by name")
@@ -154,7 +155,7 @@ def _schedules(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Response
 
 @router.get("/schedules/{name}", response_model=ScheduleItem, summary="One schedule")
 def _schedule(watch: Watched, name: str) -> Response:
-    return _one(watch, Kind.SCHEDULE, name)
+    return one(watch, Kind.SCHEDULE, name)
 
 
 @router.get("/rounds", response_model=Rounds, summary="Rounds, the newest first")
@@ -163,8 +164,8 @@ def _rounds(watch: Watched, asked: Annotated[_OfRounds, Query()]) -> Response:
 
 
 @router.get("/rounds/{round_id}", response_model=WholeRound, summary="One round")
-def _round(watch: Watched, round_id: str) -> Response:
-    return _one(watch, Kind.ROUND, round_id)
+def _round(watch: Watched, round_id: str, wait: Wait = 0) -> Response:
+    return one(watch, Kind.ROUND, round_id, wait)
 
 
 @router.get(
@@ -174,7 +175,7 @@ def _timeline(watch: Watched, round_id: str) -> Response:
     with watch.reading() as site:
         found = timeline(site, round_id)
     if found is None:
-        raise _unknown(Kind.ROUND, round_id)
+        raise unknown(Kind.ROUND, round_id)
     return Response(found.model_dump_json(by_alias=True), media_type=JSON)
 
 
@@ -184,8 +185,8 @@ def _experiments(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Respon
 
 
 @router.get("/experiments/{experiment_id}", response_model=ExperimentItem, summary="One experiment")
-def _experiment(watch: Watched, experiment_id: str) -> Response:
-    return _one(watch, Kind.EXPERIMENT, experiment_id)
+def _experiment(watch: Watched, experiment_id: str, wait: Wait = 0) -> Response:
+    return one(watch, Kind.EXPERIMENT, experiment_id, wait)
 
 
 @router.get(
@@ -194,7 +195,7 @@ def _experiment(watch: Watched, experiment_id: str) -> Response:
 def _curve(watch: Watched, experiment_id: str, points: Points = POINTS) -> Response:
     with watch.reading() as site:
         if experiment_id not in site.lines(Kind.EXPERIMENT):
-            raise _unknown(Kind.EXPERIMENT, experiment_id)
+            raise unknown(Kind.EXPERIMENT, experiment_id)
         found = curve(site, experiment_id, points)
     return Response(found.model_dump_json(), media_type=JSON)
 
@@ -206,7 +207,7 @@ def _models(watch: Watched, asked: Annotated[_OfModels, Query()]) -> Response:
 
 @router.get("/models/{name}", response_model=ModelItem, summary="One model")
 def _model(watch: Watched, name: str) -> Response:
-    return _one(watch, Kind.MODEL, name)
+    return one(watch, Kind.MODEL, name)
 
 
 @router.get("/models/{name}/curve", response_model=Curve, summary="How its versions got better")
@@ -214,7 +215,7 @@ def _curve_of_model(watch: Watched, name: str, points: Points = POINTS) -> Respo
     """Whoever started the rounds that made them: experiments, or somebody a single round."""
     with watch.reading() as site:
         if name not in site.lines(Kind.MODEL):
-            raise _unknown(Kind.MODEL, name)
+            raise unknown(Kind.MODEL, name)
         found = curve_of_model(site, name, points)
     return Response(found.model_dump_json(), media_type=JSON)
 
@@ -229,24 +230,3 @@ def _listed(watch: Watch, kind: Kind, asked: _Asked) -> Response:
     rows = ",".join(as_row(each) for each in items if each is not None)
     tail = _Listed(total=found.total, next=found.next).model_dump_json()
     return Response(f'{{"items":[{rows}],{tail[1:]}', media_type=JSON)
-
-
-def _one(watch: Watch, kind: Kind, id_: str) -> Response:
-    return Response(as_json(watch, kind, id_), media_type=JSON)
-
-
-def as_json(watch: Watch, kind: Kind, id_: str) -> str:
-    """Return a thing with all that is known of it.
-
-    Raises:
-        HTTPException: there is none of this id.
-    """
-    with watch.reading() as site:
-        found = item(site, kind, id_)
-    if found is None:
-        raise _unknown(kind, id_)
-    return found.model_dump_json()
-
-
-def _unknown(kind: Kind, id_: str) -> HTTPException:
-    return HTTPException(404, f"nothing is known of {kind} {id_}; /api/v1/{kind}s lists the others")

@@ -7,13 +7,14 @@ histories and logs.
 
 import hashlib
 import hmac
+import re
 import secrets
 from dataclasses import dataclass
 from enum import IntEnum
 from http import HTTPStatus
 from http.cookies import CookieError, SimpleCookie
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from fastapi import APIRouter, Body, HTTPException, Request, Response
 from pydantic import BaseModel, Field
@@ -28,6 +29,9 @@ _KEPT_S: Final = 30 * 86_400
 _SAFE: Final = ("GET", "HEAD")
 _FILES: Final = ("viewer-token", "operator-token")
 _BEARER: Final = "bearer "
+_ROLE: Final = "roost.role"
+_ASKS_MODEL: Final = re.compile(r"/api/v1/models/[^/]+/versions/[^/]+/predict")
+_ASKS_DEVICE: Final = re.compile(r"/api/v1/tasks/[^/]+/output")
 
 
 class Role(IntEnum):
@@ -88,8 +92,12 @@ class WithTokenOnly:
         """Answer, or say what is missing."""
         answer = self._app
         path = scope.get("path", "")
-        if scope["type"] == "http" and path.startswith("/api/") and path != SESSION:
-            role = self._role(Headers(scope=scope))
+        if (
+            scope["type"] == "http"
+            and path.startswith("/api/")
+            and (scope["method"], path) != ("POST", SESSION)
+        ):
+            role = scope[_ROLE] = self._role(Headers(scope=scope))
             if role is None:
                 answer = problem(
                     HTTPStatus.UNAUTHORIZED,
@@ -97,7 +105,7 @@ class WithTokenOnly:
                     "operator-token",
                     {"WWW-Authenticate": "Bearer"},
                 )
-            elif role is Role.VIEWER and scope["method"] not in _SAFE:
+            elif role is Role.VIEWER and _is_order(scope["method"], path):
                 answer = problem(HTTPStatus.FORBIDDEN, "this token may read, not order")
         await answer(scope, receive, send)
 
@@ -113,6 +121,16 @@ class WithTokenOnly:
         return self._tokens.role_by_cookie(cookies[COOKIE].value) if COOKIE in cookies else None
 
 
+def _is_order(method: str, path: str) -> bool:
+    """Tell whether a request has a service or a device do something.
+
+    Asking a model does not, though it has a body; taking an output has its device send it again.
+    """
+    if method in _SAFE:
+        return _ASKS_DEVICE.match(path) is not None
+    return _ASKS_MODEL.fullmatch(path) is None
+
+
 class Session(BaseModel):
     """What a browser logs in with."""
 
@@ -122,10 +140,23 @@ class Session(BaseModel):
 class Allowed(BaseModel):
     """What somebody may do."""
 
+    role: Literal["operator", "viewer"]
     may_order: bool
+
+    @classmethod
+    def of(cls, role: Role) -> "Allowed":
+        """Return what a role may do."""
+        may_order = role is Role.OPERATOR
+        return cls(role="operator" if may_order else "viewer", may_order=may_order)
 
 
 router = APIRouter(tags=["Log in"])
+
+
+@router.get("/session", summary="What this token may do")
+def _session(request: Request) -> Allowed:
+    """On a loopback address everybody is an operator."""
+    return Allowed.of(request.scope.get(_ROLE, Role.OPERATOR))
 
 
 @router.post("/session", summary="Exchange a token for a cookie")
@@ -133,7 +164,7 @@ def _log_in(request: Request, response: Response, session: Annotated[Session, Bo
     """For browsers. On a loopback address nobody needs it."""
     tokens: Tokens | None = request.app.state.tokens
     if tokens is None:
-        return Allowed(may_order=True)
+        return Allowed.of(Role.OPERATOR)
     role = tokens.role(session.token.strip())
     if role is None:
         raise HTTPException(HTTPStatus.UNAUTHORIZED, "there is no such token")
@@ -142,4 +173,4 @@ def _log_in(request: Request, response: Response, session: Annotated[Session, Bo
     response.set_cookie(
         COOKIE, cookie_of(token), _KEPT_S, httponly=True, samesite="strict", secure=is_secure
     )
-    return Allowed(may_order=role is Role.OPERATOR)
+    return Allowed.of(role)

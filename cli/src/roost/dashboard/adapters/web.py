@@ -1,23 +1,36 @@
 """The whole HTTP side: API, page, guards."""
 
 from collections.abc import Collection
+from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from fastapi import APIRouter, FastAPI
-from roost.dashboard.adapters import downloads, events, inviting, ordering, reading, tokens
+from fastapi import FastAPI
+from roost.dashboard.adapters import (
+    data,
+    downloads,
+    events,
+    inviting,
+    ordering,
+    reading,
+    samples,
+    tokens,
+)
+from roost.dashboard.adapters.as_described import DOCUMENT, PREFIX, AsDescribed
 from roost.dashboard.adapters.guards import OwnSiteOnly
+from roost.dashboard.adapters.machine import Machine
 from roost.dashboard.adapters.manual import manual
 from roost.dashboard.adapters.problems import Problem, tell_problems
 from roost.dashboard.adapters.tokens import Tokens, WithTokenOnly
 from roost.dashboard.adapters.watch import Watch
-from roost.wire.blob import INLINE_LIMIT
-from starlette.responses import HTMLResponse, Response
+from roost.dashboard.core.described import Paths
+from roost.dashboard.core.document import as_it_is
+from starlette.responses import HTMLResponse, JSONResponse, Response
 from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Scope
 
 PAGE: Final = Path(__file__).parents[1] / "page"
-_PREFIX: Final = "/api/v1"
+_PARTS: Final = (reading, events, ordering, data, samples, inviting, downloads, tokens)
 _NO_PAGE: Final = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Roost</title>
 <p>This Roost has no page, but an API: <a href="/api/v1/now">what runs now</a>.</p></html>"""
 
@@ -39,16 +52,27 @@ class _Page(StaticFiles):
         return response
 
 
-class _Documented(FastAPI):
-    """Knows the parts of the messages that orders are, too."""
+def _api() -> FastAPI:
+    app = FastAPI(
+        title="Roost",
+        version="1",
+        openapi_url=None,
+        generate_unique_id_function=lambda route: route.name.strip("_"),
+        telemetry={"tracing": False, "metrics": False, "logs": False},
+    )
+    for part in _PARTS:
+        app.include_router(part.router, prefix=PREFIX, responses={"default": {"model": Problem}})
+    return app
 
-    def openapi(self) -> dict[str, Any]:
-        """Return the document."""
-        is_new = self.openapi_schema is None
-        document = super().openapi()
-        if is_new:
-            document["components"]["schemas"].update(ordering.parts())
-        return document
+
+@cache
+def _document() -> dict[str, Any]:
+    return as_it_is(_api().openapi())
+
+
+@cache
+def _paths() -> Paths:
+    return Paths(_document())
 
 
 def application(
@@ -56,6 +80,7 @@ def application(
     names: Collection[str] | None,
     secret: Tokens | None = None,
     site: Path | None = None,
+    machine: Machine | None = None,
     page: Path = PAGE,
 ) -> ASGIApp:
     """Return what answers browsers and programs.
@@ -65,31 +90,25 @@ def application(
         names: What the dashboard may be called, as `host:port`; None: anything.
         secret: Who may read and order; None: everybody who reaches it.
         site: Folder of the broker, where boards are invited; None: they cannot be.
+        machine: Where data and programs go; None: nowhere.
         page: Folder of the built page.
     """
-    app = _Documented(
-        title="Roost",
-        version="1",
-        openapi_url=f"{_PREFIX}/openapi.json",
-        docs_url=None,
-        generate_unique_id_function=lambda route: route.name.strip("_"),
-        redoc_url=None,
-        max_body_size=INLINE_LIMIT,
-        telemetry={"tracing": False, "metrics": False, "logs": False},
-    )
+    app = _api()
     app.state.watch, app.state.tokens, app.state.site = watch, secret, site
+    app.state.machine = machine or Machine()
     tell_problems(app)
-    api = APIRouter(prefix=_PREFIX, responses={"default": {"model": Problem}})
-    for part in (reading, events, ordering, inviting, downloads, tokens):
-        api.include_router(part.router)
-    app.include_router(api)
+
+    @app.get(DOCUMENT, include_in_schema=False)
+    def _for_programs() -> JSONResponse:
+        return JSONResponse(_document())
 
     @app.get("/api/", include_in_schema=False)
-    def _manual() -> HTMLResponse:
-        return HTMLResponse(manual(app.openapi()))
+    def _for_people() -> HTMLResponse:
+        return HTMLResponse(manual(_document()))
 
     if (page / "index.html").exists():
         app.mount("/", _Page(directory=page, html=True))
     else:
         app.get("/", include_in_schema=False)(lambda: HTMLResponse(_NO_PAGE))
-    return OwnSiteOnly(app if secret is None else WithTokenOnly(app, secret), names)
+    held = AsDescribed(app, _paths)
+    return OwnSiteOnly(held if secret is None else WithTokenOnly(held, secret), names)

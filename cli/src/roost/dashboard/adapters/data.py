@@ -1,0 +1,305 @@
+"""Data for the devices that this machine plays. To others it does not travel."""
+
+import shlex
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from http import HTTPStatus
+from typing import Annotated, Any, Final, Literal
+from urllib.parse import urlencode
+
+from fastapi import APIRouter, Query
+from pydantic import BaseModel, Field
+from roost import tables
+from roost.client.column_values import counts_text, values_text
+from roost.client.read_model import Kind
+from roost.dashboard.adapters.machine import Here, Machine
+from roost.dashboard.adapters.problems import Refusal
+from roost.dashboard.adapters.uploads import Upload, file_of, id_of
+from roost.dashboard.adapters.watch import Watch, Watched
+from roost.dashboard.core.questions import Answer, Question, answer_text, as_query
+from roost.dashboard.core.suiting import experiment_for
+from roost.protocol.round.messages import ModelName
+from roost.tables.looking import Look, look_at
+
+TABLE_BYTES: Final = 100 << 20
+_BOARDS_DATA: Final = "/var/lib/roost/data"
+
+Name = Annotated[ModelName, Field(max_length=64)]
+"""Of data, and so of the model that learns from it."""
+
+router = APIRouter(tags=["Data"])
+
+
+class Reading(BaseModel):
+    """How a file is read: the options of `roost data import`. What is left out is found out."""
+
+    file: str = Field(default="table.csv", description="what the file is called")
+    label: str = Field(default="", description="the column that is to be predicted")
+    predict: tables.Predict | None = None
+    header: bool | None = Field(default=None, description="whether a line names the columns")
+    separator: Literal["comma", "semicolon", "tab", "bar", "space"] | None = None
+    decimal: Literal[".", ","] | None = None
+    dates: Literal["day", "month", "year"] | None = Field(
+        default=None, description="which is first"
+    )
+    encoding: str | None = Field(default=None, pattern=r"^[A-Za-z0-9_-]{1,32}$")
+    sheet: str | None = Field(default=None, description="of a workbook")
+    missing: list[str] = Field(default=[], description="texts that stand for no value")
+    others_missing: bool = Field(default=False, description="what is no number among numbers")
+    drop_marks: bool = Field(default=False, description="take 5.1 for 5.1 H")
+    limits: Literal["value", "missing", "words"] | None = Field(default=None, description="<0.01")
+    words: list[str] = Field(default=[], description="columns of words that look like numbers")
+    exact_words: bool = Field(default=False, description="tell Pear from pear")
+    leave_out: list[str] = Field(default=[], description="columns to learn nothing from")
+    keep_totals: bool = Field(default=False, description="a last row that is the others' sum")
+
+    @property
+    def answers(self) -> tables.Answers:
+        """What is said about the file."""
+        said = self.model_dump(
+            include=set(Reading.model_fields) - {"file", "predict", "keep_totals"}
+        )
+        sets = {name: frozenset(each) for name, each in said.items() if isinstance(each, list)}
+        return tables.Answers(**(said | sets))
+
+    def command(self, file: str, label: str | None, name: str) -> str:
+        """Return the line by which a board's owner does the same there."""
+        words = ["roost", "data", "import", f"./{file}" if file.startswith("-") else file]
+        words += ["--label", label or "COLUMN", "--mount", name, "--data", _BOARDS_DATA]
+        fields = set(Reading.model_fields) - {"file", "label"}
+        for field, said in self.model_dump(include=fields, exclude_defaults=True).items():
+            option = field.replace("_", "-")
+            if isinstance(said, bool):
+                words.append(f"--{option}" if said else f"--no-{option}")
+            else:
+                for each in said if isinstance(said, list) else [said]:
+                    words += [f"--{option}", each]
+        return shlex.join(words)
+
+
+class Giving(Reading):
+    """Who gets the rows of a file."""
+
+    label: str = Field(min_length=1, description="the column that is to be predicted")
+    proplets: str = Field(
+        default="",
+        description="devices with commas, among which the rows are dealt; left out: all that this "
+        "machine plays",
+    )
+    replace: bool = Field(default=False, description="overwrite data of this name")
+
+
+class DataItem(BaseModel):
+    """Data of one name."""
+
+    name: str
+    proplets: list[str] = Field(description="who has it")
+
+
+class Data(BaseModel):
+    """Which data there is, and who can be given more."""
+
+    items: list[DataItem]
+    local: list[str] = Field(description="the devices that this machine plays")
+    table_bytes: int = Field(description="how large a file may be")
+    command: str = Field(description="how the owner of any other device gives it data")
+
+
+class ColumnItem(BaseModel):
+    """A column of a table."""
+
+    name: str
+    kind: str = Field(description="number, yes/no, date, time, words, text or empty")
+    unit: str
+    values: str = Field(description="its words or its range; empty if it was not read")
+    missing: int = Field(description="rows without a value")
+    left_out: str | None = Field(description="why nothing is learned from it")
+    can_be_label: bool
+
+
+class Table(BaseModel):
+    """What a table would become."""
+
+    file: str
+    name: str = Field(description="a name for its data and its model that is not in use")
+    rows: int | None = Field(description="null: there are questions, or there is no label")
+    columns: list[ColumnItem]
+    label: str | None = Field(description="the one that was named, or else the likeliest")
+    predict: tables.Predict | None
+    questions: list[Question] = Field(description="what must be answered first")
+    notes: list[str] = Field(description="what is worth a look")
+    command: str = Field(description="what a board's owner runs there, since data does not travel")
+
+
+class Share(BaseModel):
+    """What a device got."""
+
+    proplet: str
+    rows: int
+
+
+class Given(BaseModel):
+    """What became of a table."""
+
+    name: str
+    label: str
+    predict: tables.Predict
+    proplets: list[Share]
+    notes: list[str]
+    experiment: dict[str, Any] = Field(description="an order for `POST /experiments` that suits it")
+
+
+@router.get("/data", summary="Which devices have which data")
+def _data(watch: Watched, machine: Here) -> Data:
+    return Data(
+        items=[DataItem(name=name, proplets=who) for name, who in _holders(watch, machine).items()],
+        local=list(machine.devices),
+        table_bytes=TABLE_BYTES,
+        command=Reading().command("FILE", None, "NAME"),
+    )
+
+
+@router.post("/tables", summary="Look at a table", openapi_extra=file_of(TABLE_BYTES))
+def _look(watch: Watched, machine: Here, said: Annotated[Reading, Query()], file: Upload) -> Table:
+    """The body is the file, of 100 MB at most. Nothing of it is kept."""
+    with _table_problems():
+        look = look_at(file, said.answers, predict=said.predict, keep_totals=said.keep_totals)
+    done, name = look.imported, _unused(watch, machine, id_of(file, "table"))
+    return Table(
+        file=file.name,
+        name=name,
+        rows=None if done is None else done.rows,
+        columns=list(_columns(look)),
+        label=look.label,
+        predict=None if done is None else _predict(done),
+        questions=[_question(each) for each in look.questions],
+        notes=[] if done is None else [note.text for note in done.notes],
+        command=said.command(file.name, look.label, name),
+    )
+
+
+@router.put(
+    "/data/{name}",
+    status_code=201,
+    summary="Give a table to devices that this machine plays",
+    openapi_extra=file_of(TABLE_BYTES),
+)
+def _give(machine: Here, name: Name, said: Annotated[Giving, Query()], file: Upload) -> Given:
+    """The body is the file, of 100 MB at most. Among several devices its rows are dealt at random.
+
+    For any other device the refusal has the `command` that its owner runs there.
+    """
+    from roost.client.dealing import deal_table  # noqa: PLC0415 - loads NumPy
+
+    named = [each.strip() for each in said.proplets.split(",") if each.strip()]
+    devices = played(machine, named, said.command(file.name, said.label, name))
+    whole = file.with_name(".whole")
+    with machine.giving, _table_problems():
+        if (taken := machine.having(name, devices)) and not said.replace:
+            have = f"{', '.join(taken)} already {'has' if len(taken) == 1 else 'have'}"
+            cure = "choose another name, or overwrite it (replace=true)"
+            raise Refusal(HTTPStatus.CONFLICT, f"{have} data called {name!r}: {cure}", taken=taken)
+        done = tables.import_table(
+            file,
+            whole,
+            said.label,
+            said.answers,
+            predict=said.predict,
+            keep_totals=said.keep_totals,
+        )
+        rows = machine.give(name, devices, lambda folders: deal_table(whole, folders))
+    left_out = [f"left out: {column}: {why}" for column, why in done.left_out.items()]
+    return Given(
+        name=name,
+        label=done.label.column.name,
+        predict=_predict(done),
+        proplets=[Share(proplet=each, rows=n) for each, n in zip(devices, rows, strict=True)],
+        notes=[*left_out, *(note.text for note in done.notes)],
+        experiment=experiment_for(name, devices, min(rows)),
+    )
+
+
+def played(machine: Machine, named: Sequence[str], command: str) -> list[str]:
+    """Return the devices that are to get data: those named, or all that this machine plays.
+
+    Raises:
+        Refusal: one is not among these, or there is none; it has the command for the owner.
+    """
+    others = [each for each in named if each not in machine.devices]
+    if others or not machine.devices:
+        raise Refusal(
+            HTTPStatus.CONFLICT,
+            f"this machine plays {'no ' + ', '.join(others) if others else 'no device'}, and data "
+            f"does not travel: on a device, its owner runs `{command}`",
+            command=command,
+        )
+    return list(dict.fromkeys(named or machine.devices))
+
+
+@contextmanager
+def _table_problems() -> Iterator[None]:
+    try:
+        yield
+    except tables.OpenQuestions as asked:
+        questions = [_question(each) for each in asked.questions]
+        told = "; ".join(
+            f"{each.text}: answer with {' or '.join(answer.query for answer in each.answers)}"
+            for each in questions
+        )
+        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, told, questions=questions) from asked
+    except tables.TableProblem as error:
+        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, str(error)) from error
+
+
+def _question(asked: tables.Question) -> Question:
+    answers = [
+        Answer(text=answer_text(each), query=urlencode(as_query(each))) for each in asked.answers()
+    ]
+    return Question(text=asked.text, answers=answers)
+
+
+def _predict(done: tables.Imported) -> tables.Predict:
+    return "classes" if done.label.classes else "number"
+
+
+def _columns(look: Look) -> Iterator[ColumnItem]:
+    done = look.imported
+    read = {} if done is None else {each.name: each for each in (*done.features, done.label.column)}
+    values = {name: values_text(each) for name, each in read.items() if each.count}
+    if done is not None and done.label.classes:
+        classes = {name: count for name, (_, count) in done.label.classes.items()}
+        values[done.label.column.name] = counts_text(classes)
+    left_out = {} if done is None else done.left_out
+    for at, seen in enumerate(look.columns, 1):
+        name = seen.name or f"column {at}"
+        column = read.get(name, seen)
+        yield ColumnItem(
+            name=name,
+            kind=column.kind,
+            unit=column.unit,
+            values=values.get(name, ""),
+            missing=column.missing,
+            left_out=left_out.get(seen.name or f"{name}, which has no name,"),
+            can_be_label=name in look.candidates,
+        )
+
+
+def _holders(watch: Watch, machine: Machine) -> dict[str, list[str]]:
+    """Return who has data, by its name. Of its own devices this machine knows sooner than they."""
+    with watch.reading() as site:
+        told = {each: site.proplet(each).get("mounts", ()) for each in site.names(Kind.PROPLET)}
+    found = defaultdict(list)
+    for device, names in (told | {each: machine.names(each) for each in machine.devices}).items():
+        for name in names:
+            found[name].append(device)
+    return dict(sorted(found.items()))
+
+
+def _unused(watch: Watch, machine: Machine, wanted: str) -> str:
+    """Return a name that no data and no model has."""
+    taken = set(_holders(watch, machine))
+    with watch.reading() as site:
+        taken.update(site.names(Kind.MODEL))
+    names = (f"{wanted}-{n}" if n > 1 else wanted for n in range(1, len(taken) + 2))
+    return next(each for each in names if each not in taken)

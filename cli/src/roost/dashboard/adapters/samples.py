@@ -1,0 +1,110 @@
+"""From nothing to an experiment, with the demo's handwritten digits."""
+
+from collections.abc import Sequence
+from http import HTTPStatus
+from pathlib import Path
+from typing import Final
+
+from fastapi import APIRouter, HTTPException, Response
+from pydantic import BaseModel, Field
+from roost.client import demo
+from roost.client.connection import Wire
+from roost.client.ids import fresh_id
+from roost.client.read_model import Kind
+from roost.client.retained import model_index
+from roost.dashboard.adapters.answers import Wait, started
+from roost.dashboard.adapters.data import played
+from roost.dashboard.adapters.machine import Here, Machine
+from roost.dashboard.adapters.refusals import ANSWER_S, refusals
+from roost.dashboard.adapters.watch import Watched
+from roost.dashboard.core.items import ExperimentItem
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME
+from roost.wire.ids import Id
+
+_OTHERWISE: Final = "digits"
+"""Name of the data and of the model, where the demo's names are in use for something else."""
+_MOST_DEVICES: Final = 20
+"""Of more, each would get too few samples."""
+_HELD_OUT: Final = 0.1
+
+router = APIRouter(tags=["Data"])
+
+
+class Sample(BaseModel):
+    """Who learns the digits, and for how long."""
+
+    proplets: list[Id] = Field(
+        default=[], max_length=_MOST_DEVICES, description="left out: those that this machine plays"
+    )
+    rounds: int = Field(default=demo.ROUNDS, ge=1, le=1000)
+
+
+@router.post(
+    "/samples/digits",
+    status_code=201,
+    response_model=ExperimentItem,
+    summary="Learn handwritten digits",
+)
+def _digits(
+    watch: Watched, machine: Here, sample: Sample | None = None, wait: Wait = 0
+) -> Response:
+    """Give the demo's digits to devices that this machine plays, make a model, and start.
+
+    They are called as in the demo, `train` and `global_model`, or `digits` where that would
+    overwrite something. What is there from an earlier time is used again.
+    """
+    sample = sample or Sample()
+    devices = played(machine, sample.proplets, "roost data digits")[:_MOST_DEVICES]
+    roost = watch.sharing.roost()
+    with refusals():
+        with machine.giving, roost.wire() as wire:
+            data, model = _give(machine, devices), _model(wire)
+        order = {
+            "experiment_id": fresh_id("digits"),
+            "model_uri": model,
+            "participants": devices,
+            "rounds": sample.rounds,
+            "hyperparams": {**demo.HYPERPARAMS, "dataset": data, "holdout": _HELD_OUT},
+        }
+        name = roost.experiments.order(order).experiment_id
+    return started(watch, Kind.EXPERIMENT, name, wait)
+
+
+def _give(machine: Machine, devices: Sequence[str]) -> str:
+    """Deal the digits unless all have some, and return what they are called there."""
+    from roost.client.digits import are_in, demo_parts, write_xy  # noqa: PLC0415 - loads NumPy
+
+    def write(folders: list[Path]) -> None:
+        for folder, part in zip(folders, demo_parts(len(folders), demo.SEED)[0], strict=True):
+            write_xy(folder, part)
+
+    for name in (demo.MOUNT, _OTHERWISE):
+        having = machine.having(name, devices)
+        if are_in([machine.devices[each] / name for each in having]):
+            if len(having) < len(devices):
+                machine.give(name, devices, write)
+            return name
+    raise HTTPException(
+        HTTPStatus.CONFLICT,
+        f"{demo.MOUNT!r} and {_OTHERWISE!r} are names of other data on these devices, which stays: "
+        "choose other devices",
+    )
+
+
+def _model(wire: Wire) -> str:
+    """Publish the demo's network unless it is there, and return its name."""
+    from roost.client.models import fresh_model, line_of, publish_first  # noqa: PLC0415 - NumPy
+    from roost.protocol.round.model import digest  # noqa: PLC0415
+
+    model, index = fresh_model("mlp", demo.LAYERS, demo.SEED), model_index(wire)
+    for name in (DEFAULT_MODEL_NAME, _OTHERWISE):
+        line = () if index is None else line_of(index, name)
+        if not line:
+            publish_first(wire, name, model, ANSWER_S)
+        if not line or line[0].digest == digest(model.tensors):
+            return name
+    raise HTTPException(
+        HTTPStatus.CONFLICT,
+        f"{DEFAULT_MODEL_NAME} and {_OTHERWISE} are other models already: run `roost demo` in a "
+        "folder of its own",
+    )

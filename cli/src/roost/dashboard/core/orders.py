@@ -1,0 +1,93 @@
+"""The bodies of orders: the fields of a message, and some that are settled before it is sent."""
+
+from typing import Any, Final, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+from roost.protocol.round.messages import EvaluationStart, ExperimentStart
+from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.schedule import SetSchedule
+from roost.wire.ids import Id
+from roost.wire.message import Message
+
+_REF: Final = "#/components/schemas/{model}"
+
+
+class Order(BaseModel):
+    """Checks what is read here; all else is checked as the message, with the words of that."""
+
+    model_config = ConfigDict(extra="allow", strict=True, protected_namespaces=())
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        """What was said."""
+        return self.model_dump(exclude_unset=True)
+
+
+class RoundOrder(Order):
+    """Beside the fields of `fl/rounds/start`."""
+
+    model_uri: str = Field(default="", description="a model's name, or the topic of a version")
+    program: str | None = Field(
+        default=None, description="trains instead of Roost's guest: one that devices allow"
+    )
+    labels: dict[str, str] | None = Field(
+        default=None, description="instead of participants: all that are online and have these"
+    )
+    fresh: bool | None = Field(default=None, description="begin with the model's first version")
+    model_type: Literal["F32", "I8"] | None = Field(
+        default=None, description="I8: devices fetch a short copy of the model"
+    )
+    task_wasm_image: str = ""
+    participants: list[str] = []
+    hyperparams: dict[str, Any] = {}
+    timeout_s: float = 0
+
+
+class ExperimentOrder(RoundOrder):
+    """Beside the fields of `fl/experiments/start`."""
+
+    data: Id | None = Field(
+        default=None,
+        description="learn from the tables of this name; the model is called so too, and is made "
+        "if there is none",
+    )
+    participants_per_round: int | float | None = Field(
+        default=None, description="invite so many to each round, or below 1 this share of them"
+    )
+
+
+class TaskOrder(Order):
+    """Beside the fields of `tasks/launch`."""
+
+    program: str | None = Field(
+        default=None, description="instead of image: a name that `/programs` lists"
+    )
+
+
+class ScheduleOrder(Order):
+    """The fields of `tasks/schedules/{schedule_id}/set`."""
+
+    task: TaskOrder
+
+
+_MESSAGES: Final[dict[type[Order], type[Message]]] = {
+    RoundOrder: EvaluationStart,
+    ExperimentOrder: ExperimentStart,
+    TaskOrder: TaskRequest,
+    ScheduleOrder: SetSchedule,
+}
+
+
+def schemas() -> dict[str, Any]:
+    """Return the descriptions of orders and of their parts, by name."""
+    found: dict[str, Any] = {}
+    for order, message in _MESSAGES.items():
+        schema = message.model_json_schema(ref_template=_REF)
+        found |= schema.pop("$defs", {})
+        for name, own in order.model_json_schema(ref_template=_REF)["properties"].items():
+            if "description" in own or "$ref" in own:  # of others the message knows more
+                schema["properties"][name] = {k: v for k, v in own.items() if k != "default"}
+        if order is not ScheduleOrder:
+            del schema["required"]  # what is left out is chosen
+        found[order.__name__] = schema
+    return found
