@@ -97,3 +97,18 @@ def test_without_a_folder_all_goes_through_the_broker(tmp_path: Path) -> None:
         folder.put(manifest, file)
         assert folder.read(manifest) is None
         folder.remove(manifest)
+
+
+def test_a_blob_is_linked_only_if_it_is_whole(folder: BlobFolder, tmp_path: Path) -> None:
+    """The link outlasts the blob; what is not the blob is left to the broker."""
+    source, manifest = blob(tmp_path, 1000)
+    content, into = source.read_bytes(), tmp_path / "linked"
+    assert not folder.link(manifest, into)
+    folder.put(manifest, source)
+    source.write_bytes(content[::-1])
+    assert (folder.link(manifest, into), into.exists()) == (False, False)
+    source.write_bytes(content)
+    assert folder.link(manifest, into)
+    folder.remove(manifest)
+    source.unlink()
+    assert into.read_bytes() == content

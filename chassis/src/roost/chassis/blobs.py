@@ -3,6 +3,7 @@
 import contextlib
 import hashlib
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -100,7 +101,7 @@ class BlobFolder:
 
         A link takes neither time nor room.
         """
-        if self._folder is None:
+        if self._folder is None or sys.platform == "win32":
             return False
         self.remove(manifest)
         try:
@@ -121,12 +122,25 @@ class BlobFolder:
             if each.name != _name(manifest):
                 each.unlink(missing_ok=True)
 
+    def link(self, manifest: Manifest, into: Path) -> bool:
+        """Give a blob's file another name, if it is here and whole; nobody may write to it then."""
+        if self._folder is None:
+            return False
+        try:
+            os.link(self._folder / _name(manifest), into)
+        except OSError:
+            return False
+        if into.stat().st_size == manifest.size and file_sha256(into) == manifest.sha256:
+            return True
+        into.unlink()
+        return False
+
     def read(self, manifest: Manifest) -> Iterator[memoryview] | None:
         """Return the blob's chunks, each overwritten by the next; None: it is not here."""
         if self._folder is None:
             return None
         try:
-            handle = os.open(self._folder / _name(manifest), os.O_RDONLY | os.O_CLOEXEC)
+            handle = os.open(self._folder / _name(manifest), os.O_RDONLY)
         except OSError:
             return None
         return _chunks(handle, manifest)

@@ -34,7 +34,8 @@ def build(settings: SumServerSettings, context: Context) -> Wiring:
     def fetch(effect: FetchPart) -> Iterable[Any]:
         path = files.temporary()
         try:
-            context.fetcher.fetch_blob(effect.manifest, _FETCH_TIMEOUT_S, path)
+            if not context.blobs.link(effect.manifest, path):
+                context.fetcher.fetch_blob(effect.manifest, _FETCH_TIMEOUT_S, path)
             found = files.read(path)
         except (ChassisError, OSError, Refused) as error:  # it is asked for again
             get_logger().warning("part.unavailable", device=effect.device, why=str(error))

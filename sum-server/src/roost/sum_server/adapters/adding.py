@@ -141,9 +141,11 @@ class Totals:
 
         with ThreadPoolExecutor(workers) as pool:
             list(pool.map(make, ranges))
-        with into.open("wb") as file:
-            for first, _ in ranges:
-                file.write((folder / str(first)).read_bytes())
+        head, *others = (folder / str(first) for first, _ in ranges)
+        with head.replace(into).open("ab") as file:
+            for each in others:
+                with each.open("rb") as more:
+                    shutil.copyfileobj(more, file)
 
     def _run(self, out: Path, args: Sequence[str]) -> None:
         """Run the program that adds numbers; it keeps no other thread waiting."""
