@@ -34,7 +34,11 @@ def mask_seconds(folder: Path, neighbours: int, count: int) -> float:
         (folder / name).mkdir(exist_ok=True)
     (folder / "in" / "numbers").write_bytes(np.ones(count, np.float32).tobytes())
     program = Program(folder)
-    return statistics.median(once(plan, own[0], program, count) for _ in range(RUNS))
+    seconds = []
+    for _ in range(RUNS):
+        seconds.append(once(plan, own[0], program, count))
+        (folder / "out" / "masked").unlink()  # as on a proplet, where each part is a new file
+    return statistics.median(seconds)
 
 
 def once(plan: Plan, own: PrivateKeys, program: "Program", count: int) -> float:

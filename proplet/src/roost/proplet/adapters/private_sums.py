@@ -145,12 +145,13 @@ class PrivateSums:
         own = self.keys.private(plan.says.devices[place].agree)
         cover = masks.cover(plan, place, own, self.chance)
         self._run(folder, count, [step, *(mask.step for mask in cover.masks)])
-        part = folder / "part.new"
-        with part.open("wb") as file, (folder / "out" / "masked").open("rb") as masked:
+        part, made = folder / "part.new", folder / "out" / "masked"
+        with part.open("wb") as file, made.open("rb") as masked:
             file.write(cover.head(plan, count).encode() + b"\n")
             copyfileobj(masked, file)
+        for each in (made, numbers):  # first, or the disk would be made to write them too
+            each.unlink()
         sync(part)
-        numbers.unlink()
         part.replace(folder / "part")
         sync(folder)
 

@@ -87,5 +87,6 @@ def as_differences(payload: bytes | memoryview, share: float, base: Iterable[Ent
     """
     entries = [(each.name, "<f4", each.shape) for each in base]
     header, _ = make_header(entries, {DIFFERENCES: "true"})
-    means = np.frombuffer(payload, "<f4", offset=4 * HEAD) / np.float64(share)
-    return header + means.astype("<f4").tobytes()
+    sums = np.frombuffer(payload, "<f4", offset=4 * HEAD)
+    means = np.divide(sums, share, out=np.empty_like(sums), dtype=np.float64, casting="same_kind")
+    return b"".join((header, means.data))
