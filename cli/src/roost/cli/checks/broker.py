@@ -14,8 +14,8 @@ from roost.cli.checks.finding import PROBLEM, WARNING, Finding, changed_at, faul
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call
 from roost.cli.upstream.settings import Upstream
-from roost.cli.views import counted
 from roost.client.finding import is_open
+from roost.client.words import counted
 from roost.site import certificates as certificates_
 from roost.site.folder import BrokerFolder
 from roost.site.mosquitto import find_mosquitto, refusal, release_of

@@ -4,7 +4,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from roost.cli import success
 from roost.cli.checks.finding import PROBLEM, WARNING, Finding, fault, ok
-from roost.cli.views import Row, counted, rivals_text
+from roost.cli.views import Row, rivals_text
+from roost.client.words import counted
 from roost.protocol.task import versions
 from roost.protocol.task.presence import PresenceStatus
 
