@@ -24,10 +24,12 @@ _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def boot_time() -> float:
-    """Return the seconds since the machine started; some systems leave out suspensions."""
-    if sys.platform != "linux":
-        return time.monotonic()
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    """Return the seconds since the machine started, with those in which it slept."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    if sys.platform == "darwin":  # there ``time.monotonic`` stands still while the lid is closed
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
+    return time.monotonic()
 
 
 def boot_id() -> str:

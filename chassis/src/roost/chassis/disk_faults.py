@@ -6,8 +6,10 @@ named in the log, by ``/healthz``, and to the operators who listen at the broker
 
 import errno
 import os
+import shutil
 import socket
 import sqlite3
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -43,6 +45,9 @@ def is_temporary(error: BaseException) -> bool:
 def in_words(folder: Path, error: BaseException) -> str:
     """Say which folder cannot be written to, why, and what to do."""
     there = next(each for each in (folder, *folder.absolute().parents) if each.exists())
+    if sys.platform == "win32":
+        free = shutil.disk_usage(there).free // 1_000_000
+        return f"cannot write to {folder} ({error}; {free} MB are free): make room there"
     disk = os.statvfs(there)
     if disk.f_flag & os.ST_RDONLY:
         return f"cannot write to {folder} ({error}; its disk is read-only): `dmesg | tail` says why"

@@ -1,7 +1,9 @@
 """Making what is on disk durable, replacing it as a whole, and reading it without copying."""
 
+import hashlib
 import mmap
 import os
+import re
 import shutil
 import stat
 import sys
@@ -13,13 +15,29 @@ from typing import BinaryIO, Final
 _USUAL: Final = 0o666
 """Less what the process's umask takes away."""
 _OWNER_ONLY: Final = 0o600
+_LONGEST_NAME: Final = 48
+_DEVICES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
+
+
+def name_on_disk(id_: str) -> str:
+    """Return what to call the file or folder of an id, so that no other id has the same.
+
+    macOS and Windows take ``A`` for ``a``. Windows also takes ``a.`` for ``a`` and ``aux`` for a
+    device, has no ``:``, and no more than 260 letters for a whole path.
+    """
+    if sys.platform == "linux":
+        return id_
+    is_plain = id_ == id_.lower() and not id_.endswith(".") and not _DEVICES.fullmatch(id_)
+    if is_plain and len(id_) <= _LONGEST_NAME:
+        return id_.replace(":", "+")
+    return f"_{hashlib.sha256(id_.encode()).hexdigest()[:32]}"
 
 
 def sync(path: Path) -> None:
     """Wait until a file's bytes, or the names in a folder, survive the loss of power."""
-    if sys.platform == "win32":  # no service runs there, and nobody can open a folder
+    if sys.platform == "win32" and path.is_dir():  # nobody can open one, and NTFS has a journal
         return
-    handle = os.open(path, os.O_RDONLY)
+    handle = os.open(path, os.O_RDWR if sys.platform == "win32" else os.O_RDONLY)
     try:
         os.fsync(handle)
     finally:
@@ -111,7 +129,7 @@ def _writing(
         if owner is not None:
             shutil.chown(descriptor, owner)
         if at is not None:
-            os.utime(descriptor, (at, at))
+            os.utime(descriptor if os.utime in os.supports_fd else partial, (at, at))
         os.fsync(descriptor)
 
 

@@ -1,11 +1,11 @@
 """One process at a time uses a state folder."""
 
-import fcntl
 import os
 from pathlib import Path
 
 from roost.chassis.disk_faults import is_temporary
 from roost.chassis.errors import SettingUnusable, StateLocked
+from roost.chassis.locks import try_lock
 
 
 def lock_state(folder: Path) -> int:
@@ -17,20 +17,18 @@ def lock_state(folder: Path) -> int:
     """
     try:
         folder.mkdir(parents=True, exist_ok=True)
-        handle = os.open(folder / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        handle = os.open(folder / "lock", os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         if is_temporary(error):
             raise
         text = f"ROOST_STATE_DIR {folder}: {error.strerror} ({error.filename})"
         raise SettingUnusable(f"{text}; name a folder that this user may write to") from error
-    try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except OSError:
+    if not try_lock(handle):
         pid = os.read(handle, 32).decode(errors="replace").strip() or "unknown"
         os.close(handle)
         raise StateLocked(
             f"{folder} is used by process {pid}: stop it, or choose another state folder"
-        ) from None
+        )
     os.ftruncate(handle, 0)
     os.write(handle, f"{os.getpid()}\n".encode())
     return handle

@@ -9,6 +9,8 @@ import sys
 import threading
 import time
 import uuid
+from collections.abc import Callable
+from functools import partial
 
 from roost.agent.effects import Discard, SendOutputs
 from roost.chassis.blobs import BlobFolder
@@ -20,7 +22,7 @@ from roost.chassis.transport import MqttTransport
 from roost.chassis.version import roost_version
 from roost.proplet.adapters.data_rules import NAME, RulesFile
 from roost.proplet.adapters.decode import decode, own_presence, subscriptions
-from roost.proplet.adapters.device import own_python, resources, runtimes
+from roost.proplet.adapters.device import on_battery, own_python, resources, runtimes
 from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.followers import Followers
 from roost.proplet.adapters.images import image_store
@@ -65,6 +67,7 @@ from roost.updater import SETTINGS
 from roost.updater.launch import updates_of
 
 _SPARE_WORKERS = 4
+_POWER_S = 1.0
 _MB = 1024 * 1024
 
 
@@ -80,7 +83,11 @@ def card(settings: PropletSettings, boot_id: str) -> Presence:
         resources=resources(),
         runtimes=(
             *(runtimes() if settings.guests else (PROGRAM,)),
-            *(STREAMS, SERVICES, HEALTH, SHARES),
+            *(
+                (STREAMS, SERVICES, HEALTH, SHARES)
+                if sys.platform == "linux"
+                else (SERVICES, HEALTH)
+            ),
             *((LOGS,) if settings.log_mb else ()),
             *((SUMS,) if settings.guests else ()),
             *(() if versions_here(settings) is None else (own_python(),)),
@@ -103,7 +110,14 @@ def mounts_of(settings: PropletSettings) -> Mounts:
     return Mounts(folder, RulesFile(path, required=named is not None))
 
 
-def programs_of(settings: PropletSettings) -> Programs:
+def rests(settings: PropletSettings) -> bool:
+    """Tell whether this device begins no task now."""
+    return settings.personal and not settings.on_battery and on_battery()
+
+
+def programs_of(
+    settings: PropletSettings, guarded: Callable[[], tuple[str, ...]] = tuple
+) -> Programs:
     """Return what runs the commands that the device's owner allowed; nothing is left running."""
     state, data = settings.state_dir.absolute(), settings.data_dir
     files = settings.programs or (() if data is None else (data / PROGRAMS_FILE,))
@@ -123,6 +137,7 @@ def programs_of(settings: PropletSettings) -> Programs:
         threads=settings.threads,
         shard=settings.shard,
         site_keys=lambda: site_keys(settings),
+        guarded=guarded if settings.personal or sys.platform != "linux" else tuple,
     )
     programs.sweep()
     return programs
@@ -135,7 +150,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         context.fetcher.last = BlobFolder(settings.images.absolute() / "last-input")
     transport = MqttTransport(context.session, context.fetcher)
     folders = TaskFolders(settings.state_dir / "tasks")
-    programs = programs_of(settings)
+    programs = programs_of(settings, mounts.guarded)
     sent = SentLog(settings.state_dir, context.clock)
     executor = _executor(settings, context, transport, folders, mounts, programs, sent)
     offers = Offers(transport, folders.lists, context.blobs)
@@ -157,6 +172,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         trouble=context.trouble,
         clock=context.clock,
         post=will.post,
+        rests=partial(rests, settings),
     )
     orders = subscriptions(settings.proplet_id)
     return Wiring(
@@ -176,6 +192,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         workers=2 * settings.slots + MAX_PREPARING + MAX_SERVICES + _SPARE_WORKERS,
         background=(
             sampler,
+            *([Every(_POWER_S, "power", sampler.tell_rest)] if settings.personal else []),
             ProgramWatch(programs, context.clock, will.post),
             log.every,
             LogRequests(context.session, settings.proplet_id, log, context.clock, sent.add),
@@ -250,7 +267,7 @@ def _executor(
         followers=followers,
         printed=OutputLog(settings.state_dir / "printed", context.clock, settings.log_mb * _MB),
         slots=threading.Semaphore(settings.slots),
-        pause=RestartPause(lambda: context.session.connected),
+        pause=RestartPause(lambda: context.session.connected, rests=partial(rests, settings)),
         note=sent.add,
     )
 
@@ -263,8 +280,8 @@ def able(settings: PropletSettings) -> PropletSettings:
     return settings.model_copy(update={"guests": False})
 
 
-def main() -> int:
-    """Run a proplet until it is told to end."""
+def main(wire: Callable[[PropletSettings, Presence, Context], Wiring] = build) -> int:
+    """Run a proplet until it is told to end; ``wire`` puts its parts together."""
     settings = load_settings(PropletSettings)
     if updates_of(settings.state_dir) is not None:  # a board, where somebody may look for them
         keep_last(settings.state_dir / LAST)
@@ -273,7 +290,7 @@ def main() -> int:
     return serve(
         "proplet",
         settings,
-        lambda context: build(settings, online, context),
+        lambda context: wire(settings, online, context),
         client_id=settings.proplet_id,
         will=goodbye(online),
         last_word=last_word,

@@ -5,6 +5,7 @@ The files are those of cgroup 2; where they are missing there is no limit.
 
 import math
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -25,6 +26,8 @@ def memory_left(root: Path) -> int | None:
 
 def processors(root: Path = Path("/")) -> int:
     """Return how many processors this process may use, at least one."""
+    if sys.platform != "linux":
+        return os.cpu_count() or 1
     found = float(len(os.sched_getaffinity(0)))
     for folder in _folders(root):
         with suppress(OSError, ValueError):

@@ -106,7 +106,15 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="MiB that guests may keep on this device from one task to the next, all "
         "together",
     )
-
+    personal: bool = Field(
+        default=False,
+        description="whether this is somebody's own computer, as `roost work` says: it rests on "
+        "battery, takes no new version of Roost from the site, and without a sandbox runs no "
+        "script that a task brings while a mount is guarded",
+    )
+    on_battery: bool = Field(
+        default=False, description="whether a personal computer takes tasks on battery, too"
+    )
     idle_s: float = Field(
         default=0.0,
         ge=0,

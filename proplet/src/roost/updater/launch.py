@@ -4,7 +4,6 @@ While a version is on trial the kernel ends its process when the time is up, wha
 does. Whoever starts the proplet again, such as systemd, then gets the one before.
 """
 
-import fcntl
 import json
 import os
 import signal
@@ -20,6 +19,9 @@ from typing import Final
 from roost.updater import NOBODY, SETTINGS
 from roost.updater.folder import INSTALLED, Updates
 from roost.updater.record import Record, Switch
+
+if sys.platform == "linux":
+    import fcntl
 
 LAUNCHED: Final = "ROOST_LAUNCHED"
 """Environment: the version that was chosen."""
@@ -42,7 +44,7 @@ def launch(environ: MutableMapping[str, str] = os.environ) -> None:
     """Become the version that the board is to run; returns if this is the one."""
     state = environ.get("ROOST_STATE_DIR")
     updates = updates_of(Path(state)) if state else None
-    if updates is None or LAUNCHED in environ:
+    if sys.platform != "linux" or updates is None or LAUNCHED in environ:
         return
     try:
         record = _chosen(updates, by_hand=environ.get("ROOST_SITE_KEYS") == NOBODY)
@@ -73,7 +75,8 @@ def settle(updates: Updates, environ: MutableMapping[str, str] = os.environ) -> 
         OSError: that cannot be written.
     """
     record = updates.write(updates.read().settled())
-    signal.setitimer(signal.ITIMER_REAL, 0)
+    if sys.platform == "linux":
+        signal.setitimer(signal.ITIMER_REAL, 0)
     if (real := environ.pop(STDERR, None)) is not None:
         _pass_on(updates.log, int(real))
         os.dup2(int(real), sys.stderr.fileno())
@@ -129,6 +132,8 @@ def _switch(updates: Updates, record: Record, switch: Switch, now: float, boot: 
 @contextmanager
 def _alone(lock: Path) -> Iterator[bool]:
     """Tell whether no other process uses the state, and let none begin meanwhile."""
+    if sys.platform != "linux":
+        raise OSError("versions are changed on Linux alone")
     lock.parent.mkdir(parents=True, exist_ok=True)
     handle = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -141,6 +146,8 @@ def _alone(lock: Path) -> Iterator[bool]:
 
 
 def _now() -> float:
+    if sys.platform != "linux":
+        return time.monotonic()
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 

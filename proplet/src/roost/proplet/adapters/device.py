@@ -1,7 +1,8 @@
-"""What a Linux device has and how it does, read from ``/proc`` and ``/sys``."""
+"""What a device has and how it does: on Linux by ``/proc`` and ``/sys``, elsewhere by psutil."""
 
 import os
 import platform
+import sys
 import sysconfig
 from importlib.metadata import version
 from pathlib import Path
@@ -23,7 +24,12 @@ def resources(root: Path = Path("/")) -> Resources:
     Args:
         root: Where ``proc`` and ``sys`` lie.
     """
-    memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    if sys.platform == "linux":
+        memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    else:
+        import psutil  # noqa: PLC0415 - not installed on Linux
+
+        memory = psutil.virtual_memory().total
     return Resources(
         cpus=cgroup.processors(root),
         memory_mb=max(1, min(memory, cgroup.memory_limit(root) or memory) // _MB),
@@ -41,16 +47,40 @@ def own_python() -> str:
     return f"{PYTHON}{sysconfig.get_python_version()}"
 
 
-def telemetry(running: int, root: Path = Path("/"), *, trouble: str | None = None) -> Telemetry:
+def on_battery() -> bool:
+    """Tell whether this device runs on a battery now."""
+    felt = _feelings(Path("/"))
+    return felt["battery"] is not None and felt["on_power"] is False
+
+
+def _feelings(root: Path) -> dict[str, float | str | None]:
+    if sys.platform == "linux":
+        return feelings(root)
+    import psutil  # noqa: PLC0415 - not installed on Linux
+
+    battery = psutil.sensors_battery()
+    return {
+        "load": None if sys.platform == "win32" else os.getloadavg()[0],
+        "memory_free_mb": psutil.virtual_memory().available // _MB,
+        "battery": None if battery is None else min(100.0, max(0.0, battery.percent)),
+        "on_power": None if battery is None else battery.power_plugged,
+    }
+
+
+def telemetry(
+    running: int, root: Path = Path("/"), *, trouble: str | None = None, rests: bool = False
+) -> Telemetry:
     """Sample the device.
 
     Args:
         running: Tasks that run now.
         root: Where ``proc`` and ``sys`` lie.
         trouble: What keeps the proplet from its work.
+        rests: Whether it begins nothing now.
     """
     return Telemetry(
-        **feelings(root),  # type: ignore[arg-type] # by name, as the message has them
+        **_feelings(root),  # type: ignore[arg-type] # by name, as the message has them
         running=running,
+        readiness="standby" if rests else None,
         trouble=None if trouble is None else trouble[:_TEXT_CHARS],
     )

@@ -5,9 +5,9 @@ with the process; what is locked is never evicted.
 """
 
 import contextlib
-import fcntl
 import os
 import shutil
+import sys
 import tempfile
 import weakref
 from collections.abc import Iterator
@@ -18,6 +18,9 @@ from typing import Final
 from roost.chassis.blobs import file_sha256
 from roost.images.errors import ImageRefused
 from roost.proplet.guest.folders import sweep
+
+if sys.platform != "win32":
+    import fcntl
 
 SUFFIX: Final = ".wasm"
 PART: Final = ".part"
@@ -40,9 +43,10 @@ class Lock:
         Raises:
             FileNotFoundError: there is none.
         """
-        self.handle = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
+        self.handle = os.open(file, os.O_RDONLY)
         self.release = weakref.finalize(self, os.close, self.handle)
-        fcntl.flock(self.handle, fcntl.LOCK_SH)
+        if sys.platform != "win32":  # where nobody can remove a file that is open
+            fcntl.flock(self.handle, fcntl.LOCK_SH)
 
 
 @dataclass(frozen=True)
@@ -86,8 +90,8 @@ class ImageCache:
                     break
             image.lock.release()  # it was evicted before it was locked
         if sha256 not in self._verified and file_sha256(path) != sha256:
-            path.unlink(missing_ok=True)
             image.lock.release()
+            path.unlink(missing_ok=True)
             return None
         os.utime(path)
         self._verified.add(sha256)
@@ -105,8 +109,14 @@ class ImageCache:
                 f"the image has {size} bytes, this proplet keeps {self.max_bytes} "
                 "(ROOST_IMAGES_MAX_MB)"
             )
-        image = Image(self.folder / f"{sha256}{SUFFIX}", sha256, Lock(temporary))
-        temporary.replace(image.path)
+        place = self.folder / f"{sha256}{SUFFIX}"
+        if sys.platform == "win32":
+            with contextlib.suppress(PermissionError):  # another task has fetched it, and runs it
+                temporary.replace(place)
+            image = Image(place, sha256, Lock(place))
+        else:
+            image = Image(place, sha256, Lock(temporary))
+            temporary.replace(place)
         self._verified.add(sha256)
         self._shrink()
         return image
@@ -185,8 +195,12 @@ def _same(path: Path, handle: int) -> bool:
 
 def _evict(path: Path) -> bool:
     """Remove a file that nobody uses; return whether it is gone."""
+    if sys.platform == "win32":
+        with contextlib.suppress(PermissionError):
+            path.unlink(missing_ok=True)
+        return not path.exists()
     try:
-        handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        handle = os.open(path, os.O_RDONLY)
     except FileNotFoundError:
         return True
     try:

@@ -53,13 +53,12 @@ class Once:
 
     def _append(self, record: bytes) -> None:
         is_new = not self.file.exists()
-        handle = os.open(self.file, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
+        handle = os.open(self.file, os.O_RDWR | os.O_CREAT, 0o600)
+        with os.fdopen(handle, "r+b") as file:
             # A loss of power may have left half a record, which nobody relied on.
-            end = os.fstat(handle).st_size // len(record) * len(record)
-            os.pwrite(handle, record, end)
+            file.seek(os.fstat(handle).st_size // len(record) * len(record))
+            file.write(record)
+            file.flush()
             os.fsync(handle)
-        finally:
-            os.close(handle)
         if is_new:
             sync(self.file.parent)

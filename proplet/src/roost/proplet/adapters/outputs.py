@@ -1,6 +1,7 @@
 """Carries out ``SendOutputs`` and ``Discard``: what a guest made, to where the task wants it."""
 
 import os
+import sys
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
@@ -165,6 +166,11 @@ def _opened(folder: AttemptFolder, output: TaskOutput, stack: ExitStack) -> Path
         FileNotFoundError: it is gone.
     """
     handle = read_regular(folder.out, output.file)
+    if sys.platform != "linux":  # nothing stays loaded there that could still put a link
+        if handle is None:
+            return folder.stdout.resolve(strict=True)
+        os.close(handle)
+        return folder.out / output.file
     if handle is None:
         handle = os.open(folder.stdout, os.O_RDONLY | os.O_CLOEXEC)
     stack.callback(os.close, handle)

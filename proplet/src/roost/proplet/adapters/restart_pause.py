@@ -2,6 +2,7 @@
 
 A device that was switched off goes on with the tasks that it had accepted. Some may have been
 cancelled while it was away; the order for that comes right after the connection.
+A device that rests holds them back as well: the manager may not know yet.
 """
 
 import time
@@ -27,11 +28,13 @@ class RestartPause:
         connected: Whether the broker is there.
         clock: Seconds that never go back.
         sleep: Waits for so many of them.
+        rests: Whether the device begins nothing now.
     """
 
     connected: Callable[[], bool]
     clock: Callable[[], float] = time.monotonic
     sleep: Callable[[float], None] = time.sleep
+    rests: Callable[[], bool] = bool
     _over_at: float = field(init=False)
     _heard: bool = field(default=False, init=False)
 
@@ -48,7 +51,7 @@ class RestartPause:
             now = self.clock()
             if not self._heard and self.connected():
                 self._heard, self._over_at = True, min(self._over_at, now + HEAR_S)
-            if now >= self._over_at:
+            if now >= self._over_at and not self.rests():
                 return
             self.sleep(_LOOK_S)
         raise TaskStopped("stopped before it began")

@@ -1,9 +1,11 @@
 """What became of a run, by the task's own terms: its outcome, and the outputs that it owes."""
 
 import os
+import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from roost.chassis.files import sync
 from roost.proplet.adapters.task_folders import AttemptFolder
 from roost.proplet.errors import OutputsNotDurable
 from roost.proplet.guest import GuestOutcome
@@ -24,9 +26,16 @@ class Unsettled:
         if not spec.outputs:
             return
         found = [read_regular(folder.out, output.file) for output in spec.outputs]
+        if sys.platform == "win32":  # at once: a file that is open cannot be removed there
+            for output, handle in zip(spec.outputs, found, strict=True):
+                if handle is not None:
+                    os.close(handle)
+                    sync(folder.out / output.file)
+            sync(folder.stdout)
+            return
         self._handles.extend(handle for handle in found if handle is not None)
         for path in (folder.stdout, folder.out, folder.root):
-            self._handles.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+            self._handles.append(os.open(path, os.O_RDONLY))
 
     def settle(self) -> None:
         """Wait for the disk.

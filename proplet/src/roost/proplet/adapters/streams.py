@@ -87,7 +87,7 @@ class Streams:
         """
         counts = Counts()
         printer = Printer(stream.to, self.session, counts)
-        reads, writes = os.pipe2(os.O_CLOEXEC)
+        reads, writes = os.pipe()
         feed = Feed(writes, counts)
         reader = _Reader(task_id, stream, feed, counts)
         try:

@@ -18,7 +18,7 @@ _KEPT_PERIODS = 12
 class Sampler(Every):
     """Publishes telemetry, and tells the core of its mounts."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913, PLR0917 - each tells one thing of the device
         self,
         session: SessionPort,
         proplet_id: str,
@@ -29,6 +29,7 @@ class Sampler(Every):
         trouble: Callable[[], str | None],
         clock: Callable[[], float],
         post: Callable[[Any], None],
+        rests: Callable[[], bool] = bool,
     ) -> None:
         """Put the parts together.
 
@@ -42,6 +43,7 @@ class Sampler(Every):
             trouble: Says what keeps this proplet from writing its state now.
             clock: Seconds, as in the events.
             post: Hands an event to the core.
+            rests: Whether the device begins nothing now.
         """
         super().__init__(period_s, "sampler", self._turn)
         self._session = session
@@ -49,6 +51,7 @@ class Sampler(Every):
         self._period_s, self._running, self._mounts = period_s, running, mounts
         self._programs = programs
         self._clock, self._post, self._trouble = clock, post, trouble
+        self._rests, self._said_rests = rests, False
         self._known: object = None
 
     def start(self) -> None:
@@ -69,11 +72,17 @@ class Sampler(Every):
             # Said here, because what waits for the disk can say nothing of itself.
             trouble = self._trouble() or self._mounts.rules.now().broken
             trouble = trouble or self._programs.now().broken
-            payload = telemetry(self._running(), trouble=trouble).encode()
+            self._said_rests = rests = self._rests()
+            payload = telemetry(self._running(), trouble=trouble, rests=rests).encode()
             expiry_s = self._period_s * _KEPT_PERIODS
             self._session.publish(
                 Publish(self._topic, payload, retain=True, expiry_s=expiry_s, durable=False)
             )
+
+    def tell_rest(self) -> None:
+        """Publish a sample before its time, if the device has begun or ceased to rest."""
+        if self._rests() != self._said_rests:
+            self.sample()
 
     def _turn(self) -> None:
         self.look()

@@ -1,6 +1,7 @@
 """What a board does for itself: it changes its version of Roost, and gives memory back."""
 
 import platform
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -31,6 +32,8 @@ def site_keys(settings: PropletSettings) -> tuple[TrustedKey, ...] | None:
 
 def versions_here(settings: PropletSettings) -> Updates | None:
     """Return this board's versions of Roost; None: they are changed by hand alone."""
+    if settings.personal or sys.platform != "linux":
+        return None
     trusts = settings.ca_file is not None if settings.site_keys is None else settings.site_keys
     return updates_of(settings.state_dir) if trusts else None
 
@@ -78,7 +81,12 @@ class Upkeep:
                 context.restart,
             )
             background.append(trial)
-        if settings.idle_s and not settings.http_port:  # whoever asks for metrics needs it awake
+        # Whoever asks for metrics needs it awake.
+        if (
+            settings.idle_s
+            and not (settings.http_port or settings.personal)
+            and sys.platform == "linux"
+        ):
             watch = IdleWatch(
                 settings,
                 context.session,

@@ -9,17 +9,21 @@ import contextlib
 import hashlib
 import os
 import platform
+import sys
 import threading
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
-from typing import Final
+from typing import Any, Final
 
 from roost.chassis.blobs import file_sha256
+from roost.chassis.files import sync
 from roost.proplet.errors import ImageRefused, PropletError, TaskStopped
 from roost.proplet.guest.engine import engine_library, engine_version
 from roost.proplet.guest.folders import remove, sweep
+from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.guest.process import Ended, Stopper, Watch, work
 from roost.proplet.guest.starter import Starter
 
@@ -57,6 +61,16 @@ class ModuleCache:
     def bytecode(self) -> Path:
         """Where the workers' Python files lie compiled."""
         return self.folder.absolute() / "bytecode"
+
+    def work(self, job: Mapping[str, Any], watch: Watch) -> Ended:
+        """Run one worker process to its end, as this system can.
+
+        Raises:
+            OSError: this device cannot start a process.
+        """
+        if sys.platform == "linux":
+            return work(job, watch, self.bytecode, self.starter)
+        return PortableProcess(job, self.bytecode).work(watch)
 
     def compiled(
         self,
@@ -114,9 +128,8 @@ class ModuleCache:
                 "roomy": roomy,
             }
             watch = Watch(start_s=COMPILE_LIMIT_S, stopper=stopper)
-            _judge(work(job, watch, self.bytecode, self.starter))
-            with made.open("rb") as module:
-                os.fsync(module.fileno())
+            _judge(self.work(job, watch))
+            sync(made)
             place = self.modules / _name(key, made)
             made.replace(place)
         finally:
@@ -150,7 +163,8 @@ class ModuleCache:
             if size <= self.max_bytes:
                 return
             if path != keep:
-                path.unlink(missing_ok=True)
+                with contextlib.suppress(FileNotFoundError, PermissionError):  # Windows: in use
+                    path.unlink()
                 size -= status.st_size
 
 
@@ -196,7 +210,10 @@ def _judge(ended: Ended) -> None:
 @cache
 def engine_key() -> str:
     """Name the engine and the processor that a compiled module is for."""
-    with Path("/proc/cpuinfo").open(encoding="utf-8", errors="replace") as lines:
-        features = {line for line in lines if line.startswith(("flags", "Features"))}
+    if sys.platform == "linux":
+        with Path("/proc/cpuinfo").open(encoding="utf-8", errors="replace") as lines:
+            features = {line for line in lines if line.startswith(("flags", "Features"))}
+    else:  # the engine refuses a module that needs more than this processor has
+        features = {sys.platform}
     text = "\n".join([platform.machine(), *sorted(features)])
     return f"{engine_version()}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"

@@ -3,6 +3,7 @@
 import os
 import platform
 import re
+import sys
 from functools import cache
 from importlib.metadata import version
 from importlib.util import find_spec
@@ -11,6 +12,12 @@ from typing import Final
 
 #: What wasmtime's library needs, whatever the name of its wheel says.
 _GLIBC: Final = (2, 28)
+_LIBRARIES: Final = {
+    "Linux": ("linux", "_libwasmtime.so"),
+    "Darwin": ("darwin", "_libwasmtime.dylib"),
+    "Windows": ("win32", "_wasmtime.dll"),
+}
+_MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64"}
 
 
 def packages() -> list[str]:
@@ -41,9 +48,9 @@ def engine_library() -> str:
     Raises:
         RuntimeError: wasmtime has none for it.
     """
-    names = {"x86_64": "linux-x86_64", "amd64": "linux-x86_64", "aarch64": "linux-aarch64"}
     machine = platform.machine().lower()
-    path = _wasmtime() / names.get(machine, machine) / "_libwasmtime.so"
+    system, file = _LIBRARIES.get(platform.system(), _LIBRARIES["Linux"])
+    path = _wasmtime() / f"{system}-{_MACHINES.get(machine, machine)}" / file
     if not path.exists():
         raise RuntimeError(f"wasmtime does not run on this machine ({machine}): {path} is missing")
     return str(path)
@@ -56,6 +63,8 @@ def why_no_guests() -> str | None:
         engine_library()
     except RuntimeError as error:  # such as 32-bit systems, which boards with 64 bits often have
         return f"{error}, {alone}"
+    if sys.platform != "linux":
+        return None
     said = os.confstr("CS_GNU_LIBC_VERSION") or ""
     found = re.search(r"(\d+)\.(\d+)", said)
     if found is None or tuple(map(int, found.groups())) >= _GLIBC:

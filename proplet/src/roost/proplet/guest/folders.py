@@ -6,6 +6,7 @@ A guest may leave links, sparse files, and folders nested deeper than any recurs
 import contextlib
 import os
 import stat
+import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,6 +16,7 @@ from typing import Final
 MAX_ENTRIES: Final = 10_000
 MAX_DEPTH: Final = 32
 STALE_S: Final = 3600.0
+_MOUNT_POINT: Final = 0xA0000003
 REMAINS: Final = "*.gone-*"
 """Names of folders that a removal has moved, and leaves if it is killed."""
 
@@ -86,7 +88,7 @@ def remove(folder: Path) -> None:
 
     Instead of descending, folders are moved up next to the first one and emptied there.
     """
-    if not folder.is_dir() or folder.is_symlink():
+    if not folder.is_dir() or folder.is_symlink() or _is_junction(folder):
         folder.unlink(missing_ok=True)
         return
     pending = [str(folder)]
@@ -96,7 +98,7 @@ def remove(folder: Path) -> None:
         with os.scandir(path) as found:
             inner = list(found)
         for entry in inner:
-            if entry.is_dir(follow_symlinks=False):
+            if entry.is_dir(follow_symlinks=False) and not _is_junction(entry.path):
                 place = f"{folder}.gone-{moved}"
                 moved += 1
                 _move(entry.path, place)
@@ -105,6 +107,13 @@ def remove(folder: Path) -> None:
                 os.unlink(entry.path)  # noqa: PTH108
         os.rmdir(path)  # noqa: PTH106
         pending.pop()
+
+
+def _is_junction(path: str | Path) -> bool:
+    """Tell whether it is a link of Windows, which passes for a folder: to a mount's data, say."""
+    if sys.platform != "win32":
+        return False
+    return os.lstat(path).st_reparse_tag == _MOUNT_POINT
 
 
 def _move(folder: str, place: str) -> None:
@@ -138,7 +147,12 @@ def read_regular(folder: Path, name: str) -> int | None:
         A file descriptor. A link is not followed: it could point to what the guest may not read.
     """
     try:
-        handle = os.open(folder / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        if sys.platform != "win32":
+            handle = os.open(folder / name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        elif stat.S_ISREG(os.lstat(folder / name).st_mode):
+            handle = os.open(folder / name, os.O_RDONLY)
+        else:
+            return None
     except OSError:
         return None
     if not stat.S_ISREG(os.fstat(handle).st_mode):

@@ -5,7 +5,7 @@ import contextlib
 import marshal
 import os
 import selectors
-import signal
+import sys
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -16,6 +16,7 @@ from roost.proplet.guest.starter import START_LIMIT_S, Starter
 
 READ_BYTES: Final = 262_144
 LOOK_S: Final = 0.1
+_SIGKILL: Final = 9
 _STREAMS: Final = ("stdout", "stderr", "news")
 
 
@@ -23,20 +24,24 @@ class Stopper:
     """Ends a running guest from another thread."""
 
     def __init__(self) -> None:
-        self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._event = -1  # where there is none, ``stopped`` is looked at now and then
+        if sys.platform == "linux":
+            self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self.stopped = False
 
     def stop(self) -> None:
         """Kill the guest now, or as soon as it starts."""
         self.stopped = True
-        os.eventfd_write(self._event, 1)
+        if sys.platform == "linux":
+            os.eventfd_write(self._event, 1)
 
     def fileno(self) -> int:
         """Return the descriptor that becomes readable at ``stop``."""
         return self._event
 
     def __del__(self) -> None:
-        os.close(self._event)
+        if self._event >= 0:
+            os.close(self._event)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +80,7 @@ class Ended:
 
     news: dict[str, Any] | None = None
     killed: str | None = None
-    status: int = -signal.SIGKILL
+    status: int = -_SIGKILL
     wall_s: float = 0.0
     cpu_s: float = 0.0
     peak_kb: int = 0
@@ -95,6 +100,8 @@ def work(
     Raises:
         OSError: this device cannot start a process.
     """
+    if sys.platform != "linux":
+        raise OSError("workers are forks on Linux alone")
     starter = starter or Starter()
     order = os.memfd_create("job", os.MFD_CLOEXEC)
     ours, theirs = list[int](), [order]

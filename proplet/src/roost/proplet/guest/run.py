@@ -1,6 +1,6 @@
 """One guest, from its image file to its named outcome."""
 
-import resource
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,7 +11,7 @@ from roost.proplet.guest.cache import ModuleCache
 from roost.proplet.guest.engine import engine_library, engine_version
 from roost.proplet.guest.folders import measure, remove
 from roost.proplet.guest.output import OnOutput, OnProgress, Output, Piped
-from roost.proplet.guest.process import Ended, Stopper, Watch, work
+from roost.proplet.guest.process import Ended, Stopper, Watch
 from roost.protocol.task.report import FailureReason, Usage
 
 MB: Final = 1024 * 1024
@@ -138,8 +138,18 @@ def _carry_out(run: GuestRun, modules: ModuleCache, stopper: Stopper, output: Ou
 
 def has_room() -> bool:
     """Tell whether a process may have the address space that the fast form of a module takes."""
+    allowed = _address_space()
+    return allowed is None or allowed >= ROOMY_BYTES
+
+
+def _address_space() -> int | None:
+    """Return the bytes that a process may have; None: no limit."""
+    if sys.platform != "linux":
+        return None
+    import resource  # noqa: PLC0415 - Windows has none
+
     allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
-    return allowed == resource.RLIM_INFINITY or allowed >= ROOMY_BYTES
+    return None if allowed == resource.RLIM_INFINITY else allowed
 
 
 def _attempt(
@@ -176,7 +186,7 @@ def _attempt(
         sink=output.take,
         stopper=stopper,
     )
-    return work(job, watch, modules.bytecode, modules.starter)
+    return modules.work(job, watch)
 
 
 def _excess(run: GuestRun, worker: int | None = None) -> str | None:
@@ -286,8 +296,8 @@ def _refused(news: Mapping[str, Any]) -> tuple[FailureReason | None, str]:
 
 
 def _cramped(news: Mapping[str, Any]) -> tuple[FailureReason | None, str]:
-    allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
-    limit = "" if allowed == resource.RLIM_INFINITY else f" of {allowed // MB} MiB (ulimit -v)"
+    allowed = _address_space()
+    limit = "" if allowed is None else f" of {allowed // MB} MiB (ulimit -v)"
     lacks = f"leaves no {news['bytes'] / MB:.0f} MiB of address space for the guest's memory"
     cure = "raise that limit, or lower the task's memory_mb"
     return FailureReason.INTERNAL, f"this device's limit{limit} {lacks}: {cure}"

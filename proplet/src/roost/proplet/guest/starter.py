@@ -60,7 +60,7 @@ class Starter:
                 self._control.send(str(worker).encode())
 
     def _ask(self, files: Sequence[int]) -> bytes:
-        if self._control is None:
+        if sys.platform == "win32" or self._control is None:
             return b""
         try:
             socket.send_fds(self._control, [b"start"], files)
@@ -72,6 +72,8 @@ class Starter:
             raise
 
     def _begin(self, bytecode: Path) -> None:
+        if sys.platform == "win32":
+            raise OSError("Windows cannot hand files to a process that runs")
         if self._end is not None:
             self._end()
         control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ctypes
-import resource
+import sys
 
 from roost.proplet.worker import capi
 from roost.proplet.worker.texts import first_line
@@ -19,9 +19,12 @@ ADDRESS_SPACE_BYTES = 8 * 1024**3
 
 def compile_module(job: dict[str, Any]) -> dict[str, Any]:
     """Compile ``wasm`` into the file ``out`` if it is a preview 1 command."""
-    allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
-    if allowed == resource.RLIM_INFINITY or allowed > ADDRESS_SPACE_BYTES:
-        resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE_BYTES, ADDRESS_SPACE_BYTES))
+    if sys.platform == "linux":
+        import resource  # noqa: PLC0415 - Windows has none, and macOS refuses this limit
+
+        allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
+        if allowed == resource.RLIM_INFINITY or allowed > ADDRESS_SPACE_BYTES:
+            resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE_BYTES, ADDRESS_SPACE_BYTES))
     config = Config()
     api = capi.load(job["library"])
     capi.configure(api, ctypes.cast(config.ptr(), ctypes.c_void_p), roomy=job["roomy"])

@@ -13,7 +13,10 @@ from __future__ import annotations
 import ctypes
 import marshal
 import os
-import resource
+import sys
+
+if sys.platform != "win32":
+    import resource
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -36,7 +39,14 @@ def main(parent: int, news: int, stdin: int = -1) -> None:
     go_first()
     with open(0, "rb", closefd=False) as order:
         job = {**marshal.load(order), "stdin": stdin}  # noqa: S302 - from the proplet
-    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    carry_out(job, news)
+    os._exit(0)  # nothing is left to clean up, and the engine's destructors take their time
+
+
+def carry_out(job: dict[str, Any], news: int) -> None:
+    """Do a job, and tell how it ended."""
+    if sys.platform != "win32":
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
         end = do(job, news)
     except OSError as error:  # a full disk and its like: no fault of the program
@@ -44,7 +54,6 @@ def main(parent: int, news: int, stdin: int = -1) -> None:
     except Exception as error:  # noqa: BLE001 - whatever it was, the parent has to hear of it
         end = {"kind": "error", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
     tell(news, {"news": "end", **end})
-    os._exit(0)  # nothing is left to clean up, and the engine's destructors take their time
 
 
 def do(job: dict[str, Any], news: int) -> dict[str, Any]:

@@ -33,7 +33,7 @@ class Processes:
         if now >= self._search_at:
             self._found = below(self._root)
             self._search_at = _next(now, _SELDOM)
-        used = sum(_resident(process) for process in self._found)
+        used = sum(resident(process) for process in self._found)
         if used <= limit:
             return used
         # What was shared then is shared still: it cannot be more than what was added since.
@@ -92,7 +92,8 @@ def _read(path: str) -> str:
         return file.read()
 
 
-def _resident(process: int) -> int:
+def resident(process: int) -> int:
+    """Return the bytes that a process has in memory; 0 if it has ended."""
     try:
         return int(_read(f"/proc/{process}/statm").split()[1]) * _PAGE
     except (OSError, IndexError):
@@ -103,7 +104,7 @@ def _own(process: int) -> int:
     try:
         lines = _read(f"/proc/{process}/smaps_rollup").splitlines()
     except OSError:
-        return _resident(process)
+        return resident(process)
     return sum(int(line.split()[1]) * 1024 for line in lines if line.startswith(_OWN))
 
 

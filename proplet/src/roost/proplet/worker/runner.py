@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import ctypes
 import os
-import resource
+import sys
 import time
 
 from roost.proplet.worker import capi
-from roost.proplet.worker.memory import LimitedMemory
+
+if sys.platform != "win32":
+    import resource
+if sys.platform == "linux":
+    from roost.proplet.worker.memory import LimitedMemory
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -33,14 +37,17 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
         ready: Called just before the guest begins.
     """
     api = capi.load(job["library"])
-    memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
-    guest = _Guest(api, memory, roomy=job["roomy"])
+    memory: Any = _EnginesMemory()
+    if sys.platform == "linux":
+        memory = LimitedMemory(api, job["engine"], job["memory_bytes"])
+    guest = _Guest(api, memory.creator, roomy=job["roomy"])
     problem = guest.load(job["cwasm"])
     if problem is not None:
         return {"kind": "stale", "message": problem}
     guest.prepare(job)
-    largest = job["out_bytes"] + 1  # one byte more than allowed shows that the limit was hit
-    resource.setrlimit(resource.RLIMIT_FSIZE, (largest, largest))
+    if sys.platform != "win32":
+        largest = job["out_bytes"] + 1  # one byte more than allowed shows that the limit was hit
+        resource.setrlimit(resource.RLIMIT_FSIZE, (largest, largest))
     allow_files(MAX_OPEN_FILES)
     ready()
     wall, cpu = time.perf_counter(), time.process_time()
@@ -56,6 +63,8 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
 
 def allow_files(most: int) -> None:
     """Limit the open files; the proplet itself may have tens of thousands."""
+    if sys.platform == "win32":
+        return
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     unlimited = hard == resource.RLIM_INFINITY
     resource.setrlimit(resource.RLIMIT_NOFILE, (most if unlimited else min(most, hard), hard))
@@ -63,6 +72,8 @@ def allow_files(most: int) -> None:
 
 def peak_kb() -> int:
     """Return the largest resident size so far; ``ru_maxrss`` would begin with the parent's."""
+    if sys.platform != "linux":
+        return 0
     with open("/proc/self/status", encoding="ascii") as status:  # noqa: PTH123
         for line in status:
             if line.startswith("VmHWM:"):
@@ -70,12 +81,19 @@ def peak_kb() -> int:
     return 0
 
 
+class _EnginesMemory:
+    """Memory that the engine makes and limits itself: it does not tell when it refused some."""
+
+    creator = None
+    lacked = refused = 0
+
+
 class _Guest:
     """One store with one module. Nothing is freed: the process ends with its guest."""
 
-    def __init__(self, api: Any, memory: LimitedMemory, *, roomy: bool) -> None:
+    def __init__(self, api: Any, creator: Any, *, roomy: bool) -> None:
         self._api = api
-        self._memory = memory  # C holds pointers into it
+        self._creator = creator
         self._engine = self._make_engine(roomy=roomy)
         self._module = ctypes.c_void_p()
         self._store = api.wasmtime_store_new(self._engine, None, None)
@@ -87,13 +105,14 @@ class _Guest:
         api = self._api
         config = api.wasm_config_new()
         capi.configure(api, config, roomy=roomy)
-        api.wasmtime_config_host_memory_creator_set(config, ctypes.byref(self._memory.creator))
+        if self._creator is not None:
+            api.wasmtime_config_host_memory_creator_set(config, ctypes.byref(self._creator))
         return api.wasm_engine_new_with_config(config)
 
     def load(self, path: str) -> str | None:
         """Take the compiled module; the answer is why the engine will not have it."""
         api, module = self._api, ctypes.byref(self._module)
-        if os.statvfs(path).f_flag & os.ST_NOEXEC:  # nothing mapped from there may be run
+        if not _may_map(path):
             with open(path, "rb") as file:  # noqa: PTH123
                 code = file.read()
             error = api.wasmtime_module_deserialize(self._engine, code, len(code), module)
@@ -104,18 +123,21 @@ class _Guest:
     def prepare(self, job: dict[str, Any]) -> None:
         """Give the guest what it sees: nothing but what the job names."""
         api = self._api
-        api.wasmtime_store_limiter(
-            self._store, ANY, MAX_TABLE_ELEMENTS, 1, MAX_TABLES, MAX_MEMORIES
-        )
+        # The engine's own limit is one for each memory.
+        size, memories = (job["memory_bytes"], 1) if self._creator is None else (ANY, MAX_MEMORIES)
+        api.wasmtime_store_limiter(self._store, size, MAX_TABLE_ELEMENTS, 1, MAX_TABLES, memories)
         wasi = api.wasi_config_new()
         names, values = list(job["env"]), list(job["env"].values())
         done = [
             api.wasi_config_set_argv(wasi, len(job["args"]), capi.strings(job["args"])),
             api.wasi_config_set_env(wasi, len(names), capi.strings(names), capi.strings(values)),
-            # Pipes: unbuffered, so that they can be followed live.
-            api.wasi_config_set_stdout_file(wasi, b"/proc/self/fd/1"),
-            api.wasi_config_set_stderr_file(wasi, b"/proc/self/fd/2"),
         ]
+        if sys.platform == "linux":  # pipes: unbuffered, so that they can be followed live
+            done.append(api.wasi_config_set_stdout_file(wasi, b"/proc/self/fd/1"))
+            done.append(api.wasi_config_set_stderr_file(wasi, b"/proc/self/fd/2"))
+        else:
+            api.wasi_config_inherit_stdout(wasi)
+            api.wasi_config_inherit_stderr(wasi)
         if job["stdin"] >= 0:  # else it is empty
             done.append(
                 api.wasi_config_set_stdin_file(wasi, f"/proc/self/fd/{job['stdin']}".encode())
@@ -180,6 +202,13 @@ class _Guest:
         message = capi.ByteVec()
         self._api.wasmtime_error_message(error, ctypes.byref(message))
         return ctypes.string_at(message.data, message.size).decode(errors="replace").rstrip()
+
+
+def _may_map(path: str) -> bool:
+    """Tell whether code may be run that is mapped from a file; macOS wants that signed."""
+    if sys.platform != "linux":
+        return False
+    return not os.statvfs(path).f_flag & os.ST_NOEXEC
 
 
 def _gist(text: str) -> str:

@@ -1,6 +1,8 @@
 """The owner's file of programs, read: TOML to frozen entries, each problem with its line."""
 
 import json
+import re
+import sys
 from typing import Annotated, Final, Self
 
 from pydantic import (
@@ -22,9 +24,14 @@ DEFAULT_MEMORY_MB: Final = 4096
 LOOK_S: Final = 1.0
 """How often a proplet looks whether its owner has changed the file."""
 
+# On Windows also C:\ and \\server.
+_TOP: Final = r"^(/|[A-Za-z]:[/\\]|\\\\)" if sys.platform == "win32" else r"^/"
+
 Text = Annotated[str, StringConstraints(min_length=1, max_length=4096, pattern=r"^[^\x00]*$")]
 Value = Annotated[str, StringConstraints(max_length=4096, pattern=r"^[^\x00]*$")]
-Folder = Annotated[str, StringConstraints(min_length=1, max_length=4096, pattern=r"^/[^\x00]*$")]
+Folder = Annotated[
+    str, StringConstraints(min_length=1, max_length=4096, pattern=rf"{_TOP}[^\x00]*$")
+]
 Device = Annotated[str, StringConstraints(max_length=256, pattern=r"^(gpu|/dev/[^\x00]+)$")]
 
 
@@ -81,7 +88,7 @@ class Entry(BaseModel):
 
     @model_validator(mode="after")
     def _absolute(self) -> Self:
-        if not self.command[0].startswith("/"):
+        if not re.match(_TOP, self.command[0]):
             raise ValueError(f"'{self.command[0]}' is not an absolute path")
         if self.script and self.stay:
             raise ValueError(

@@ -1,8 +1,9 @@
 """Whom a program runs as where the proplet is root, and which device files it uses."""
 
+import getpass
 import hashlib
 import os
-import pwd
+import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from glob import glob
@@ -10,6 +11,9 @@ from typing import Final
 
 from roost.proplet.errors import ImageRefused
 from roost.proplet.runtimes.program.entries import GPU, Entry
+
+if sys.platform != "win32":
+    import pwd
 
 # Where systemd takes the users of its dynamic services from: nobody has them for good.
 _FIRST_USER: Final = 61184
@@ -43,13 +47,18 @@ class User:
     groups: tuple[int, ...] = ()
 
 
+def is_root() -> bool:
+    """Tell whether this process can let programs run as other users."""
+    return sys.platform == "linux" and os.geteuid() == 0
+
+
 def user_of(name: str, entry: Entry) -> User | None:
-    """Return whom a program runs as; None: as the proplet, which is not root.
+    """Return whom a program runs as; None: as the proplet, which is not root on Linux.
 
     Raises:
         ImageRefused: the owner named somebody whom this device does not know.
     """
-    if os.geteuid() != 0:
+    if sys.platform != "linux" or os.geteuid() != 0:
         return None
     # Root's group is for none of them; whoever needs it is in it.
     groups = {os.stat(path).st_gid for path in _nodes(device_files(entry))} - {0}  # noqa: PTH116
@@ -80,6 +89,8 @@ def _nodes(paths: Iterable[str]) -> Iterator[str]:
 
 def login_name() -> str:
     """Return the name of whom this process runs as, or its number."""
+    if sys.platform == "win32":
+        return getpass.getuser()
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.logs import get_logger
+from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.runtimes.program.entries import Entry
 from roost.proplet.runtimes.program.place import Place
 from roost.proplet.runtimes.program.process import Process
@@ -34,7 +35,7 @@ class Worker:
     entry: Entry
     mounts: Mapping[str, Path]
     place: Place
-    process: Process
+    process: Process | PortableProcess
     seen: int = 0
     tasks: int = 1
     idle_since: float = 0.0

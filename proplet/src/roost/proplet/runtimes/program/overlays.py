@@ -71,7 +71,7 @@ def overlays_of(entry: Entry, changes: Path, work: Path, real: Iterable[Path]) -
         extra.mkdir()
         there = folder.stat()  # the program sees those of the upper folder
         upper.chmod(stat.S_IMODE(there.st_mode))
-        if os.geteuid() == 0:
+        if sys.platform == "linux" and os.geteuid() == 0:
             os.chown(upper, there.st_uid, there.st_gid)
         laid.append((str(folder), str(upper), str(extra)))
     written = (os.path.realpath(each) for each in (*map(str, real), *entry.write))
@@ -103,6 +103,8 @@ def why_shared(folders: Iterable[Path], disk: Path) -> dict[Path, str]:
 
 
 def _whose(folder: Path) -> str | None:
+    if sys.platform != "linux":
+        return "only Linux has overlays"
     if folder == Path("/"):
         return "it is the whole device"
     there, me = folder.stat(), (os.geteuid(), os.getegid())

@@ -3,12 +3,14 @@
 import hashlib
 import json
 import os
+import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import Final
 
+from roost.chassis.files import name_on_disk
 from roost.proplet.errors import PropletError
 from roost.proplet.guest.folders import remove
 from roost.proplet.runtimes.port import Run
@@ -76,7 +78,7 @@ class Place:
         data = "+".join(sorted(mounts)) or "no data"
         if len(data) > _LONGEST_NAME:
             data = hashlib.sha256(data.encode()).hexdigest()
-        home = folder / _HOMES / name / data
+        home = folder / _HOMES / name_on_disk(name) / name_on_disk(data)
         home.mkdir(parents=True, exist_ok=True)
         place = cls(Path(mkdtemp(prefix=RUNNING, dir=folder)), home, user)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
@@ -122,7 +124,7 @@ class Place:
 
     def give(self, path: Path) -> None:
         """Make a file or folder the program's own."""
-        if self.user is not None:
+        if sys.platform != "win32" and self.user is not None:
             os.chown(path, self.user.uid, self.user.gid)
 
     def show(self, mounts: Mapping[str, Path], *, linked: bool) -> list[tuple[Path, Path]]:
@@ -130,7 +132,7 @@ class Place:
         seen = []
         for name, source in mounts.items():
             if linked:
-                (self.data / name).symlink_to(source)
+                _link(self.data / name, source)
             else:
                 (self.data / name).mkdir()
                 seen.append((source, self.data / name))
@@ -175,3 +177,12 @@ class Place:
     def remove(self) -> None:
         """Remove it all, but for the program's own folder."""
         remove(self.root)
+
+
+def _link(link: Path, folder: Path) -> None:
+    if sys.platform == "win32":  # a symbolic link takes an administrator there
+        import _winapi  # noqa: PLC0415 - Windows alone has it
+
+        _winapi.CreateJunction(str(folder), str(link))
+    else:
+        link.symlink_to(folder)

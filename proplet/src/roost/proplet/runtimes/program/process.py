@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.guest.process import LOOK_S, READ_BYTES, Ended, Watch
 from roost.proplet.guest.starter import START_LIMIT_S
 from roost.proplet.runtimes.program.identity import User
@@ -75,7 +76,21 @@ class _Keeper:
     control: socket.socket | None
 
 
+def start(command: Command, bytecode: Path) -> "Process | PortableProcess":
+    """Start a program, as this system can; only on Linux may it stay loaded.
+
+    Args:
+        command: What to run.
+        bytecode: Folder for the keeper's compiled Python files.
+    """
+    if sys.platform == "linux":
+        return Process(command, bytecode)
+    return PortableProcess({"do": "keep", **_order(command, ())}, bytecode)
+
+
 def _start(command: Command, bytecode: Path) -> _Keeper:
+    if sys.platform != "linux":
+        raise OSError("a keeper needs Linux")
     with contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
 
         def pipe() -> tuple[int, int]:
@@ -155,7 +170,8 @@ class Process:
         if self._keeper.control is not None:
             self._streams[self._keeper.control.fileno()] = "control"
         for number in self._streams:
-            os.set_blocking(number, False)
+            if sys.platform != "win32":
+                os.set_blocking(number, False)
         self._rest = {"news": b"", "control": b""}
         self._began: float | None = None
         self._started = time.monotonic()
@@ -323,7 +339,8 @@ class Process:
 
     def _kill_group(self) -> None:
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._keeper.process.pid, signal.SIGKILL)
+            if sys.platform != "win32":
+                os.killpg(self._keeper.process.pid, signal.SIGKILL)
 
 
 def _said(line: bytes) -> Mapping[str, Any]:

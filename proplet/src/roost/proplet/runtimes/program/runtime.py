@@ -2,6 +2,7 @@
 
 import os
 import stat
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -10,10 +11,11 @@ from typing import Final
 from roost.chassis.logs import get_logger
 from roost.images.interrupt import Interrupt
 from roost.images.signature import TrustedKey
-from roost.proplet.errors import ImageRefused, ImageUnavailable, MountUnknown
+from roost.proplet.errors import DataRefused, ImageRefused, ImageUnavailable, MountUnknown
 from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.guest.folders import remove, sweep
 from roost.proplet.guest.output import OnProgress, Output
+from roost.proplet.guest.portable import without_roost
 from roost.proplet.guest.process import Ended, Watch
 from roost.proplet.runtimes.port import Run, Runnable
 from roost.proplet.runtimes.program.entries import GPU, Entry
@@ -22,7 +24,7 @@ from roost.proplet.runtimes.program.identity import login_name, user_of
 from roost.proplet.runtimes.program.loaded import Loaded, Worker
 from roost.proplet.runtimes.program.overlays import changes_shared, overlays_of, state_of
 from roost.proplet.runtimes.program.place import RUNNING, Place, Task
-from roost.proplet.runtimes.program.process import DONE, Command, Process
+from roost.proplet.runtimes.program.process import DONE, Command, start
 from roost.proplet.runtimes.program.sandbox import bubblewrap, missing
 from roost.proplet.runtimes.program.script import demand_script, running_script
 from roost.proplet.runtimes.program.verdict import Verdict, excess
@@ -31,6 +33,11 @@ from roost.protocol.task.runtimes import PROGRAM, PROGRAM_SCHEME
 
 _MB: Final = 1024 * 1024
 _PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_NEEDED: Final = (
+    "SYSTEMROOT", "SYSTEMDRIVE", "WINDIR", "COMSPEC", "PATHEXT", "PROGRAMFILES", "PROGRAMDATA",
+    "USERNAME", "USERPROFILE", "APPDATA", "LOCALAPPDATA", "TEMP", "TMP", "TMPDIR",
+    "PROCESSOR_ARCHITECTURE", "CUDA_PATH", "CUDA_VISIBLE_DEVICES",
+)  # fmt: skip
 
 
 @dataclass(frozen=True)
@@ -47,6 +54,7 @@ class Programs:
         shard: Which part of this machine's data is this proplet's, where it plays several.
         site_keys: Whose signature a script needs; None: this site has no authority that could sign.
         own: Programs that come with Roost, by name; the owner's settings say whether they may run.
+        guarded: Mounts whose rules a script that a task brings must not get around.
     """
 
     files: ProgramFiles
@@ -58,6 +66,7 @@ class Programs:
     shard: str | None = None
     site_keys: Callable[[], Sequence[TrustedKey] | None] = lambda: None
     own: dict[str, Runnable] = field(default_factory=dict)
+    guarded: Callable[[], Sequence[str]] = tuple
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the names of what is allowed, and what runs it, for the proplet's presence."""
@@ -86,6 +95,7 @@ class Programs:
         Raises:
             ImageRefused: the owner does not allow it.
             ImageUnavailable: its files are gone.
+            DataRefused: it runs what tasks bring, and nothing keeps that from guarded data.
         """
         name = reference.removeprefix(PROGRAM_SCHEME)
         if name in self.own:
@@ -106,6 +116,13 @@ class Programs:
                     f"program '{name}': {path} is not there any more: put it back, or allow the "
                     f"program from where it is now with `roost program allow {name}`"
                 )
+        is_open = entry.script and (entry.unconfined or bubblewrap() is None)
+        if is_open and (guarded := self.guarded()):
+            raise DataRefused(
+                f"program '{name}' runs scripts that tasks bring, and no sandbox keeps these from "
+                f"the guarded mount {', '.join(guarded)} here",
+                "Send a guest instead, or let the device's owner allow the script itself.",
+            )
         return Program(name, entry, self)
 
 
@@ -200,7 +217,7 @@ class Program:
             command = self._command(place, run, task)
             if run.piped is not None:
                 command = replace(command, stdin=run.piped.stdin, stay=False)
-            process = Process(command, self.programs.bytecode)
+            process = start(command, self.programs.bytecode)
         except BaseException:
             place.remove()
             raise
@@ -216,15 +233,14 @@ class Program:
         overlays = overlays_of(entry, place.changes, place.root, real)
         name = login_name() if place.user is None else place.user.name
         env = {
-            "PATH": f"{Path(entry.command[0]).parent}:{_PATH}",
+            **_systems(Path(entry.command[0]).parent),
             "HOME": str(place.home),
             "USER": name,
             "LOGNAME": name,
-            "LANG": "C.UTF-8",
             "PYTHONUNBUFFERED": "1",  # else progress comes late
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
-            **(_shells() if entry.unconfined else {}),
+            **(without_roost() if entry.unconfined else {}),
             **entry.env,
             **{f"ROOST_{name.upper()}": path for name, path in task.told.items()},
         }
@@ -255,6 +271,17 @@ class Program:
                 )
 
 
-def _shells() -> dict[str, str]:
-    """Return the variables of the shell that this proplet was started from, without Roost's."""
-    return {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
+def _systems(first: Path) -> dict[str, str]:
+    """Return the variables without which no program runs on this system, or finds its GPU.
+
+    Args:
+        first: Where commands are looked for first.
+    """
+    if sys.platform == "linux":
+        return {"PATH": f"{first}:{_PATH}", "LANG": "C.UTF-8"}
+    return {
+        **{name: os.environ[name] for name in _NEEDED if name in os.environ},
+        "PATH": os.pathsep.join([str(first), os.environ.get("PATH", os.defpath)]),
+        "LANG": "en_US.UTF-8",
+        "PYTHONUTF8": "1",  # else Windows prints in its code page, and fails at other letters
+    }

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.proplet.runtimes.program.entries import Entry
-from roost.proplet.runtimes.program.identity import User
+from roost.proplet.runtimes.program.identity import User, is_root
 from roost.proplet.runtimes.program.view import Step, View, files, in_order, system
 
 _OTHER_USER: Final = str(Path(__file__).parents[2] / "worker/other_user.py")
@@ -58,7 +58,7 @@ class Bubblewrap:
 
     def probe(self) -> list[str]:
         """Return the command that does nothing as programs are run."""
-        nobody = User("nobody", 65534, 65534) if os.geteuid() == 0 else None
+        nobody = User("nobody", 65534, 65534) if is_root() else None
         return self._command([*self._system(1)], [*_isolation(network=False)], nobody, ["true"])
 
     def _system(self, shared_mb: int) -> Iterator[Step]:
@@ -96,6 +96,8 @@ def missing() -> str | None:
 
 
 def _look() -> Bubblewrap | str:
+    if sys.platform != "linux":
+        return "Roost has a sandbox for programs on Linux alone"
     path = shutil.which("bwrap")
     return "bubblewrap is not installed (`apt install bubblewrap`)" if path is None else _try(path)
 
@@ -108,7 +110,7 @@ def _try(path: str) -> Bubblewrap | str:
     if _NO_SIZE in (refusals[0] or ""):
         found = replace(found, sized=False)
         refusals = [_run(found.probe())]
-    if refusals[0] is not None and os.geteuid() == 0:
+    if refusals[0] is not None and is_root():
         found = replace(found, early=True)
         refusals.append(_run(found.probe()))
     if refusals[-1] is None:

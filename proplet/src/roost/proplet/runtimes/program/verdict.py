@@ -1,6 +1,5 @@
 """How a program's task ended, in the words of a report."""
 
-import os
 import signal
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from roost.proplet.guest.output import Output
 from roost.proplet.guest.process import Ended
 from roost.proplet.runtimes.program.entries import Entry
 from roost.proplet.runtimes.program.first_line import bad_first_line
+from roost.proplet.runtimes.program.identity import is_root
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.rights import missing_right
 from roost.proplet.runtimes.program.sandbox import bubblewrap
@@ -122,7 +122,7 @@ class Verdict:
         why = complaint(self.output.tail())
         if not why:
             return FailureReason.EXIT_CODE, how
-        own_user = os.geteuid() == 0 and self.entry.user is None
+        own_user = is_root() and self.entry.user is None
         shut_in = not self.entry.unconfined and bubblewrap() is not None
         cure = bad_first_line(self.entry, why) or missing_right(
             why, self.entry, shut_in=shut_in, own_user=own_user

@@ -1,0 +1,194 @@
+"""One worker process on macOS and Windows, by what Python has everywhere.
+
+It is a new interpreter for each job. Windows can neither wait for several pipes nor hand a fourth
+one to a process: so threads read what it prints, and its news come in a file.
+"""
+
+import ast
+import contextlib
+import marshal
+import os
+import queue
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import IO, Any, Final
+
+from roost.proplet.guest.engine import packages
+from roost.proplet.guest.process import LOOK_S, READ_BYTES, Ended, Watch
+
+_CODE: Final = (
+    "import sys; sys.path[1:1] = sys.argv[2:]; "
+    "from roost.proplet.worker.portable import main; main()"
+)
+_GRACE_S: Final = 10.0
+_LAST_WORDS_S: Final = 1.0
+_CHUNKS: Final = 16
+_CREATE_NEW_PROCESS_GROUP: Final = 0x200
+
+
+def without_roost() -> dict[str, str]:
+    """Return the variables of the shell that this proplet was started from, without Roost's."""
+    return {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
+
+
+class PortableProcess:
+    """A worker that runs. It ends with this proplet, however that ends."""
+
+    def __init__(self, job: Mapping[str, Any], bytecode: Path) -> None:
+        """Start it.
+
+        Args:
+            job: What ``roost.proplet.worker.portable`` is to do.
+            bytecode: Folder for compiled Python files.
+
+        Raises:
+            OSError: this device cannot start a process, or not with a standard input.
+        """
+        if job.get("stdin", -1) >= 0:
+            raise OSError("only on Linux can a task read topics as they come")
+        handle, name = tempfile.mkstemp(prefix="roost-news-")
+        os.close(handle)
+        self._news = Path(name)
+        try:
+            self._process = _start(self._news, bytecode)
+        except OSError:
+            self._news.unlink()
+            raise
+        self._printed: queue.Queue[tuple[str, bytes]] = queue.Queue(_CHUNKS)
+        self._ended, self._over = Ended(), False
+        self._started = time.monotonic()
+        self._began: float | None = None
+        self._killed_at: float | None = None
+        for stream, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
+            threading.Thread(target=self._read, args=(stream, pipe), daemon=True).start()
+        assert self._process.stdin is not None
+        self._lifeline = self._process.stdin
+        with contextlib.suppress(OSError):  # it died at once, which ``work`` tells
+            self._lifeline.write(marshal.dumps(dict(job)))
+            self._lifeline.flush()
+
+    def give(self, _task: Mapping[str, str]) -> bool:
+        """Give it another task; False, for none stays loaded."""
+        return False
+
+    def work(self, watch: Watch) -> Ended:
+        """Wait for its end."""
+        try:
+            self._loop(watch)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._process.wait(_GRACE_S)
+            self._listen()
+        finally:
+            self.end()
+        if self._began is not None:
+            self._ended.wall_s = time.monotonic() - self._began
+        self._ended.status = self._process.returncode
+        return self._ended
+
+    def dismiss(self) -> None:
+        """End it."""
+        self.end()
+
+    def end(self) -> None:
+        """End it with all that it started, and wait for that."""
+        if self._over:
+            return
+        self._over = True
+        self._cut()
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self._process.wait(_GRACE_S)
+        self._kill_group()
+        self._process.wait()
+        with contextlib.suppress(OSError):
+            self._news.unlink()
+
+    def _loop(self, watch: Watch) -> None:
+        open_streams, look_at, quiet_since = 2, 0.0, time.monotonic()
+        while open_streams:
+            now = time.monotonic()
+            if now >= look_at:
+                self._look(watch, now)
+                look_at = now + LOOK_S
+            try:
+                stream, chunk = self._printed.get(timeout=LOOK_S)
+            except queue.Empty:
+                if self._process.poll() is None:
+                    quiet_since = now
+                elif now - quiet_since > _LAST_WORDS_S:  # what it left behind holds the pipes
+                    return
+                continue
+            if not chunk:
+                open_streams -= 1
+            elif self._ended.killed is None:
+                self._kill(watch.sink(stream, chunk))
+
+    def _look(self, watch: Watch, now: float) -> None:
+        self._listen()
+        if self._killed_at is not None:
+            if now - self._killed_at > _GRACE_S:
+                self._kill_group()
+        elif watch.stopper is not None and watch.stopper.stopped:
+            self._kill("stopped")
+        elif self._ended.news is not None:
+            return
+        elif self._began is None:
+            self._kill("start" if now - self._started > watch.start_s else None)
+        elif watch.wall_s is not None and now - self._began >= watch.wall_s:
+            self._kill("time")
+        else:
+            self._kill(watch.look(self._process.pid))
+
+    def _listen(self) -> None:
+        *whole, _ = self._news.read_bytes().split(b"\n")
+        for news in (ast.literal_eval(line.decode()) for line in whole):
+            if news["news"] == "end":
+                self._ended.news = news
+            elif self._began is None:
+                self._began = time.monotonic()
+
+    def _read(self, stream: str, pipe: IO[bytes]) -> None:
+        """Hand on what comes through a pipe, and then its end, as nothing."""
+        with pipe:
+            chunk: bytes | None = None
+            while chunk != b"" and not self._over:
+                chunk = os.read(pipe.fileno(), READ_BYTES)
+                while not self._over:
+                    with contextlib.suppress(queue.Full):
+                        self._printed.put((stream, chunk), timeout=LOOK_S)
+                        break
+
+    def _kill(self, reason: str | None) -> None:
+        if reason is not None and self._ended.killed is None:
+            self._ended.killed, self._killed_at = reason, time.monotonic()
+            self._cut()
+
+    def _cut(self) -> None:
+        with contextlib.suppress(OSError):  # nobody reads the job any more
+            self._lifeline.close()
+
+    def _kill_group(self) -> None:
+        with contextlib.suppress(OSError):  # all have ended
+            if sys.platform == "win32":
+                self._process.kill()
+            else:
+                os.killpg(self._process.pid, signal.SIGKILL)
+
+
+def _start(news: Path, bytecode: Path) -> "subprocess.Popen[bytes]":
+    """Start a worker, which a terminal's Ctrl-C does not reach: the proplet ends it."""
+    flags = ["-I", "-X", f"pycache_prefix={bytecode}"]
+    return subprocess.Popen(  # noqa: S603 - this very interpreter
+        [sys.executable, *flags, "-c", _CODE, str(news), *packages()],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        start_new_session=sys.platform != "win32",
+        creationflags=_CREATE_NEW_PROCESS_GROUP if sys.platform == "win32" else 0,
+        env=without_roost(),
+    )
