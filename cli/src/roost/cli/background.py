@@ -12,11 +12,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from roost.cli.children import die_with
+from roost.cli.children import die_with, end_with_us
 from roost.cli.errors import CliError, NoBroker, UsageProblem, WaitedTooLong
+from roost.cli.processes import Patience
 from roost.cli.state import StateDir
 
 _READY_S = 90.0
+_LOOK_S = 1.0
 _END_S = 20.0
 Event = dict[str, Any]
 
@@ -37,14 +39,17 @@ class BackgroundRoost:
             CliError: it ended instead, as its own error says, or some proplet did not come.
             WaitedTooLong: it did neither.
         """
-        deadline = time.monotonic() + _READY_S
+        patience = Patience(self.process.pid, _READY_S)
         while True:
-            try:
-                event = self._events.get(timeout=max(0.0, deadline - time.monotonic()))
-            except queue.Empty:
+            if patience.is_over():
                 raise WaitedTooLong(
-                    f"Roost did not start within {_READY_S:g} s: see {state.logs}"
-                ) from None
+                    f"Roost did not start, and has loaded nothing for {_READY_S:g} s: see "
+                    f"{state.logs}"
+                )
+            try:
+                event = self._events.get(timeout=_LOOK_S)
+            except queue.Empty:
+                continue
             if event is None:
                 raise CliError(f"`roost up` ended before it was ready: see {state.logs / 'up.log'}")
             if "error" in event:
@@ -108,6 +113,7 @@ def running_roost(
             process_group=0,
             preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - no thread runs yet
         )
+    unwatch = end_with_us(process.pid)
     try:
         yield BackgroundRoost(process)
     finally:
@@ -117,6 +123,7 @@ def running_roost(
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait()
+        unwatch()
 
 
 def _as_error(event: Event) -> CliError:

@@ -65,6 +65,7 @@ class Child:
         self.failures = 0
         self.start_at: float | None = None
         self.tail: deque[str] = deque(maxlen=_TAIL_LINES)
+        self._unwatch: Callable[[], None] = lambda: None
         self._started = 0.0
         self._partial = b""
 
@@ -98,6 +99,7 @@ class Child:
             for fd in theirs:
                 os.close(fd)
         os.set_blocking(self.stdout.fileno(), False)
+        self._unwatch = end_with_us(self.process.pid)
         self._started = time.monotonic()
         self.start_at = None
 
@@ -139,6 +141,7 @@ class Child:
 
     def bury(self) -> float:
         """Forget the ended process and plan the next start; the seconds until then."""
+        self._unwatch()
         now = time.monotonic()
         self.failures = 0 if now - self._started > _STEADY_AFTER_S else self.failures + 1
         delay_s = restart_delay(self.failures)
@@ -168,6 +171,28 @@ def die_with(parent: int) -> Callable[[], None]:
             os._exit(1)
 
     return before_exec
+
+
+def end_with_us(pid: int) -> Callable[[], None]:
+    """What `die_with` does on Linux, for macOS: a shell waits for the end of a pipe of ours.
+
+    Returns:
+        What to call once the process has ended: another one may get its id.
+    """
+    if sys.platform == "linux":
+        return lambda: None
+    watcher = Popen(  # noqa: S603 - the id is a number
+        ["/bin/sh", "-c", f"read _ || kill -TERM {pid}"],
+        stdin=PIPE,
+        stdout=DEVNULL,
+        stderr=DEVNULL,
+        start_new_session=True,
+    )
+
+    def unwatch() -> None:
+        watcher.communicate(b"\n")
+
+    return unwatch
 
 
 #: Loaded before any fork: the function above must not import or allocate much.

@@ -32,6 +32,7 @@ from roost.cli.workloads import find_workloads
 from roost.client.connection import broker_settings
 from roost.client.finding import Instance
 from roost.proplet.adapters.sum_keys import SumKeys
+from roost.proplet.cgroup import processors
 from roost.protocol.task.topics import SUM_SERVER
 from roost.site.acl import MANAGER
 from roost.site.folder import BrokerFolder
@@ -196,7 +197,7 @@ class LocalRoost:
             replace(each, env={**each.env, **self.alerts}) if each.name == MANAGER else each
             for each in services
         ]
-        if self.forked:
+        if self.forked and sys.platform == "linux":  # the libraries of macOS do not survive a fork
             services = [replace(each, module=each.argv[-1]) for each in services]
             load({each.argv[-1]: None for each in services})
         services += beside
@@ -318,7 +319,7 @@ def _proplet_settings(state: StateDir, name: str, number: int, of: int) -> dict[
     data = state.proplet(name) / "data"
     data.mkdir(parents=True, exist_ok=True)
     # Threads that wait for each other on a busy processor take ten times as long.
-    threads = max(1, len(os.sched_getaffinity(0)) // of)
+    threads = max(1, processors() // of)
     return {
         "ROOST_PROPLET_ID": name,
         "ROOST_DATA_DIR": str(data),

@@ -4,6 +4,7 @@ import resource
 
 #: One for each client of the broker. Linux gives 1,024 to who does not ask.
 ENOUGH = 65_536
+_OPEN_MAX = 10_240
 
 
 def allow_many() -> int:
@@ -12,5 +13,9 @@ def allow_many() -> int:
     unlimited = hard == resource.RLIM_INFINITY
     wanted = max(soft, ENOUGH if unlimited else min(hard, ENOUGH))
     if wanted != soft:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+        except (OSError, ValueError):  # macOS says unlimited, and is not
+            wanted = max(soft, min(wanted, _OPEN_MAX))
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
     return wanted

@@ -6,6 +6,8 @@ among its open files.
 """
 
 import socket
+import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -41,12 +43,26 @@ def free_port() -> int:
 
 
 def holder_of(port: int, proc: Path = Path("/proc")) -> Holder | None:
-    """Who listens on `port` on any local address; None if nobody, or no /proc here."""
+    """Who listens on `port` on any local address; None if nobody, or nobody tells."""
+    if sys.platform != "linux":
+        return _own_holder_of(port)
     for table in ("tcp", "tcp6"):
         for inode, uid in _listeners(proc / "net" / table, port):
             pid = _pid_of(inode, proc)
             command = _command_of(pid, proc) if pid is not None else ""
             return Holder(pid, command, _user_name(uid))
+    return None
+
+
+def _own_holder_of(port: int) -> Holder | None:
+    """The same without /proc: macOS tells of this user's processes alone."""
+    import psutil  # noqa: PLC0415 - not installed on Linux
+
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):
+            listens = (e for e in process.net_connections("tcp") if e.status == psutil.CONN_LISTEN)
+            if any(each.laddr.port == port for each in listens):
+                return Holder(process.pid, " ".join(process.cmdline()), process.username())
     return None
 
 
@@ -86,6 +102,8 @@ def _command_of(pid: int, proc: Path) -> str:
 
 
 def _user_name(uid: int) -> str:
+    if sys.platform == "win32":
+        return str(uid)
     import pwd  # noqa: PLC0415 - Windows has none
 
     try:

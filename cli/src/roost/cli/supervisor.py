@@ -7,8 +7,8 @@ A child that ends is started again after 0.5 s, then 1, 2, 4 … 30 s; one that 
 after 0.1 s, and then from the beginning. SIGINT, SIGTERM or SIGHUP (but under nohup) ends
 everything: the services first, the broker last, so that their last words still get out; a second
 signal does not wait.
-Should the supervisor itself be killed, the kernel sends its children SIGTERM (Linux;
-PR_SET_PDEATHSIG).
+Should the supervisor itself be killed, its children get SIGTERM: on Linux from the kernel
+(PR_SET_PDEATHSIG), on macOS from a shell that waits for it.
 """
 
 import json
@@ -23,6 +23,7 @@ from types import FrameType
 from roost.cli.children import Child, Program
 from roost.cli.errors import NoBroker
 from roost.cli.logs import LogSink
+from roost.cli.processes import Patience
 from roost.client.finding import is_open
 
 _LAST_READS = 8
@@ -104,10 +105,10 @@ class Supervisor:
         if self._broker is None:
             return
         self._start(self._broker)
-        deadline = time.monotonic() + _BROKER_WAIT_S
+        patience = Patience(os.getpid(), _BROKER_WAIT_S)
         while not is_open(*self._address) and not self._stop_signals:
             self._wait(_TICK_S)
-            if not self._broker.alive or time.monotonic() > deadline:
+            if not self._broker.alive or patience.is_over():
                 said = "\n  ".join(self._broker.tail) or "nothing"
                 raise NoBroker(
                     f"the broker did not start (`{' '.join(self._broker.program.argv)}`); "

@@ -2,14 +2,20 @@
 
 import os
 import signal
+import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from roost.client.errors import RoostError
 from roost.site.paths import SitePaths
 
+if sys.platform != "linux":
+    import psutil
+
 _STARTS_WITHIN_S = 20.0
 _LOOK_S = 0.02
+_STARTED_S = 3.0
 
 
 def running_pid(paths: SitePaths) -> int | None:
@@ -19,11 +25,10 @@ def running_pid(paths: SitePaths) -> int | None:
     """
     try:
         pid = int(paths.pid.read_text())
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
     except (OSError, ValueError):
         return None
     where = _working_folder(pid)
-    named = {Path(os.path.normpath(where / os.fsdecode(word))) for word in words}
+    named = {Path(os.path.normpath(where / word)) for word in _words(pid)}
     return pid if paths.config in named else None
 
 
@@ -46,8 +51,23 @@ def started_pid(paths: SitePaths) -> int | None:
     return pid
 
 
+def _words(pid: int) -> list[str]:
+    """The command of a process; none if it has ended."""
+    if sys.platform != "linux":
+        with suppress(psutil.Error):
+            return list(psutil.Process(pid).cmdline())
+    else:
+        with suppress(OSError):
+            return os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes()).split("\0")
+    return []
+
+
 def _handles_hangup(pid: int) -> bool:
     """Whether a process handles SIGHUP: bit 0 is signal 1 in SigCgt's hex mask (proc(5))."""
+    if sys.platform != "linux":  # nobody tells there, so it is given its time
+        with suppress(psutil.Error):
+            return bool(time.time() - psutil.Process(pid).create_time() > _STARTED_S)
+        return False
     try:
         lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     except OSError:  # it has just ended
@@ -58,6 +78,10 @@ def _handles_hangup(pid: int) -> bool:
 
 def _working_folder(pid: int) -> Path:
     """Where a process runs; the top, where that is another user's affair."""
+    if sys.platform != "linux":
+        with suppress(psutil.Error):
+            return Path(psutil.Process(pid).cwd())
+        return Path("/")
     try:
         return Path(f"/proc/{pid}/cwd").readlink()
     except OSError:

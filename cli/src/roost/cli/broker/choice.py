@@ -7,14 +7,13 @@ import re
 import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from roost.cli.broker.embedded import LACKS, embedded_config, embedded_version
 from roost.cli.errors import NoBroker, UsageProblem
 from roost.cli.ports import holder_of
+from roost.cli.processes import has_ended
 from roost.cli.state import StateDir
 from roost.client.finding import is_open, no_broker
 from roost.site.mosquitto import find_mosquitto, mosquitto_config, mosquitto_version, release_of
@@ -175,14 +174,8 @@ def _require_free(port: int, own: StateDir) -> None:
 def _await_end(pid: int) -> None:
     """Wait until a process has ended; not for ever."""
     deadline = time.monotonic() + _ENDS_WITHIN_S
-    place = Path(f"/proc/{pid}")
-    with suppress(FileNotFoundError, ProcessLookupError):
-        while time.monotonic() < deadline:
-            state = (place / "stat").read_text().rpartition(") ")[2][0]
-            # Then it holds nothing any more, though its parent did not hear of it yet.
-            if state in "ZX" and len(list((place / "task").iterdir())) == 1:
-                return
-            time.sleep(_LOOK_S)
+    while not has_ended(pid) and time.monotonic() < deadline:
+        time.sleep(_LOOK_S)
 
 
 def _folder_of(command: str) -> StateDir | None:
