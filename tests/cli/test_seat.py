@@ -35,11 +35,11 @@ there = connect()
 assert [each.name for each in there.proplets() if each.online] == ["proplet-1", "proplet-2"]
 assert there.models.pull()["layers.0.weight"].shape == (16, 64)
 """
-NEED_LINUX = (
-    "up --port 1884", "demo --help", "try train.py --devices 4", "program list", "broker show",
-    "backup x", "restore x", "guest run x.wasm", "doctor", "proplet invite", "proplet join -",
-    "proplet revoke x", "phone bridge", "phone simulate 2", "round verify r", "data digits",
-    "data policy", "kafka work --servers a --node a -- true",
+NEED_LINUX = ("doctor", "kafka work --servers a --node a -- true")
+NOT_ON_WINDOWS = (
+    *NEED_LINUX, "up --port 1884", "demo --help", "try train.py --devices 4", "broker show",
+    "backup x", "restore x", "proplet invite", "proplet revoke x", "phone bridge",
+    "phone simulate 2", "round verify r",
 )  # fmt: skip
 
 
@@ -98,11 +98,12 @@ def test_python_talks_to_a_roost(system: str, running: Running, tmp_path: Path) 
 @pytest.mark.parametrize(("system", "way_on"), [("darwin", "in a container"), ("win32", "in WSL")])
 def test_what_needs_linux_says_so(system: str, way_on: str, tmp_path: Path) -> None:
     """In one sentence, whatever else the line says."""
-    ended = play(system, SEVERAL, tmp_path, NEED_LINUX)
-    assert ends(ended) == dict.fromkeys(NEED_LINUX, 2), ended.stderr
+    lines = NOT_ON_WINDOWS if system == "win32" else NEED_LINUX
+    ended = play(system, SEVERAL, tmp_path, lines)
+    assert ends(ended) == dict.fromkeys(lines, 2), ended.stderr
     said = ended.stderr.splitlines()
-    assert len(said) == len(NEED_LINUX)
-    for line, told in zip(NEED_LINUX, said, strict=True):
+    assert len(said) == len(lines)
+    for line, told in zip(lines, said, strict=True):
         assert f"`roost {line.split()[0]}" in told
         assert f"needs Linux: run it {way_on}" in told
 

@@ -4,6 +4,7 @@ Commands are imported when they are called, so that `roost --help` and small com
 """
 
 import importlib
+import io
 import os
 import signal
 import sys
@@ -24,6 +25,7 @@ _COMMANDS = {
     "up": ("up", "up", "Run broker, services and proplets on this machine until Ctrl-C."),
     "demo": ("demo", "demo", "Let five proplets learn handwritten digits, to 95 % or better."),
     "try": ("try_script", "try_script", "Let a training script learn on several devices, here."),
+    "work": ("work", "work", "Let this computer take tasks until Ctrl-C, also a Mac or Windows."),
     "round": ("round", "group", "Start, watch and list federated rounds."),
     "experiment": ("experiment", "group", "Run many rounds in a row, watch and stop them."),
     "model": ("model", "group", "Make, publish, list, fetch and roll back model versions."),
@@ -54,10 +56,9 @@ _COMMANDS = {
         "Check this machine and the running Roost, and name what is wrong.",
     ),
 }
-#: Those that run or keep a part of Roost on this machine.
-_ON_LINUX = {
-    "up", "demo", "try", "program", "broker", "backup", "restore", "guest", "doctor",
-}  # fmt: skip
+#: Those that run or keep a whole Roost on this machine.
+_NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "backup", "restore"}
+_ON_LINUX = {"doctor"}
 
 
 class _HasEnough(Exception):  # noqa: N818 - no error
@@ -82,6 +83,8 @@ class LazyGroup(click.Group):
         if cmd_name not in _COMMANDS:
             return None
         if cmd_name in _ON_LINUX and not on_linux.here():
+            return on_linux.stand_in(cmd_name)
+        if cmd_name in _NOT_ON_WINDOWS and sys.platform == "win32":
             return on_linux.stand_in(cmd_name)
         module, attribute, _ = _COMMANDS[cmd_name]
         found = getattr(importlib.import_module(f"roost.cli.commands.{module}"), attribute)
@@ -131,6 +134,9 @@ def main(argv: Sequence[str] | None = None, **extra: Any) -> int:
         The exit code.
     """
     args = list(sys.argv[1:] if argv is None else argv)
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
+        # Windows writes to a pipe or file in its code page, which lacks most letters.
+        sys.stdout.reconfigure(errors="backslashreplace")
     try:
         with _tidy_at_sigterm():
             code = cli.main(args=args, prog_name="roost", standalone_mode=False, **extra)

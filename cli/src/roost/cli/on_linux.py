@@ -1,6 +1,6 @@
-"""Commands that run a part of Roost on this machine, which takes Linux.
+"""Commands that not every system has.
 
-macOS and Windows have all commands that talk to a Roost on another machine.
+macOS and Windows have all that talk to a Roost, or make them its device. macOS also runs one.
 """
 
 import functools

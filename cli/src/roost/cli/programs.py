@@ -9,15 +9,19 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+import click
 from pydantic import ValidationError
 from roost.chassis.files import write_whole
 from roost.cli.errors import UsageProblem
+from roost.cli.output import Output
 from roost.cli.state import StateDir
 from roost.proplet.runtimes.program.entries import NAME, EntriesInvalid, Entry, read_entries
+from roost.proplet.runtimes.program.sandbox import missing
 from roost.proplet.runtimes.program.view import SYSTEM
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.message import describe
@@ -38,6 +42,31 @@ _HEADER = re.compile(
     r"""\s*\[\s*program\s*\.\s*(?P<quote>["']?)(?P<name>[^"'\]]*?)(?P=quote)\s*[.\]]"""
 )
 _ANY_HEADER = re.compile(r"\s*\[")
+
+
+no_sandbox_option = click.option(
+    "--no-sandbox",
+    is_flag=True,
+    help="Allow the command although this machine has no sandbox, as on macOS and Windows.",
+)
+
+
+def demand_consent(out: Output, *, is_given: bool) -> None:
+    """Say what cannot be guarded here, before a program is allowed.
+
+    Raises:
+        UsageProblem: something cannot, and the owner has not agreed.
+    """
+    if (why := missing()) is None:
+        return
+    open_to = (
+        f"{why}, so the program runs with your own rights: it reaches the network and all your "
+        "files, also this device's password, its keys, and data that `roost data allow` guards. "
+        "Those rules hold for what it hands to Roost, not for what it sends by itself"
+    )
+    if not is_given:
+        raise UsageProblem(f"{open_to}. If you trust it, say --no-sandbox")
+    out.note(open_to)
 
 
 def common_files(state: StateDir) -> dict[Path, str]:
@@ -220,9 +249,10 @@ def _quoted(value: object) -> str:
 
 
 def _find(command: str, folder: Path) -> str:
-    found = shutil.which(command if "/" not in command else str(folder / command))
+    is_path = "/" in command or os.sep in command
+    found = shutil.which(str(folder / command) if is_path else command)
     if found is None:
-        what = "no program that may be run" if "/" in command else "no such command here"
+        what = "no program that may be run" if is_path else "no such command here"
         raise UsageProblem(f"{command}: {what}; give it as you would in a shell, in {folder}")
     return str(Path(found).absolute())
 
@@ -236,10 +266,11 @@ def _needed_by(path: str, env: Mapping[str, str]) -> tuple[list[str], dict[str, 
     python = _python_of(Path(path))
     if python is None:
         return needed, {}
+    system = os.environ if sys.platform == "win32" else {}  # no Python starts there without
     try:
         done = subprocess.run(  # noqa: S603 - the owner's own interpreter
             [python, "-c", _PROBE],
-            env={"PATH": os.defpath, "HOME": str(Path.home()), **env},
+            env={**system, "PATH": os.defpath, "HOME": str(Path.home()), **env},
             cwd="/",
             capture_output=True,
             timeout=_PROBE_S,

@@ -30,6 +30,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from roost.chassis.files import write_whole
+from roost.chassis.locks import try_lock
 from roost.cli.errors import UsageProblem
 from roost.client.finding import DEFAULT_STATE, INSTANCE_FILE, Instance
 from roost.site.services import always_started, names
@@ -197,7 +198,7 @@ class StateDir:
         """
         try:
             self.root.mkdir(parents=True, exist_ok=True)
-            lock = (self.root / "lock").open("a+")
+            lock = (self.root / "lock").open("a+b")
         except OSError as problem:
             raise UsageProblem(
                 f"cannot write the state folder {self.root}: {problem.strerror}; "
@@ -218,7 +219,7 @@ class StateDir:
 
 def holder(folder: Path) -> int | None:
     """The process that has locked a folder, or None."""
-    for mode in ("r+", "r"):  # on some network disks only who may write can lock
+    for mode in ("r+b", "rb"):  # on some network disks only who may write can lock
         try:
             with (folder / "lock").open(mode) as lock:
                 return _lock_or_holder(lock.fileno())
@@ -232,16 +233,11 @@ def holder(folder: Path) -> int | None:
 
 def _lock_or_holder(fd: int) -> int | None:
     """Take the lock (None), or tell the pid of who has it."""
-    if sys.platform == "win32":  # where nothing runs that could have it
+    if try_lock(fd):
         return None
-    import fcntl  # noqa: PLC0415 - Windows has none
-
-    try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        text = os.pread(fd, 32, 0).strip()
-        return int(text) if text.isdigit() else 0
-    return None
+    os.lseek(fd, 0, os.SEEK_SET)
+    text = os.read(fd, 32).strip()
+    return int(text) if text.isdigit() else 0
 
 
 def _take(fd: int) -> int | None:

@@ -9,6 +9,7 @@ import getpass
 import hashlib
 import http.client
 import os
+import re
 import shlex
 import ssl
 import sys
@@ -86,11 +87,20 @@ class Board:
         """Whether this is a proplet's already, and not on its way to be one by this invitation."""
         return self.settings.exists() and self._asked(line) is None
 
+    def is_of(self, line: JoinLine) -> bool:
+        """Whether it trusts the authority that this invitation names."""
+        known = self.authority.read_bytes() if self.authority.exists() else b""
+        pems = re.findall(
+            r"-----BEGIN CERTIFICATE.*?END CERTIFICATE-----", known.decode(), re.DOTALL
+        )
+        found = (hashlib.sha256(ssl.PEM_cert_to_DER_cert(each)).digest() for each in pems)
+        return line.fingerprint in found
+
     def _asked(self, line: JoinLine) -> str | None:
         """The password that was asked for with this invitation, if one was."""
         if not self._asking.exists():
             return None
-        of, _, password = self._asking.read_text().partition("\n")
+        of, _, password = self._asking.read_text("utf-8").partition("\n")
         return password if of == digest(line.token) else None
 
     def password_for(self, line: JoinLine) -> str:
@@ -133,7 +143,8 @@ class Board:
         (self.root / "data").mkdir(exist_ok=True)
         write_private(self.authority, authority)
         self.keep(settings)
-        write_private(self.unit, unit_text(self, sys.executable, _user()))
+        if sys.platform == "linux":
+            write_private(self.unit, unit_text(self, sys.executable, _user()))
         return settings
 
     def keep(self, settings: Mapping[str, str]) -> None:
@@ -145,7 +156,7 @@ class Board:
 
     def read(self) -> dict[str, str]:
         """The proplet's environment, as `keep` wrote it."""
-        lines = (line.partition("=") for line in self.settings.read_text().splitlines())
+        lines = (line.partition("=") for line in self.settings.read_text("utf-8").splitlines())
         return {name: "".join(shlex.split(value)[:1]) for name, _, value in lines if name}
 
     def finish(self) -> None:
@@ -158,7 +169,7 @@ def _user() -> str:
     try:
         return getpass.getuser()
     except (KeyError, OSError):
-        return str(os.getuid())
+        return "" if sys.platform == "win32" else str(os.getuid())
 
 
 def unit_text(board: Board, python: str, user: str) -> str:

@@ -1,6 +1,7 @@
 """Files that hold secrets: whole or not at all, and readable by their owner alone."""
 
 import shutil
+import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -61,6 +62,8 @@ def private_folder(folder: Path, *, owner: str | None = None, passable: bool = F
 
 
 def _group_of(user: str) -> int:
+    if sys.platform == "win32":
+        raise LookupError(f"Windows has no group of the user {user}")
     import pwd  # noqa: PLC0415 - Windows has none
 
     return pwd.getpwnam(user).pw_gid
@@ -76,6 +79,8 @@ def setting_in(file: Path, name: str) -> str | None:
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
     """Let one process at a time change what is in a folder; others wait."""
+    if sys.platform == "win32":
+        raise OSError("no broker of Roost's runs on Windows")
     import fcntl  # noqa: PLC0415 - Windows has none
 
     with (folder / "lock").open("a") as lock:

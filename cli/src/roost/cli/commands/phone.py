@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 from roost.cli.errors import CliError, UsageProblem
-from roost.cli.on_linux import on_linux
+from roost.cli.on_linux import not_on_windows
 from roost.cli.options import Call, remote
 from roost.client.ids import require_id
 
@@ -29,7 +29,7 @@ def group() -> None:
 
 
 @group.command()
-@on_linux
+@not_on_windows
 @click.option(
     "--host",
     envvar="ROOST_PHONE_HOST",
@@ -173,7 +173,7 @@ def revoke(call: Call, device: str) -> None:
 
 
 @group.command()
-@on_linux
+@not_on_windows
 @click.argument("number", type=click.IntRange(1, 100))
 @click.option(
     "--seed", type=int, default=1, help="Seed of the times at which phones sleep or lose network."

@@ -7,13 +7,12 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli import programs
+from roost.cli import on_linux, programs
 from roost.cli.errors import UsageProblem
 from roost.cli.field_options import Option, Row, field_options
 from roost.cli.options import Call, local, pairs, together
 from roost.client.ids import require_id
 from roost.proplet.runtimes.program.entries import GPU, LOOK_S, NAME, Entry
-from roost.proplet.runtimes.program.sandbox import missing
 from roost.site.unit_writes import UNIT, install, let_write
 
 
@@ -91,6 +90,7 @@ _ENTRY: dict[str, Row | Option] = {
     help="Folder that the command runs in.",
 )
 @together(*field_options(Entry, _ENTRY))
+@programs.no_sandbox_option
 @_whose
 @local
 def allow(
@@ -100,6 +100,8 @@ def allow(
     folder: Path,
     proplet: str | None,
     file: Path | None,
+    *,
+    no_sandbox: bool,
     **said: Any,
 ) -> None:
     """Let tasks run COMMAND on this machine as the image program:NAME.
@@ -111,6 +113,7 @@ def allow(
     require_id("program", name)
     entry = _entry(command, folder, **said)
     named = _places(call, proplet, file)
+    programs.demand_consent(call.out, is_given=no_sandbox or on_linux.here())
     files = named or programs.common_files(call.state)
     if proplet is not None:
         _tell_strange(call, proplet)
@@ -170,17 +173,13 @@ def _tell_strange(call: Call, proplet: str) -> None:
 
 
 def _tell_rights(call: Call, entry: Entry, files: Iterable[Path]) -> None:
-    """Note what the system still keeps a program from, or does not."""
+    """Note what the system still keeps a program from."""
     for unit in (each.parent.parent / UNIT for each in files):
         if opened := let_write(unit, entry.write):
             call.out.note(
                 f"The board's service can change {', '.join(opened)} after `{install(unit)} && "
                 f"sudo systemctl daemon-reload && sudo systemctl restart {UNIT}`"
             )
-    if (open_to := missing()) is not None:
-        call.out.note(
-            f"{open_to}, so the program reaches the network, and all files that its user may read"
-        )
 
 
 def _await_told(call: Call, name: str, proplet: str | None, file: Path | None) -> None:

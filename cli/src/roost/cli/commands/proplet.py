@@ -12,7 +12,7 @@ import click
 from roost.cli.commands.proplet_leave import leave_
 from roost.cli.commands.proplet_update import update
 from roost.cli.errors import UsageProblem
-from roost.cli.on_linux import on_linux
+from roost.cli.on_linux import here, not_on_windows
 from roost.cli.options import Call, broker_folder, local, remote
 from roost.cli.views import away_text, back_text, for_people, proplet_rows, rivals_text
 from roost.client.ids import require_id
@@ -90,7 +90,7 @@ def drain(call: Call, name: str, *, undo: bool, detach: bool) -> None:
 
 
 @group.command("invite")
-@on_linux
+@not_on_windows
 @click.option(
     "--name", metavar="NAME", show_default="the next free board-N", help="Id of the new proplet."
 )
@@ -143,7 +143,8 @@ def invite(
     call.out.result(
         {"proplet": chosen, "line": str(line), "minutes": minutes, "command": command},
         f"Valid for {minutes} minutes and one board, which becomes {chosen}. On the board, run\n\n"
-        f"  roost proplet join '{line}'\n\nor, in a clone of Roost:\n\n  {command}\n",
+        f"  roost proplet join '{line}'\n\nor, in a clone of Roost:\n\n  {command}\n\n"
+        "A laptop, a Mac or a Windows PC says `roost work` and the same line.\n",
     )
     if not inviting.is_served(broker.site()):
         call.out.note(
@@ -155,7 +156,6 @@ def invite(
 
 
 @group.command("join")
-@on_linux
 @click.argument("line")
 @click.option(
     "--dir",
@@ -172,6 +172,10 @@ def join(call: Call, line: str, directory: Path | None, *, run: bool) -> None:
     With - for LINE the invitation is read from standard input: other users of the board can see a
     command's arguments.
     """
+    if not here():
+        raise UsageProblem(
+            "`roost proplet join` needs Linux: this computer joins with `roost work LINE`"
+        )
     # A 64-bit kernel says nothing of the system: Raspberry Pi OS boots one with 32 bits, too.
     if platform.machine() in _NO_WHEELS or sys.maxsize < 2**32:
         raise UsageProblem(
@@ -213,7 +217,7 @@ def join(call: Call, line: str, directory: Path | None, *, run: bool) -> None:
 
 
 @group.command("vouch")
-@on_linux
+@not_on_windows
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @broker_folder
 @local
@@ -234,7 +238,7 @@ def vouch(call: Call, names: tuple[str, ...], folder: Path | None) -> None:
 
 
 @group.command("revoke")
-@on_linux
+@not_on_windows
 @click.argument("name")
 @broker_folder
 @local

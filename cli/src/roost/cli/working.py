@@ -1,0 +1,85 @@
+"""A proplet in this process, which tells the person at its terminal what it does."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from typing import Any
+
+from roost.agent.effects import SendOutputs
+from roost.agent.events import GuestEnded, OutputsSent
+from roost.chassis.service import Context, Every, Wiring
+from roost.cli import success
+from roost.cli.output import Output
+from roost.proplet.__main__ import build, main, rests
+from roost.proplet.core.effects import Execute
+from roost.proplet.settings import PropletSettings
+from roost.protocol.task.outcome import Outcome
+from roost.protocol.task.presence import Presence
+
+_LOOK_S = 0.5
+
+_Performer = Callable[[Any], Iterable[Any] | None]
+
+
+def run_proplet(out: Output, program: str | None) -> int:
+    """Run the proplet that the environment describes, until Ctrl-C.
+
+    Args:
+        out: where to tell.
+        program: what it was allowed for this time alone.
+    """
+
+    def wire(settings: PropletSettings, online: Presence, context: Context) -> Wiring:
+        wiring = build(settings, online, context)
+        teller = _Teller(out, settings, context, program)
+        told = {kind: teller.of(wiring.performers[kind]) for kind in (Execute, SendOutputs)}
+        return replace(
+            wiring,
+            performers={**wiring.performers, **told},
+            background=(*wiring.background, Every(_LOOK_S, "teller", teller.look)),
+        )
+
+    return main(wire)
+
+
+@dataclass
+class _Teller:
+    out: Output
+    settings: PropletSettings
+    context: Context
+    program: str | None
+    _said: str | None = None
+
+    def look(self) -> None:
+        """Say whether tasks can come, if that is news; why no broker answers is in the log."""
+        name, broker = self.settings.proplet_id, self.settings.broker
+        if not self.context.session.connected:
+            news = self._said and f"{name} has lost {broker}; trying again"
+        elif rests(self.settings):
+            news = f"{name} rests until it has a charger; --on-battery lets it work"
+        else:
+            also = "" if self.program is None else f", also for program:{self.program}"
+            news = f"{name} waits for tasks at {broker}{also}"
+        if news is not None and news != self._said:
+            self._said = news
+            self.out.note(news)
+
+    def of(self, perform: _Performer) -> _Performer:
+        """Return what performs an effect as before, and tells if a task ends by it."""
+
+        def telling(effect: Execute | SendOutputs) -> list[Any]:
+            events = list(perform(effect) or ())
+            for event in events:
+                if isinstance(event, OutputsSent):
+                    self._tell(event.task_id, event.refused)
+                elif isinstance(event, GuestEnded) and event.outcome.reason is not None:
+                    self._tell(event.task_id, event.outcome)
+                elif isinstance(event, GuestEnded) and not effect.spec.outputs:
+                    self._tell(event.task_id, None)
+            return events
+
+        return telling
+
+    def _tell(self, task: str, failure: Outcome | None) -> None:
+        problem = None if failure is None else failure.message or str(failure.reason)
+        told = {"task_id": task, "state": "failed" if problem else "done", "message": problem}
+        self.out.result(told, f"{task}: {problem}" if problem else success.KAFKA_TASK(task=task))
