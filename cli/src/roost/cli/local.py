@@ -16,7 +16,7 @@ from typing import Any
 from roost.cli import success
 from roost.cli.broker import BrokerPlan, plan_broker
 from roost.cli.children import Program
-from roost.cli.dashboard import DASHBOARD, Door, open_door
+from roost.cli.dashboard import DASHBOARD, Door, folders, open_door
 from roost.cli.errors import INTERRUPTED, OK
 from roost.cli.forked import load
 from roost.cli.hosting import Hosted, host, why_closed
@@ -215,7 +215,7 @@ class LocalRoost:
                 out.result(found, "\n".join(["", *unadopted_lines(found["models"], self.state)]))
                 return
             url = None if door is None else door.url
-            page = [] if url is None else [f"See and steer it in a browser: {url}"]
+            page = [] if door is None else door.lines(self.state)
             lines = [up_text(found, plan.url, self.state), *page]
             lines += first_steps(plan, found, self.state)
             out.result({"event": "ready", "dashboard": url, **found}, "\n" + "\n".join(lines))
@@ -264,7 +264,7 @@ def programs(
     ]
     if door is not None:
         rights = {"ROOST_DASHBOARD_SITE": str(state.broker)} if credentials else {}
-        settings = {**door.settings, **rights}
+        settings = {**door.settings, **folders(state, proplets), **rights}
         one = make.service(DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings)
         found.append(replace(one, inherits=(door.listening.fileno(),)))
     for number, name in enumerate(proplets, start=1):
