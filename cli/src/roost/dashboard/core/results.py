@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from roost.client.read_model import Site, topic_of
+from roost.client.trend import figure, gain, measure_of, said, samples_of, trend
 from roost.client.words import about, counted, percent
 from roost.dashboard.core.items import BestVersion, Verdict
 from roost.dashboard.core.steps import Numbers, Step, model_of, of_experiment
-from roost.dashboard.core.trend import figure, gain, measure_of, said, samples_of, trend
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine
 from roost.protocol.round.topics import EXPERIMENT_STATE
 

@@ -8,11 +8,11 @@ from pydantic import Field
 from roost.client.lateness import ACCEPTED
 from roost.client.lines import Result, natural
 from roost.client.read_model import Kind, Site
+from roost.client.trend import measure_of, said, samples_of
 from roost.client.words import counted
 from roost.dashboard.core.items import Item
 from roost.dashboard.core.making import experiment_of
 from roost.dashboard.core.steps import model_of, version_of
-from roost.dashboard.core.trend import measure_of, said, samples_of
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
