@@ -11,6 +11,7 @@ from roost.chassis.effects import Publish
 from roost.chassis.received import Received
 from roost.chassis.testing import MemoryBroker
 from roost.client.read_model import Site
+from roost.dashboard.adapters.machine import Machine
 from roost.dashboard.adapters.tokens import Tokens
 from roost.dashboard.adapters.watch import Watch
 from roost.dashboard.adapters.web import application
@@ -25,6 +26,7 @@ class Desk:
     broker: MemoryBroker = field(default_factory=MemoryBroker)
     tokens: Tokens | None = None
     site: Path | None = None
+    machine: Machine | None = None
     time: float = 1000.0
 
     def __post_init__(self) -> None:
@@ -32,7 +34,7 @@ class Desk:
         self.session = self.broker.session()
         self.watch = Watch(self.session, lambda: self.time, Site())
         names = None if self.tokens else {NAME}
-        self.app = application(self.watch, names, self.tokens, self.site)
+        self.app = application(self.watch, names, self.tokens, self.site, self.machine)
         self.session.start()
 
     def tell(self, *messages: Received) -> None:

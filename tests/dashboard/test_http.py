@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+from html import escape
 from typing import Any
 
 import httpx
@@ -140,7 +141,7 @@ def test_the_api_describes_itself(desk: Desk) -> None:
     page = desk.call("GET", "/api/").text
     for path, methods in document["paths"].items():
         for operation in methods.values():
-            assert operation["summary"] in page
+            assert escape(operation["summary"]) in page
         assert path in page
     assert "k_of_n" in page
     assert not re.findall(r"(?:src|href)=.?https?:|@import|<script", page)

@@ -16,13 +16,14 @@ def values_text(column: Column) -> str:
         return counts_text(column.words)
     if column.kind == "yes/no":
         return counts_text({"yes": int(column.total), "no": column.count - int(column.total)})
-    return " to ".join(_value(column, value) for value in (column.least, column.most))
+    return " to ".join(value_text(column.kind, value) for value in (column.least, column.most))
 
 
-def _value(column: Column, value: float) -> str:
-    if column.kind == "date":
+def value_text(kind: str, value: float) -> str:
+    """Return a number of a column of some kind as people write it."""
+    if kind == "date":
         return str(dt.date(1970, 1, 1) + dt.timedelta(value))
-    if column.kind == "time":
+    if kind == "time":
         return f"{int(value)}:{int(value % 1 * 60 + _HALF_A_SECOND):02}"
     return rounded(value, 6)
 

@@ -2,6 +2,8 @@
 
 import shutil
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 from roost.chassis.blobs import file_sha256
@@ -14,6 +16,41 @@ from roost.wire.blob import Manifest as BlobManifest
 PROGRAM = "application/wasm"
 _MODULE_MAGIC = b"\0asm\x01\0\0\0"
 _COMPONENT_MAGIC = b"\0asm\x0d\0\x01\0"
+
+
+@dataclass(frozen=True)
+class KeptImage:
+    """A program in the folder of images.
+
+    Attributes:
+        name: Of the file that it came as.
+        file: Where it is.
+        size: In bytes.
+        sha256: Its digest.
+    """
+
+    name: str
+    file: Path
+    size: int
+    sha256: str
+
+    @classmethod
+    def of(cls, file: Path) -> "KeptImage":
+        """Look at a file."""
+        status = file.stat()
+        sha256 = _digest(file, status.st_size, status.st_mtime_ns)
+        return cls(file.stem.removesuffix(f"-{sha256[:12]}"), file, status.st_size, sha256)
+
+
+@lru_cache(maxsize=1024)
+def _digest(file: Path, _size: int, _changed: int) -> str:
+    return file_sha256(file)
+
+
+def kept_images(folder: Path) -> list[KeptImage]:
+    """Return the programs of a folder, the one that was brought last first."""
+    files = sorted(folder.glob("*.wasm"), key=lambda each: each.stat().st_mtime_ns, reverse=True)
+    return [KeptImage.of(each) for each in files]
 
 
 def check_module(app: Path, shown: str | None = None) -> None:
@@ -60,6 +97,8 @@ def keep_image(
     if not kept.exists():
         with app.open("rb") as content, replacing(kept) as out:
             shutil.copyfileobj(content, out)
+    else:
+        kept.touch()  # its name means it again, not a later file of that name
     return kept
 
 

@@ -3,7 +3,7 @@
 import csv
 import io
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, Final, NamedTuple
 
@@ -11,6 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 from roost.client.architectures import scores_of
 from roost.client.errors import UsageProblem
+from roost.client.guest_models import layers_of
 from roost.protocol.round.model import Model
 from roost.tables import Answers, Output, Schema, as_text, encoded, encoded_record, schema_from_json
 
@@ -29,6 +30,22 @@ class Prediction(NamedTuple):
 
     value: str | float
     certainty: float | None = None
+
+
+class Answer(NamedTuple):
+    """All that a model says about one row.
+
+    Attributes:
+        value: a class, or a number.
+        probabilities: of each class.
+        unit: of the number.
+        unknown: the word of each column that the model does not know.
+    """
+
+    value: str | float
+    probabilities: dict[str, float]
+    unit: str
+    unknown: dict[str, str]
 
 
 def schema_of(model: Model) -> Schema:
@@ -92,6 +109,50 @@ def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, obje
     return {**record, name: round(said.value, _places(schema.output))}
 
 
+def numbered_classes(outputs: int) -> tuple[str, ...]:
+    """Return the classes of a model that was not made for tables; one output tells 1 from 0."""
+    return tuple(map(str, range(max(2, outputs))))
+
+
+def ask(model: Model, about: Mapping[str, object] | Sequence[float]) -> Answer:
+    """Return what a model says about a row, or one that was not made for tables about numbers.
+
+    Raises:
+        RoostError: it is a script's model.
+        UsageProblem: it takes the other of the two, or more numbers, or fewer.
+        TableProblem: the row lacks a column that the model takes, or has something else there.
+    """
+    layers, unknown = layers_of(model), dict[str, str]()
+    if isinstance(about, Mapping):
+        schema = schema_of(model)
+        inputs, output = encoded_record(about, schema, unknown), schema.output
+    elif "schema" in model.metadata:
+        names = ", ".join(each.name for each in schema_of(model).inputs)
+        raise UsageProblem(f"the model takes a row with the columns {names}, not bare numbers")
+    elif len(about) != layers[0].inputs:
+        raise UsageProblem(f"the model takes {layers[0].inputs} numbers, not {len(about)}")
+    else:
+        inputs, output = list(about), Output("", numbered_classes(layers[-1].outputs))
+    with np.errstate(all="ignore"):
+        scores = scores_of(model.tensors, np.array([inputs], np.float32))
+    if not np.isfinite(scores).all():
+        raise UsageProblem("these numbers are too large for the model")
+    if not output.classes:
+        value = float(scores[0, 0]) * output.scale + output.mean
+        return Answer(round(value, _places(output)), {}, output.unit, unknown)
+    if scores.shape[1] < len(output.classes):
+        scores = np.hstack([np.zeros_like(scores), scores])
+    shares = dict(zip(output.classes, map(float, _shares(scores)[0]), strict=True))
+    return Answer(output.classes[scores.argmax()], shares, "", unknown)
+
+
+def _shares(scores: Floats) -> Floats:
+    """Return the probability of each class, for each row."""
+    shares: Floats = np.exp(scores - scores.max(axis=1, keepdims=True))
+    shares /= shares.sum(axis=1, keepdims=True)
+    return shares
+
+
 def _predict(
     model: Model, file: Path, answers: Answers, out: BinaryIO, unknown: dict[str, str] | None
 ) -> int:
@@ -123,11 +184,9 @@ def _answer(model: Model, inputs: list[list[float]], output: Output) -> list[Pre
             Prediction(float(value))
             for value in scores[:, 0].astype(np.float64) * output.scale + output.mean
         ]
-    shares = np.exp(scores - scores.max(axis=1, keepdims=True))
-    shares /= shares.sum(axis=1, keepdims=True)
     return [
         Prediction(output.classes[place], float(row[place]))
-        for place, row in zip(scores.argmax(axis=1), shares, strict=True)
+        for place, row in zip(scores.argmax(axis=1), _shares(scores), strict=True)
     ]
 
 

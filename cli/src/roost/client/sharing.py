@@ -8,9 +8,10 @@ gets them all.
 from __future__ import annotations
 
 import queue
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from roost.chassis.ports import SessionPort, Token
 from roost.chassis.received import Received
@@ -20,6 +21,9 @@ from roost.wire.topic import matches
 
 if TYPE_CHECKING:
     from roost.client.site import Roost
+
+_FETCHING: Final = tuple(threading.Lock() for _ in range(16))
+"""By a topic's hash: a connection hands what comes on a topic to one who asked, the last one."""
 
 
 class Kept(Protocol):
@@ -70,6 +74,11 @@ class SharedWire(Wire):
                 raise ValueError(f"what is retained on {topic_filter} is not remembered")
         found = {each.topic: each for name in topic_filters for each in self._memory.kept(name)}
         return [found[topic] for topic in sorted(found)]
+
+    def fetch(self, topic: str, timeout_s: float) -> bytes:
+        """What a retained topic holds, once nobody else fetches it."""
+        with _FETCHING[hash(topic) % len(_FETCHING)]:
+            return super().fetch(topic, timeout_s)
 
     def hear(self, received: Received) -> None:
         """Take a message that has just come, if it is wanted."""

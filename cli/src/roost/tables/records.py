@@ -12,13 +12,16 @@ from roost.tables.text import composed
 from roost.tables.words import Known
 
 
-def encoded_record(record: Mapping[str, object], schema: Schema) -> list[float]:
+def encoded_record(
+    record: Mapping[str, object], schema: Schema, unknown: dict[str, str] | None = None
+) -> list[float]:
     """Return a network's inputs for one row.
 
     Args:
         record: The value of each column by its name. A number may be a text such as "0.5"; dates
             begin with the year. What is null counts as missing, and others columns as none.
         schema: The model's.
+        unknown: Gets the word of each column that the model does not know.
 
     Raises:
         TableProblem: a column is not there, or holds something else.
@@ -33,6 +36,8 @@ def encoded_record(record: Mapping[str, object], schema: Schema) -> list[float]:
             place = (
                 None if value is None else Known(wanted.words).place(composed(str(value).strip()))
             )
+            if place is None and unknown is not None and not is_missing(str(value)):
+                unknown[wanted.name] = str(value)
             inputs += [float(place == each) for each in range(len(wanted.words))]
         else:
             number = _number(wanted, value)

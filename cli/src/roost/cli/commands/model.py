@@ -24,11 +24,17 @@ from roost.client.models import (
     publish_new,
     roll_back,
 )
+from roost.client.onnx_models import as_onnx
 from roost.client.predicting import predict_rows
 from roost.client.retained import model_index
 from roost.client.table import dump
 from roost.client.table_models import Survey, publish_for_tables
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_NAME_PATTERN, ModelIndex
+from roost.protocol.round.messages import (
+    DEFAULT_MODEL_NAME,
+    MODEL_NAME_PATTERN,
+    ModelIndex,
+    ModelVersion,
+)
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import MODEL
 from roost.wire.refusal import Refused
@@ -178,14 +184,35 @@ def pull(call: Call, which: str, output: Path | None, name: str) -> None:
         payload = wire.fetch(version.topic, call.timeout_s)
     suffix = "json" if version.form == "json" else "safetensors"
     file = output or Path(f"{version.topic.rpartition('/')[2]}.{suffix}")
+    _save(call, version, payload, file)
+
+
+@group.command("export")
+@click.argument("which", default="latest")
+@output_option("a file named like the version")
+@_name_option
+@remote
+def export(call: Call, which: str, output: Path | None, name: str) -> None:
+    """Write a model as an ONNX file. WHICH is a version number, a topic, `latest` or `best`.
+
+    A model for tables takes each column under its name, and scales it itself. A script's model is
+    exported by the script: only that knows its network.
+    """
+    with call.wire() as wire:
+        version = find_version(wire, name, which)
+        model = parse_model(wire.fetch(version.topic, call.timeout_s))
+    stem = version.topic.rpartition("/")[2]
+    _save(call, version, as_onnx(model, stem), output or Path(f"{stem}.onnx"))
+
+
+def _save(call: Call, version: ModelVersion, content: bytes, file: Path) -> None:
     with saving(file) as out:
-        out.write(payload)
-    if str(file) == "-":
-        return
-    call.out.result(
-        {"file": str(file), "size": len(payload), **version.model_dump(mode="json")},
-        f"{version.topic}: {len(payload)} bytes in {file}",
-    )
+        out.write(content)
+    if str(file) != "-":
+        call.out.result(
+            {**version.model_dump(mode="json"), "file": str(file), "size": len(content)},
+            f"{version.topic}: {len(content)} bytes in {file}",
+        )
 
 
 @group.command("predict")

@@ -34,7 +34,7 @@ router = APIRouter(tags=["Data"])
 class Reading(BaseModel):
     """How a file is read: the options of `roost data import`. What is left out is found out."""
 
-    file: str = Field(default="table.csv", description="what the file is called")
+    file: str = Field(default="file", description="what the file is called")
     label: str = Field(default="", description="the column that is to be predicted")
     predict: tables.Predict | None = None
     header: bool | None = Field(default=None, description="whether a line names the columns")

@@ -1,18 +1,33 @@
 """Files: versions of models, and what tasks have put out."""
 
 import threading
-from typing import Final
+from http import HTTPStatus
+from typing import Annotated, Any, Final, Literal
 
-from fastapi import APIRouter, Response
+from fastapi import APIRouter, HTTPException, Path, Query, Request, Response
 from pydantic import BaseModel, Field
+from roost.client.read_model import Kind
+from roost.dashboard.adapters.answers import Wait, await_end
 from roost.dashboard.adapters.refusals import refusals
-from roost.dashboard.adapters.watch import Watched
+from roost.dashboard.adapters.uploads import BYTES
+from roost.dashboard.adapters.watch import Watch, Watched
+from roost.protocol.task.outcome import TEXT_CHARS
+from roost.protocol.task.state import TaskState, TaskStatus
+from starlette.concurrency import run_in_threadpool
 
-_TYPES: Final = {"json": "application/json", "safetensors": "application/octet-stream"}
+_TYPES: Final = {"json": "application/json", "safetensors": BYTES}
 _ONE_BY_ONE: Final = threading.Lock()
-"""A file is in memory until it is sent, and a topic is fetched by one at a time."""
-_DOWNLOADS: Final = (threading.BoundedSemaphore(8), "downloads are under way")
+"""A file is in memory until it is sent."""
+DOWNLOADS: Final = (threading.BoundedSemaphore(8), "downloads are under way")
 """Places of their own: a large file takes minutes, and somebody may want to cancel a task."""
+
+_SURELY_WHOLE: Final = TEXT_CHARS - 256
+"""A task's state has the last bytes of what it printed, without the spaces at their ends."""
+_BYTES: Final[dict[str, Any]] = {"content": {BYTES: {}}}
+
+Which = Annotated[
+    str, Path(pattern=r"^([0-9]{1,18}|latest|best)$", description="a number, latest or best")
+]
 
 router = APIRouter(tags=["Take"])
 
@@ -33,24 +48,75 @@ class Output(BaseModel):
     response_class=Response,
     responses={200: {"content": {each: {} for each in _TYPES.values()}}},
 )
-def _file(watch: Watched, name: str, version: int) -> Response:
-    """A safetensors file, or JSON for a model that came so."""
-    with refusals(*_DOWNLOADS), _ONE_BY_ONE:
+def _file(
+    watch: Watched,
+    name: str,
+    version: Which,
+    wanted: Annotated[Literal["stored", "onnx"], Query(alias="format")] = "stored",
+) -> Response:
+    """As it is stored, it is a safetensors file, or JSON for a model that came so."""
+    with refusals(*DOWNLOADS), _ONE_BY_ONE:
         found, content = watch.sharing.roost().models.fetch(version, name)
-    file = f"{name}_v{version}.{found.form}"
-    headers = {"Content-Disposition": f'attachment; filename="{file}"', "ETag": f'"{found.sha256}"'}
-    return Response(content, headers=headers, media_type=_TYPES[found.form])
+        stem, form, tag = f"{name}_v{found.version}", str(found.form), found.sha256
+        if wanted == "onnx":
+            from roost.client.onnx_models import as_onnx  # noqa: PLC0415 - loads NumPy
+            from roost.protocol.round.model import parse_model  # noqa: PLC0415
+
+            content, form, tag = as_onnx(parse_model(content), stem), wanted, f"{tag}.onnx"
+    headers = {"Content-Disposition": f'attachment; filename="{stem}.{form}"', "ETag": f'"{tag}"'}
+    return Response(content, headers=headers, media_type=_TYPES.get(form, BYTES))
+
+
+@router.get(
+    "/tasks/{task_id}/output",
+    summary="What a task has put out, or printed",
+    response_class=Response,
+    responses={200: _BYTES},
+)
+async def _result(
+    request: Request,
+    watch: Watched,
+    task_id: str,
+    topic: Annotated[str | None, Query(description="which of several outputs")] = None,
+    wait: Wait = 0,
+) -> Response:
+    """Its device sends an output again, so this takes the operator's token.
+
+    Of a task without outputs it is what the program printed, if that is less than 3,840 bytes.
+    """
+    await await_end(watch, Kind.TASK, task_id, wait, request.receive)
+    with watch.reading() as site:
+        state = site.task(task_id) if task_id in site.lines(Kind.TASK) else None
+    if state is None or state.outputs or topic is not None:
+        return await run_in_threadpool(_sent_again, watch, task_id, topic)
+    return Response(_printed(state), media_type=BYTES)
+
+
+def _printed(state: TaskState) -> bytes:
+    printed = (state.stdout_tail or "").encode()
+    if state.state is not TaskStatus.SUCCEEDED:
+        why = f"is {state.state}" + (f": {state.message}" if state.message else "")
+    elif state.tally is not None:
+        why = f"ran on several devices: take that of each, as {state.task_id}:DEVICE"
+    elif len(printed) >= _SURELY_WHOLE:
+        why = "printed more than its state holds: launch it with `outputs` to get all"
+    else:
+        return printed + b"\n" if printed else b""
+    raise HTTPException(HTTPStatus.CONFLICT, f"task {state.task_id} {why}")
 
 
 @router.post(
     "/tasks/{task_id}/output",
     summary="What a task has put out",
     response_class=Response,
-    responses={200: {"content": {"application/octet-stream": {}}}},
+    responses={200: _BYTES},
 )
 def _output(watch: Watched, task_id: str, output: Output | None = None) -> Response:
     """Have the device send it again. It keeps the outputs of a task until the task's deadline."""
-    with refusals(*_DOWNLOADS):
-        topic = None if output is None else output.topic
+    return _sent_again(watch, task_id, None if output is None else output.topic)
+
+
+def _sent_again(watch: Watch, task_id: str, topic: str | None) -> Response:
+    with refusals(*DOWNLOADS):
         content = watch.sharing.roost().tasks.output(task_id, topic)
-    return Response(content, media_type="application/octet-stream")
+    return Response(content, media_type=BYTES)

@@ -1,24 +1,32 @@
 """What can be ordered: the messages that the `roost` command sends, with the same refusals."""
 
 import re
-from typing import Any
+from itertools import pairwise
+from typing import Annotated, Any, Final
 
 from fastapi import APIRouter, Response
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, ConfigDict, Field
 from roost.client.connection import Wire
 from roost.client.errors import UsageProblem
 from roost.client.ids import require_id
 from roost.client.read_model import Kind
-from roost.client.schedules import pause_schedule, schedule_state
+from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
 from roost.client.tasks import run_schedule
+from roost.client.troubles import quietly
 from roost.dashboard.adapters.answers import Wait, one, started
+from roost.dashboard.adapters.machine import Here
+from roost.dashboard.adapters.programs import task_fields
 from roost.dashboard.adapters.refusals import ANSWER_S, refusals
 from roost.dashboard.adapters.watch import Watched
 from roost.dashboard.core.described import JSON
 from roost.dashboard.core.items import ExperimentItem, ScheduleItem, TaskItem, WholeRound
-from roost.dashboard.core.orders import ExperimentOrder, RoundOrder, TaskOrder
-from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
-from roost.protocol.task.schedule import PauseSchedule
+from roost.dashboard.core.orders import ExperimentOrder, RoundOrder, ScheduleOrder, TaskOrder
+from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelName, ModelVersion
+from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.schedule import PauseSchedule, SetSchedule
+from roost.wire.ids import Id
+
+_MOST_WEIGHTS: Final = 16_000_000
 
 Fields = dict[str, Any]
 
@@ -35,6 +43,18 @@ class Back(BaseModel):
     """Which version to go back to."""
 
     version: int = Field(ge=0)
+
+
+class NewModel(BaseModel):
+    """What a new model is like."""
+
+    model_config = ConfigDict(strict=True)
+
+    name: ModelName
+    layers: list[Annotated[int, Field(ge=1, le=100_000)]] | None = Field(
+        default=None, min_length=2, max_length=64, description="sizes from input to output"
+    )
+    data: Id | None = Field(default=None, description="instead: for the tables of this name")
 
 
 class StartedExperiment(ExperimentItem):
@@ -108,12 +128,10 @@ def _stop(watch: Watched, experiment_id: str, why: Reason | None = None) -> Resp
 @router.post(
     "/tasks", status_code=201, response_model=TaskItem, summary="Run a program on a proplet"
 )
-def _launch(watch: Watched, order: TaskOrder, wait: Wait = 0) -> Response:
-    """Answer once the manager has taken the order. Only `image` must be there."""
+def _launch(watch: Watched, machine: Here, order: TaskOrder, wait: Wait = 0) -> Response:
+    """Answer once the manager has taken the order. Only `program` or `image` must be there."""
     with refusals():
-        fields = order.fields
-        if "image" not in fields:
-            raise UsageProblem("name the image to run, such as blob:… or program:…")
+        fields = task_fields(watch, machine, order)
         name = watch.sharing.roost().tasks.launch(**fields).task_id
     return started(watch, Kind.TASK, name, wait)
 
@@ -140,6 +158,29 @@ def _cancel(watch: Watched, task_id: str, why: Reason | None = None) -> Response
     return one(watch, Kind.TASK, task_id)
 
 
+@router.put("/schedules/{name}", response_model=ScheduleItem, summary="Run a task by the clock")
+def _set_schedule(watch: Watched, machine: Here, name: Id, order: ScheduleOrder) -> Response:
+    """Make a schedule, or change it. A `program` is the one that has this name now."""
+    from roost.client.orders import decode_order, refuse_local_file  # noqa: PLC0415 - load NumPy
+
+    with refusals(), watch.sharing.wire() as wire:
+        fields = task_fields(watch, machine, order.task)
+        refuse_local_file(fields["image"])
+        request = decode_order(TaskRequest, {**fields, "task_id": name})
+        task = request.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
+        set_schedule(
+            wire, name, decode_order(SetSchedule, {**order.fields, "task": task}), ANSWER_S
+        )
+    return one(watch, Kind.SCHEDULE, name)
+
+
+@router.delete("/schedules/{name}", status_code=204, summary="End a schedule")
+def _remove_schedule(watch: Watched, name: str) -> None:
+    """A run that has begun goes on."""
+    with refusals(), watch.sharing.wire() as wire:
+        remove_schedule(wire, name, ANSWER_S)
+
+
 @router.post(
     "/schedules/{name}/pause",
     response_model=ScheduleItem,
@@ -163,6 +204,25 @@ def _run_schedule(watch: Watched, name: str, wait: Wait = 0) -> Response:
         schedule_state(wire, name)
         task = run_schedule(wire, name, ANSWER_S)
     return started(watch, Kind.TASK, task.task_id, wait)
+
+
+@router.post("/models", status_code=201, summary="Make a model")
+def _make_model(watch: Watched, new: NewModel) -> ModelVersion:
+    """Publish version 0 of a perceptron with random weights, of 16 million at most."""
+    from roost.client import models, table_models  # noqa: PLC0415 - load NumPy
+
+    with refusals(), watch.sharing.wire() as wire:
+        if new.data is not None and new.layers is None:
+            survey = table_models.Survey(wire, ANSWER_S, quietly)
+            hidden = table_models.HIDDEN
+            return table_models.publish_for_tables(survey, new.name, new.data, None, hidden, 0)[0]
+        if new.layers is None or new.data is not None:
+            raise UsageProblem("say either the model's layers, or the data that it learns from")
+        if sum(a * b for a, b in pairwise(new.layers)) > _MOST_WEIGHTS:
+            raise UsageProblem("more than 16 million weights: make it with `roost model init`")
+        return models.publish_new(
+            wire, new.name, models.fresh_model("mlp", new.layers, 0), ANSWER_S
+        )
 
 
 @router.post(

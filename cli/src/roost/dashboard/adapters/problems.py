@@ -19,6 +19,7 @@ _IN_WORDS: Final = {
     f"^{ID_PATTERN}$": "use 1 to 64 letters, digits, dots, dashes and underscores, and begin with "
     "a letter or a digit",
     f"^{MODEL_NAME_PATTERN}$": "use 1 to 32 letters, digits and dashes, with _ between words",
+    "^([0-9]{1,18}|latest|best)$": "say a number, latest or best",
 }
 """What is wrong with a field, by the pattern that it does not fit."""
 

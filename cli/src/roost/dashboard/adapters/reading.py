@@ -1,6 +1,7 @@
 """What can be read: lists, single things, and what needs a hand."""
 
-from typing import Annotated, Final
+from collections.abc import Iterable
+from typing import Annotated, Any, Final
 
 from fastapi import APIRouter, HTTPException, Query, Response
 from pydantic import BaseModel, Field
@@ -9,7 +10,7 @@ from roost.dashboard.adapters.answers import Wait, one, unknown
 from roost.dashboard.adapters.watch import Watch, Watched
 from roost.dashboard.core import now
 from roost.dashboard.core.curve import POINTS, Curve, curve, curve_of_model
-from roost.dashboard.core.described import JSON
+from roost.dashboard.core.described import JSON, WORDS
 from roost.dashboard.core.items import (
     ExperimentItem,
     Item,
@@ -22,7 +23,11 @@ from roost.dashboard.core.items import (
 )
 from roost.dashboard.core.listing import Wanted, page
 from roost.dashboard.core.making import item
+from roost.dashboard.core.searching import Hits, Labels, labels, search
 from roost.dashboard.core.timeline import Timeline, timeline
+from roost.protocol.round.messages import ExperimentStatus, RoundStatus
+from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.state import TaskStatus
 
 router = APIRouter(tags=["See"])
 
@@ -32,8 +37,15 @@ LEFT_OUT: Final = frozenset(WholeRound.model_fields) - frozenset(RoundItem.model
 """What only a single thing shows: it grows with the number of participants."""
 
 Points = Annotated[int, Query(ge=1, le=10_000, description="how many at most; more are thinned")]
-Status = Annotated[str, Field(description="only what stands so; several with commas")]
-Text = Annotated[str, Field(description="only ids that have this in them")]
+Text = Annotated[
+    str, Field(description="only what has each of these words in its id, or in a label")
+]
+
+
+def _status(words: Iterable[str]) -> Any:
+    known = [str(each) for each in words]
+    about = f"only what stands so, several with commas: {', '.join(known)}"
+    return Field(default="", description=about, json_schema_extra={WORDS: [*known]})
 
 
 class _Asked(BaseModel):
@@ -46,27 +58,37 @@ class _Asked(BaseModel):
     def wanted(self) -> Wanted:
         """What the list is to show."""
         fields = self.model_dump(exclude={"limit", "after"})
-        status = frozenset(filter(None, fields.pop("status", "").split(",")))
-        return Wanted(status, text=fields.pop("q"), **fields)
+        status, labels = (
+            frozenset(filter(None, fields.pop(name, "").split(","))) for name in ("status", "label")
+        )
+        return Wanted(status, text=fields.pop("q"), labels=labels, **fields)
 
 
 class _OfModels(_Asked):
     q: Text = ""
 
 
-class _OfThings(_Asked):
-    status: Status = ""
-    q: Text = ""
+class _OfProplets(_OfModels):
+    status: str = _status(PresenceStatus)
+    label: str = Field(default="", description="only those with room=attic; several with commas")
 
 
-class _OfRounds(_Asked):
-    status: Status = ""
+class _OfSchedules(_OfModels):
+    status: str = _status(("planned", "paused"))
+
+
+class _OfExperiments(_OfModels):
+    status: str = _status(ExperimentStatus)
+
+
+class _OfRounds(_OfModels):
+    status: str = _status(RoundStatus)
     proplet: str = Field(default="", description="only those of this proplet")
     experiment: str = Field(default="", description="only those of this experiment")
-    q: Text = ""
 
 
 class _OfTasks(_OfRounds):
+    status: str = _status(TaskStatus)
     group: str | None = Field(
         default=None,
         description="only what this task for several devices has on each of them; empty: such a "
@@ -128,8 +150,25 @@ def _now(watch: Watched) -> Response:
     return Response(found.model_dump_json(), media_type=JSON)
 
 
+@router.get("/search", summary="Find anything by its name, and devices by their labels")
+def _search(
+    watch: Watched,
+    q: Annotated[str, Query(description="words that are parts of it, in any letter case")] = "",
+    limit: Annotated[int, Query(ge=1, le=MOST, description="how many at most")] = 20,
+) -> Hits:
+    """The tasks of rounds are left out."""
+    with watch.reading() as site:
+        return search(site, q, limit)
+
+
+@router.get("/labels", summary="The labels that devices have")
+def _labels(watch: Watched) -> Labels:
+    with watch.reading() as site:
+        return labels(site)
+
+
 @router.get("/proplets", response_model=Proplets, summary="Devices, by name")
-def _proplets(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Response:
+def _proplets(watch: Watched, asked: Annotated[_OfProplets, Query()]) -> Response:
     return _listed(watch, Kind.PROPLET, asked)
 
 
@@ -149,7 +188,7 @@ def _task(watch: Watched, task_id: str, wait: Wait = 0) -> Response:
 
 
 @router.get("/schedules", response_model=Schedules, summary="Tasks by the clock, by name")
-def _schedules(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Response:
+def _schedules(watch: Watched, asked: Annotated[_OfSchedules, Query()]) -> Response:
     return _listed(watch, Kind.SCHEDULE, asked)
 
 
@@ -180,7 +219,7 @@ def _timeline(watch: Watched, round_id: str) -> Response:
 
 
 @router.get("/experiments", response_model=Experiments, summary="Experiments, the newest first")
-def _experiments(watch: Watched, asked: Annotated[_OfThings, Query()]) -> Response:
+def _experiments(watch: Watched, asked: Annotated[_OfExperiments, Query()]) -> Response:
     return _listed(watch, Kind.EXPERIMENT, asked)
 
 

@@ -36,6 +36,7 @@ class Sample(BaseModel):
     proplets: list[Id] = Field(
         default=[], max_length=_MOST_DEVICES, description="left out: those that this machine plays"
     )
+    experiment_id: Id | None = Field(default=None, description="null: chosen for you")
     rounds: int = Field(default=demo.ROUNDS, ge=1, le=1000)
 
 
@@ -60,7 +61,7 @@ def _digits(
         with machine.giving, roost.wire() as wire:
             data, model = _give(machine, devices), _model(wire)
         order = {
-            "experiment_id": fresh_id("digits"),
+            "experiment_id": sample.experiment_id or fresh_id("digits"),
             "model_uri": model,
             "participants": devices,
             "rounds": sample.rounds,

@@ -12,9 +12,12 @@ from roost.dashboard.adapters import (
     events,
     inviting,
     ordering,
+    programs,
     reading,
     samples,
+    telling,
     tokens,
+    trying,
 )
 from roost.dashboard.adapters.as_described import DOCUMENT, PREFIX, AsDescribed
 from roost.dashboard.adapters.guards import OwnSiteOnly
@@ -30,7 +33,19 @@ from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Scope
 
 PAGE: Final = Path(__file__).parents[1] / "page"
-_PARTS: Final = (reading, events, ordering, data, samples, inviting, downloads, tokens)
+_PARTS: Final = (
+    reading,
+    telling,
+    events,
+    ordering,
+    inviting,
+    data,
+    samples,
+    programs,
+    downloads,
+    trying,
+    tokens,
+)
 _NO_PAGE: Final = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Roost</title>
 <p>This Roost has no page, but an API: <a href="/api/v1/now">what runs now</a>.</p></html>"""
 

@@ -23,10 +23,11 @@ class Wanted:
         status: Only things that stand so, in any of these ways.
         proplet: Only tasks and rounds of this proplet.
         experiment: Only rounds and tasks of this experiment.
-        text: Only things whose id has this in it.
+        text: Only things that have each word of this in their id, or in a label.
         group: Only the tasks that this one has on each of its devices; empty: a task for several
             devices only once, without these.
         rounds: Whether tasks that rounds launched are among them.
+        labels: Only devices that have all of these, such as `room=attic`.
     """
 
     status: frozenset[str] = frozenset()
@@ -35,6 +36,7 @@ class Wanted:
     text: str = ""
     group: str | None = None
     rounds: bool = True
+    labels: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +90,7 @@ def _read_cursor(text: str) -> Place:
 
 def _wanted(site: Site, kind: Kind, wanted: Wanted, lines: Iterable[Line]) -> Iterator[Line]:
     """Yield those of the lines that are wanted."""
-    text = wanted.text.casefold()
+    words = wanted.text.casefold().split()
     if wanted.status:
         lines = (line for line in lines if line.status in wanted.status)
     if wanted.experiment:
@@ -99,7 +101,23 @@ def _wanted(site: Site, kind: Kind, wanted: Wanted, lines: Iterable[Line]) -> It
         lines = (line for line in lines if not line.is_of_round)
     if wanted.group is not None:
         lines = (line for line in lines if _group(site, line) == wanted.group)
-    return iter(lines) if not text else (line for line in lines if text in line.id.casefold())
+    if wanted.labels:
+        lines = (line for line in lines if wanted.labels.issubset(labels_of(site, line.id)))
+    return iter(lines) if not words else (line for line in lines if says(site, kind, line, words))
+
+
+def labels_of(site: Site, proplet: str) -> list[str]:
+    """Return the labels of a device that is listed, each as `name=value`."""
+    presence = site.presence(proplet)
+    assert presence is not None
+    return [f"{name}={value}" for name, value in presence.labels.items()]
+
+
+def says(site: Site, kind: Kind, line: Line, words: Iterable[str]) -> bool:
+    """Tell whether each of some words in lower case is in a thing's id, or in one of its labels."""
+    labels = labels_of(site, line.id) if kind is Kind.PROPLET else ()
+    text = " ".join((line.id, *labels)).casefold()
+    return all(word in text for word in words)
 
 
 def _group(site: Site, line: Line) -> str:

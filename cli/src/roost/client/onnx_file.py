@@ -1,0 +1,117 @@
+"""Writes ONNX files: the few messages of its `onnx.proto` that a dense network takes.
+
+The package `onnx` would bring protobuf and some 50 MB to every user.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Any, Final
+
+import numpy as np
+from numpy.typing import NDArray
+
+_IR_VERSION: Final = 9
+_OPSET: Final = 19
+"""The first in which texts can be compared."""
+_INT_ATTRIBUTE: Final = 2
+_MORE: Final = 0x80
+
+
+class Type(IntEnum):
+    """What a tensor holds."""
+
+    FLOAT = 1
+    INT64 = 7
+    STRING = 8
+    DOUBLE = 11
+
+
+_STORED: Final = {Type.FLOAT: "<f4", Type.INT64: "<i8", Type.DOUBLE: "<f8"}
+
+
+@dataclass
+class Graph:
+    """Operators in the order in which they run. Each method returns the name of what it made."""
+
+    _parts: list[bytes] = field(default_factory=list)
+    _names: set[str] = field(default_factory=set)
+
+    def input(self, name: str, kind: Type, *sizes: int) -> str:
+        """Add an input that has any number of rows, each of these sizes."""
+        name = self._new(name)
+        self._parts.append(_field(11, _value(name, kind, sizes)))
+        return name
+
+    def output(self, name: str, of: str, kind: Type, *sizes: int) -> str:
+        """Let something be an output."""
+        name = self._node("Identity", [of], self._new(name), {})
+        self._parts.append(_field(12, _value(name, kind, sizes)))
+        return name
+
+    def constant(self, values: NDArray[Any] | Sequence[float] | float, kind: Type) -> str:
+        """Add numbers."""
+        array = np.asarray(values, _STORED[kind])
+        return self._tensor(kind, array.shape, _field(9, array.tobytes()))
+
+    def texts(self, values: Sequence[str]) -> str:
+        """Add a list of texts."""
+        return self._tensor(Type.STRING, (len(values),), _each(6, values))
+
+    def run(self, operator: str, *inputs: str, **attributes: int) -> str:
+        """Add an operator with one result."""
+        return self._node(operator, inputs, self._new(f"roost/{len(self._parts)}"), attributes)
+
+    def file(self, name: str, metadata: Mapping[str, str]) -> bytes:
+        """Return the model that is this graph."""
+        about = (_field(1, key) + _field(2, value) for key, value in metadata.items())
+        graph = b"".join([_field(2, name), *self._parts])
+        head = _field(1, _IR_VERSION) + _field(2, "roost") + _field(8, _field(2, _OPSET))
+        return head + _field(7, graph) + _each(14, about)
+
+    def _node(
+        self, operator: str, inputs: Sequence[str], result: str, attributes: Mapping[str, int]
+    ) -> str:
+        said = (
+            _field(1, name) + _field(3, value) + _field(20, _INT_ATTRIBUTE)
+            for name, value in attributes.items()
+        )
+        node = _each(1, inputs) + _field(2, result) + _field(4, operator) + _each(5, said)
+        self._parts.append(_field(1, node))
+        return result
+
+    def _tensor(self, kind: Type, shape: Sequence[int], content: bytes) -> str:
+        name = self._new(f"roost/{len(self._parts)}")
+        self._parts.append(_field(5, _each(1, shape) + _field(2, kind) + _field(8, name) + content))
+        return name
+
+    def _new(self, name: str) -> str:
+        """Return a name that nothing has: a table's column may be called anything."""
+        while name in self._names:
+            name += "_"
+        self._names.add(name)
+        return name
+
+
+def _value(name: str, kind: Type, sizes: Sequence[int]) -> bytes:
+    shape = _each(1, [_field(2, "rows"), *(_field(1, size) for size in sizes)])
+    return _field(1, name) + _field(2, _field(1, _field(1, kind) + _field(2, shape)))
+
+
+def _each(number: int, values: Iterable[int | str | bytes]) -> bytes:
+    return b"".join(_field(number, value) for value in values)
+
+
+def _field(number: int, value: int | str | bytes) -> bytes:
+    if isinstance(value, int):
+        return _varint(number << 3) + _varint(value)
+    content = value.encode() if isinstance(value, str) else value
+    return _varint(number << 3 | 2) + _varint(len(content)) + content
+
+
+def _varint(number: int) -> bytes:
+    found = bytearray()
+    while number >= _MORE:
+        number, low = divmod(number, _MORE)
+        found.append(low | _MORE)
+    return bytes([*found, number])

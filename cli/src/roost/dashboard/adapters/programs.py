@@ -1,0 +1,125 @@
+"""Programs by name: Wasm files that people brought, and commands that devices allow."""
+
+from collections import defaultdict
+from http import HTTPStatus
+from typing import Annotated, Any, Final, Literal
+
+from fastapi import APIRouter, HTTPException, Query
+from pydantic import BaseModel, Field
+from roost.client.connection import image_reference
+from roost.client.errors import UsageProblem
+from roost.client.images import KeptImage, check_module, keep_image, kept_images, offer_image
+from roost.client.read_model import Kind
+from roost.dashboard.adapters.machine import Here, Machine
+from roost.dashboard.adapters.uploads import Upload, file_of, id_of
+from roost.dashboard.adapters.watch import Watch, Watched
+from roost.dashboard.core.orders import TaskOrder
+from roost.images.errors import ImageRefused
+from roost.images.wasm import read_module
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.wire.names import some
+
+PROGRAM_BYTES: Final = 64 << 20
+_NAMED: Final = 10
+
+router = APIRouter(tags=["Programs"])
+
+
+class ProgramItem(BaseModel):
+    """Something that a task can run."""
+
+    name: str
+    image: str = Field(description="what tasks that run it have as their `image`")
+    kind: Literal["wasm", "command"]
+    size: int | None = Field(default=None, description="bytes of a Wasm file")
+    proplets: list[str] = Field(default=[], description="of a command: who allows it")
+
+
+class Programs(BaseModel):
+    """All programs by name. Of several with one name, that name means the first."""
+
+    items: list[ProgramItem]
+    program_bytes: int = Field(description="how large a file may be")
+
+
+@router.get("/programs", summary="What can be run by name")
+def _programs(watch: Watched, machine: Here) -> Programs:
+    """A command that devices allow comes before Wasm files of its name, of those the newest."""
+    found = [*_commands(watch), *map(_item, _files(machine))]
+    return Programs(items=sorted(found, key=lambda each: each.name), program_bytes=PROGRAM_BYTES)
+
+
+@router.post(
+    "/programs", status_code=201, summary="Add a Wasm program", openapi_extra=file_of(PROGRAM_BYTES)
+)
+def _add(
+    watch: Watched,
+    machine: Here,
+    upload: Upload,
+    file: Annotated[str, Query(description="what the file is called, and so the program")] = "",  # noqa: ARG001 - `upload` is called so
+) -> ProgramItem:
+    """The body is the file, of 64 MB at most. It is kept, as by `roost image push`.
+
+    One that is there already keeps the name that it has.
+    """
+    if machine.images is None:
+        raise HTTPException(HTTPStatus.CONFLICT, "this dashboard has no folder for programs")
+    check_module(upload, upload.name)
+    try:
+        why_not = read_module(upload.read_bytes()).why_no_command
+    except ImageRefused as error:
+        why_not = str(error)
+    if why_not is not None:
+        raise UsageProblem(f"{upload.name} cannot be run: {why_not}")
+    named = upload.rename(upload.with_name(f"{id_of(upload, 'program')}.wasm"))
+    with watch.sharing.wire() as wire:
+        kept = keep_image(named, machine.images)
+        offer_image(wire, kept)
+    return _item(KeptImage.of(kept))
+
+
+def task_fields(watch: Watch, machine: Machine, order: TaskOrder) -> dict[str, Any]:
+    """Return the fields of a task, with the image of the program that it names.
+
+    Raises:
+        UsageProblem: it names neither, or there is no such program.
+    """
+    fields = order.fields
+    name = fields.pop("program", None)
+    if "image" in fields:
+        return fields
+    if name is None:
+        raise UsageProblem("name the image to run, such as blob:…, or a program of /programs")
+    commands, files = {each.name: each for each in _commands(watch)}, _files(machine)
+    if name in commands:
+        return {**fields, "image": commands[name].image}
+    kept = next((each for each in files if each.name == name), None)
+    if kept is None:
+        known = sorted({*commands, *(each.name for each in files)})
+        raise UsageProblem(
+            f"there is no program {name!r}; "
+            + (f"there are {some(known, _NAMED)}" if known else "add a Wasm file as one first")
+        )
+    with watch.sharing.wire() as wire:  # the broker may have forgotten it
+        return {**fields, "image": image_reference(offer_image(wire, kept.file).sha256)}
+
+
+def _files(machine: Machine) -> list[KeptImage]:
+    return [] if machine.images is None else kept_images(machine.images)
+
+
+def _item(kept: KeptImage) -> ProgramItem:
+    image = image_reference(kept.sha256)
+    return ProgramItem(name=kept.name, image=image, kind="wasm", size=kept.size)
+
+
+def _commands(watch: Watch) -> list[ProgramItem]:
+    allowed = defaultdict(list)
+    with watch.reading() as site:
+        for device in site.names(Kind.PROPLET):
+            for name in site.proplet(device).get("programs", ()):
+                allowed[name].append(device)
+    return [
+        ProgramItem(name=name, image=PROGRAM_SCHEME + name, kind="command", proplets=devices)
+        for name, devices in allowed.items()
+    ]

@@ -1,0 +1,159 @@
+"""Models that are asked over HTTP, and that leave as ONNX."""
+
+from hashlib import sha256
+from typing import Any
+
+import httpx
+import numpy as np
+import pytest
+from roost.chassis.received import Received
+from roost.client.models import fresh_model
+from roost.client.predicting import ask
+from roost.client.table_models import first_model
+from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
+from roost.protocol.round.model import Model, ModelForm, digest, encode_model
+from roost.protocol.round.topics import MODEL_INDEX
+from roost.tables import Input, Output, Schema
+
+from .conftest import Desk
+from .messages import told
+
+RNG = np.random.default_rng(0)
+COLUMNS = (
+    Input("colour", "words", words=("grün", "red")),
+    Input("probabilities", unit="g", mean=150.0, scale=40.0),  # as an output is called
+    Input("serial", mean=1.7e9, scale=3.0),  # float32 cannot tell these apart
+    Input("ripe", "yes/no", mean=0.7, scale=0.5),
+    Input("picked", "date", mean=20_000.0, scale=30.0),
+)
+KINDS = Output("kind", ("apple", "fig", "pear"))
+ROWS = [
+    {"colour": "grün", "probabilities": 201.5, "serial": 1.7e9 + 4, "ripe": "yes",
+     "picked": "2024-10-05"},
+    {"colour": "mauve", "probabilities": None, "serial": 1.7e9 - 5, "ripe": "no", "picked": None},
+]  # fmt: skip
+
+
+def learned(model: Model) -> Model:
+    """The same with other numbers: a fresh one has no biases."""
+    tensors = {
+        name: RNG.normal(0, 0.5, t.shape).astype(t.dtype) for name, t in model.tensors.items()
+    }
+    return Model(model.form, tensors, model.metadata)
+
+
+MODELS = {
+    "kind": learned(first_model(Schema(COLUMNS, KINDS), [8, 4], 0)),
+    "price": learned(first_model(Schema(COLUMNS, Output("price", (), "€", 300.0, 0.02)), [], 0)),
+    "digits": learned(fresh_model("mlp", [64, 200, 10], 0, "F16")),
+    "softmax": learned(fresh_model("linear", [5, 3], 0)),
+    "logistic": learned(fresh_model("linear", [5, 1], 0)),
+    "script": Model(ModelForm.SAFETENSORS, fresh_model("mlp", [3, 2], 0).tensors),
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def desk() -> Desk:
+    """A dashboard whose broker has each model as version 1, the best, and as version 2."""
+    desk, lines = Desk(), {}
+    for name, model in MODELS.items():
+        content = encode_model(model)
+        versions = tuple(
+            ModelVersion(
+                version=n, topic=f"fl/models/{name}_v{n}", digest=digest(model.tensors),
+                sha256=sha256(content).hexdigest(), size=len(content), form=model.form,
+                publish_id=f"r-{n}", evaluation={"accuracy": 1 / n, "loss": n},
+            )
+            for n in (1, 2)
+        )  # fmt: skip
+        desk.tell(*(Received(each.topic, content) for each in versions))
+        lines[name] = ModelLine(latest=2, versions=versions)
+    desk.tell(told(MODEL_INDEX, ModelIndex(models=lines)))
+    return desk
+
+
+def predict(desk: Desk, name: str, **body: object) -> httpx.Response:
+    """Ask the best version of a model."""
+    return desk.call("POST", f"/api/v1/models/{name}/versions/best/predict", json=body)
+
+
+def test_versions_have_names(desk: Desk) -> None:
+    """The best and the latest; HEAD says what GET would (API-045)."""
+    for method, which, file in (("GET", "best", "kind_v1"), ("HEAD", "latest", "kind_v2")):
+        answer = desk.call(method, f"/api/v1/models/kind/versions/{which}/file")
+        assert answer.headers["content-disposition"] == f'attachment; filename="{file}.safetensors"'
+
+
+def test_a_model_says_what_it_takes(desk: Desk) -> None:
+    """Its examples are a row that it answers."""
+    shape = desk.get("models/kind/versions/2/shape")
+    assert (shape["takes"], shape["layers"], shape["parameters"]) == ("row", [6, 8, 4, 3], 107)
+    row = {each["name"]: each["example"] for each in shape["inputs"]}
+    assert (row["picked"], row["ripe"], row["colour"]) == ("2024-10-04", "yes", "grün")
+    assert predict(desk, "kind", row=row).json()["value"] in shape["classes"]
+    takes = [desk.get(f"models/{each}/versions/1/shape")["takes"] for each in list(MODELS)[2:]]
+    assert takes == ["digit", "numbers", "numbers", None]
+
+
+def test_a_model_answers(desk: Desk) -> None:
+    """As one computes it by hand, and says what it does not know (API-046)."""
+    w, b = MODELS["logistic"].tensors["w"], MODELS["logistic"].tensors["b"]
+    said = predict(desk, "logistic", numbers=[1, 0, 0, 0, -2]).json()
+    assert said["probabilities"]["1"] == pytest.approx(1 / (1 + np.exp(2 * w[4] - w[0] - b)))
+    assert said["certainty"] == max(said["probabilities"].values())
+    said = predict(desk, "price", row=ROWS[1]).json()
+    assert (said["unit"], said["certainty"], "'mauve'" in said["notes"][0]) == ("€", None, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "body", "status", "words"),
+    [
+        ("kind", {"row": {**ROWS[0], "serial": "many"}}, 422, "serial is 'many'"),
+        ("kind", {"row": {**ROWS[0], "serial": 1e300}}, 422, "too large"),
+        ("kind", {"numbers": [1]}, 422, "the columns colour,"),
+        ("digits", {"numbers": [1]}, 422, "64 numbers, not 1"),
+        ("digits", {}, 422, "either row or numbers"),
+        ("script", {"numbers": [1, 2, 3]}, 409, "only its script"),
+        ("nothing", {"numbers": [1]}, 404, "the models are"),
+    ],
+)
+def test_what_a_model_cannot_answer(
+    desk: Desk, name: str, body: dict[str, object], status: int, words: str
+) -> None:
+    """The refusal names the culprit."""
+    answer = predict(desk, name, **body)
+    assert (answer.status_code, words in answer.json()["detail"]) == (status, True), answer.text
+
+
+def test_a_scripts_model_is_no_onnx(desk: Desk) -> None:
+    """Even if its tensors are called like a perceptron's: what lies between them is not known."""
+    answer = desk.call("GET", "/api/v1/models/script/versions/1/file?format=onnx")
+    assert (answer.status_code, "only its script" in answer.text) == (409, True)
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("name", list(MODELS)[:-1])
+def test_onnxruntime_answers_as_roost_does(desk: Desk, name: str) -> None:
+    """From the raw columns, with missing values and unknown words (API-047)."""
+    runtime = pytest.importorskip("onnxruntime")
+    file = desk.call("GET", f"/api/v1/models/{name}/versions/best/file?format=onnx")
+    assert file.headers["content-disposition"].endswith(f'"{name}_v1.onnx"')
+    session = runtime.InferenceSession(file.content)
+    rows: Any = ROWS
+    if name in ("kind", "price"):
+        inputs = {
+            "colour": np.array(["grün", "mauve"]),
+            "probabilities": np.array([201.5, np.nan]),
+            "serial": np.array([1.7e9 + 4, 1.7e9 - 5]),
+            "ripe": np.array([1.0, 0.0]),
+            "picked": np.array([20_001.0, np.nan]),
+        }
+    else:
+        inputs = {"inputs": RNG.random((7, session.get_inputs()[0].shape[1]), np.float32)}
+        rows = inputs["inputs"].tolist()
+    expected, found = [ask(MODELS[name], row) for row in rows], session.run(None, inputs)
+    if name in ("kind", "price"):
+        assert found[0].tolist() == pytest.approx([each.value for each in expected], abs=1e-5)
+    if name != "price":
+        shares = np.array([list(each.probabilities.values()) for each in expected])
+        np.testing.assert_allclose(found[1], shares[:, -found[1].shape[1] :], atol=1e-4)
