@@ -18,9 +18,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import mean
 
-from curves import draw
 from roost.cli.app import main
 from roost.cli.background import running_roost
+from roost.cli.chart import draw
 from roost.cli.ports import free_port
 from roost.cli.state import StateDir
 from roost.client import NotFound, RoostError, connect
@@ -78,14 +78,14 @@ def parse(about, name, rounds, runs=1):
 
 
 @contextmanager
-def comparison(said, proplets, measured="test accuracy", apart=None):
+def comparison(said, proplets, measured="test accuracy", *, are_shares=True):
     """Run Roost, and yield a `Comparison`; in the end, draw it.
 
     Args:
         said: The command line.
         proplets: The number of devices: `proplet-1`, `proplet-2` and so on.
-        measured: What is compared, as `Experiment.rows` calls it: a share, from 0 to 1.
-        apart: If it is no share, how far apart the plot's lines are.
+        measured: What is compared, as `Experiment.rows` calls it, usually a share from 0 to 1.
+        are_shares: Whether it is.
     """
     state = StateDir.at(said.state.absolute())
     print("starting Roost …", flush=True)
@@ -93,7 +93,7 @@ def comparison(said, proplets, measured="test accuracy", apart=None):
         with running_roost(state, "--proplets", str(proplets), "--port", str(free_port())) as up:
             page = up.ready(state)["dashboard"]
             print(f"see it learn at {page}" if page else "Roost is up", flush=True)
-            yield Comparison(said, measured, apart)
+            yield Comparison(said, measured, are_shares)
     except KeyboardInterrupt:
         sys.exit("\nThe same command goes on from here.")
     except RoostError as problem:
@@ -103,12 +103,12 @@ def comparison(said, proplets, measured="test accuracy", apart=None):
 class Comparison:
     """Several ways to learn the same, each by its name."""
 
-    def __init__(self, said, measured, apart):
+    def __init__(self, said, measured, are_shares):
         self.roost = connect(state=said.state)
         self.curves = {}
         self._said = said
         self._measured = measured
-        self._apart = apart
+        self._are_shares = are_shares
         self._file = said.state / "results.json"
         self._known = json.loads(self._file.read_text()) if self._file.exists() else {}
 
@@ -144,11 +144,12 @@ class Comparison:
                     self._file.write_text(json.dumps(self._known))
                 self.curves.setdefault(name, []).append(self._known[key])
         value = mean(curve[-1][1] for curve in self.curves[name])
-        print(f"{name:30} {value:6.1f}" if self._apart else f"{name:30} {value:6.1%}", flush=True)
+        print(f"{name:30} {value:6.1{'%' if self._are_shares else 'f'}}", flush=True)
 
     def draw(self, title, grey=(), lines=None):
-        """Draw the curves; see `curves.draw`."""
-        draw(self._said.plot, title, self.curves, grey, lines, self._apart)
+        """Draw the curves; see `roost.cli.chart.draw`."""
+        picture = draw(title, self.curves, grey, lines, are_shares=self._are_shares)
+        self._said.plot.write_text(picture, encoding="utf-8")
         print(f"\nThe plot is in {self._said.plot}")
 
     def _begin(self, key, order):

@@ -31,7 +31,7 @@ def main():
         (folder / "train.txt").write_bytes(text)
         (folder / "test.txt").write_bytes(test if device == TEST else test[:200])
 
-    with comparison(said, len(train), "test perplexity", apart=20) as ways:
+    with comparison(said, len(train), "test perplexity", are_shares=False) as ways:
         script = (sys.executable, "-m", "roost.train", "tune.py")
         reads = ("--read", model, "--env", f"MODEL={model}")
         allow = ("program", "allow", "language", "--folder", HERE, *reads, "--stay")

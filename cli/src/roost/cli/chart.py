@@ -1,0 +1,107 @@
+"""Curves by round as an SVG picture."""
+
+import math
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from html import escape
+from itertools import cycle
+from statistics import mean
+from typing import Final
+
+Point = tuple[float, float]
+
+#: That people tell apart who see fewer (Okabe and Ito 2008); grey is for what is only compared.
+_COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
+_GREY: Final = "#999999"
+_WIDTH, _HEIGHT, _LEFT, _TOP, _BOTTOM = 460, 280, 50, 40, 40
+_LINE, _LETTER = 17, 7
+
+
+@dataclass(frozen=True)
+class _Grid:
+    """Where numbers lie in the picture: from round 0 to `last`, between lines `step` apart."""
+
+    last: float
+    step: float
+    lines: range
+
+    def place(self, point: Point) -> Point:
+        low, high = self.lines[0] * self.step, self.lines[-1] * self.step
+        down = (high - point[1]) / (high - low)
+        return _LEFT + _WIDTH * point[0] / self.last, _TOP + _HEIGHT * down
+
+
+def draw(
+    title: str,
+    curves: Mapping[str, Sequence[Sequence[Point]]],
+    grey: Collection[str] = (),
+    marks: Mapping[str, float] | None = None,
+    *,
+    are_shares: bool = True,
+) -> str:
+    """Return the picture of a curve for each name.
+
+    Args:
+        title: What is drawn.
+        curves: By name, for each run its rounds and values; what is drawn is the mean of all runs.
+        grey: Names to draw in grey.
+        marks: Names and values of others' results, drawn as dashed lines.
+        are_shares: Whether values are shown in per cent.
+    """
+    colours = cycle(_COLOURS)
+    drawn = [
+        (name, _mean_of(runs), _GREY if name in grey else next(colours), "")
+        for name, runs in curves.items()
+    ]
+    last = max(points[-1][0] for _, points, *_ in drawn)
+    for name, value in (marks or {}).items():
+        drawn.append((name, [(0, value), (last, value)], "#333333", ' stroke-dasharray="2 4"'))
+    grid = _grid(last, [value for _, points, *_ in drawn for _, value in points], are_shares)
+    parts = [_text(_LEFT, 20, title, 'font-size="14" font-weight="bold"'), *_axes(grid, are_shares)]
+    below = 0.0
+    for name, points, colour, dashes in sorted(drawn, key=lambda each: -each[1][-1][1]):
+        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(grid.place, points))
+        line = f'fill="none" stroke="{colour}" stroke-width="2"{dashes}'
+        (x, y), right, value = grid.place(points[-1]), _LEFT + _WIDTH + 14, points[-1][1]
+        below = max(y, below + _LINE)
+        figure = f"{100 * value:.1f} %" if are_shares else f"{value:.3g}"
+        to_name = f"M{x:.1f} {y:.1f}H{right - 14}L{right} {below:.1f}"
+        parts += [
+            f'<polyline points="{path}" {line}/>',
+            f'<path d="{to_name}" fill="none" stroke="{colour}" stroke-dasharray="1 3"/>',
+            _text(right + 4, below + 4, f"{name}: {figure}", f'fill="{colour}"'),
+        ]
+    width = _LEFT + _WIDTH + _LETTER * (max(len(name) for name, *_ in drawn) + 12)
+    size = f'width="{width}" height="{max(_TOP + _HEIGHT + _BOTTOM, below + _LINE):.0f}"'
+    svg = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
+    return "\n".join([svg, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>", ""])
+
+
+def _mean_of(runs: Sequence[Sequence[Point]]) -> list[Point]:
+    """As far as all of them went."""
+    return [(each[0][0], mean(value for _, value in each)) for each in zip(*runs, strict=False)]
+
+
+def _grid(last: float, values: Sequence[float], are_shares: bool) -> _Grid:
+    low, high = min(values), max(values)
+    least = (high - low or abs(high) or 1) / 10
+    power = 10.0 ** math.floor(math.log10(least))
+    step = 0.1 if are_shares else next(n * power for n in (1, 2, 5, 10) if n * power >= least)
+    top = min(10, math.floor(high / step) + 1) if are_shares else math.floor(high / step) + 1
+    return _Grid(last, step, range(min(math.floor(low / step), top - 1), top + 1))
+
+
+def _axes(grid: _Grid, are_shares: bool) -> Iterator[str]:
+    for number in grid.lines:
+        _, y = grid.place((0, number * grid.step))
+        text = f"{10 * number} %" if are_shares else f"{number * grid.step:.3g}"
+        yield f'<path d="M{_LEFT} {y:.1f}h{_WIDTH}" stroke="#ddd"/>'
+        yield _text(_LEFT - 8, y + 4, text, 'text-anchor="end"')
+    for number in sorted({round(grid.last * part / 5) for part in range(6)}):
+        x, _ = grid.place((number, 0))
+        yield _text(x, _TOP + _HEIGHT + 18, str(number), 'text-anchor="middle"')
+    yield _text(_LEFT + _WIDTH / 2, _TOP + _HEIGHT + 34, "round", 'text-anchor="middle"')
+
+
+def _text(x: float, y: float, text: str, style: str) -> str:
+    return f'<text x="{x:.1f}" y="{y:.1f}" {style}>{escape(text)}</text>'
