@@ -28,6 +28,7 @@ _COMMANDS = {
     "work": ("work", "work", "Let this computer take tasks until Ctrl-C, also a Mac or Windows."),
     "round": ("round", "group", "Start, watch and list federated rounds."),
     "experiment": ("experiment", "group", "Run many rounds in a row, watch and stop them."),
+    "tune": ("tune", "tune", "Try a few settings side by side, and say which learns best."),
     "model": ("model", "group", "Make, publish, list, fetch and roll back model versions."),
     "task": ("task", "group", "Run programs on devices: once, in order, or for good."),
     "top": ("top", "top", "Show devices, running tasks and rounds in the terminal, live."),

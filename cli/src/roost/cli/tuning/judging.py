@@ -1,0 +1,147 @@
+"""What the curves of settings tell: which to drop, which is best, and what to try next.
+
+A difference counts only if it is larger than the held-out samples can show by chance.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from statistics import mean
+from typing import Final
+
+from roost.cli.tuning.settings import STRATEGY, Setting, name_of, value_of
+from roost.client.trend import gain
+
+#: Values by the number of the round that made the version.
+Curve = Mapping[int, float]
+
+_SURE: Final = 2.0
+"""Standard errors that chance seldom explains."""
+_FIRST_LOOK: Final = 2
+
+
+@dataclass(frozen=True)
+class Measure:
+    """By what settings are judged.
+
+    Attributes:
+        name: `accuracy` or `loss`.
+        samples: On how many it is measured.
+    """
+
+    name: str
+    samples: float
+
+    def best(self, curve: Curve) -> int:
+        """Return the first round of a curve that none is better than."""
+        return max(sorted(curve), key=lambda number: self.rank(curve[number]))
+
+    def rank(self, value: float) -> float:
+        """Return a number of which more is better."""
+        return -value if self.name == "loss" else value
+
+    def gain(self, before: float, after: float) -> float:
+        """Return by how many standard errors a value is better than another one."""
+        was, now = ({self.name: each, "num_samples": self.samples} for each in (before, after))
+        return gain(was, now, self.name)
+
+
+@dataclass(frozen=True)
+class Tried:
+    """A setting, and how it did.
+
+    Attributes:
+        setting: Which.
+        curves: One for each seed.
+        ended: Why it did not run all rounds; None: it did.
+    """
+
+    setting: Setting
+    curves: Sequence[Curve] = ()
+    ended: str | None = None
+
+    def values(self, measure: Measure) -> list[float]:
+        """Return the best value of each seed."""
+        return [curve[measure.best(curve)] for curve in self.curves if curve]
+
+    def value(self, measure: Measure) -> float:
+        """Return their mean."""
+        return mean(self.values(measure))
+
+    def until(self, number: int) -> "Tried":
+        """Return it as it was after a round."""
+        cut = [{n: value for n, value in each.items() if n <= number} for each in self.curves]
+        return Tried(self.setting, cut, self.ended)
+
+
+def looks(rounds: int) -> list[int]:
+    """Return the rounds after which settings may be dropped: a quarter, and half of them."""
+    return sorted({each for each in (rounds // 4, rounds // 2) if each >= _FIRST_LOOK})
+
+
+def ranked(tried: Sequence[Tried], measure: Measure) -> list[Tried]:
+    """Return those that were measured, the best first; who ended early comes after all others."""
+    measured = [each for each in tried if each.values(measure)]
+    return sorted(measured, key=lambda t: (t.ended is not None, -measure.rank(t.value(measure))))
+
+
+def hopeless(running: Sequence[Tried], measure: Measure) -> list[Tried]:
+    """Return those of the worse half that are surely behind the best one.
+
+    The best of each strategy stays: those with momentum begin slowly, and catch up.
+    """
+    order = ranked(running, measure)
+    firsts = {each.setting.get(STRATEGY): each for each in reversed(order)}.values()
+    return [
+        each
+        for each in order[(len(order) + 1) // 2 :]
+        if each not in firsts
+        and measure.gain(each.value(measure), order[0].value(measure)) >= _SURE
+    ]
+
+
+def advice(tried: Sequence[Tried], measure: Measure, rounds: int) -> Iterator[str]:
+    """Yield what somebody should know before they take the best setting."""
+    best, *others = order = ranked(tried, measure)
+    alike = [
+        name_of(each.setting)
+        for each in others
+        if each.ended is None and measure.gain(each.value(measure), best.value(measure)) < _SURE
+    ]
+    if alike:
+        yield (f"{measure.samples:,.0f} held-out samples cannot tell it from {'; '.join(alike)}")
+    yield from _at_the_edge(best, [each.setting for each in tried])
+    yield from _rates(order)
+    earlier = best.until(rounds * 2 // 3)
+    if earlier.values(measure) and measure.gain(earlier.value(measure), best.value(measure)) >= 1:
+        yield f"It is still improving after {rounds} rounds: try --rounds {2 * rounds}"
+
+
+def _at_the_edge(best: Tried, settings: Sequence[Setting]) -> Iterator[str]:
+    """The best number may lie beyond those that were tried."""
+    for name, text in best.setting.items():
+        values, own = [value_of(each[name]) for each in settings], value_of(text)
+        numbers = {each for each in values if isinstance(each, int | float)}
+        if len(numbers) <= 2 or not isinstance(own, int | float) or own <= 0:  # noqa: PLR2004 - of two, either is at the edge
+            continue
+        if own in (min(numbers), max(numbers)):
+            which = "largest" if own == max(numbers) else "smallest"
+            yield f"{name}={text} is the {which} that was tried: a better one may lie beyond it"
+
+
+def _rates(order: Sequence[Tried]) -> Iterator[str]:
+    """Strategies take steps of different lengths, so one learning rate does not suit all."""
+    firsts: dict[str, Setting] = {}
+    for each in order:
+        if STRATEGY in each.setting:
+            firsts.setdefault(each.setting[STRATEGY].partition(":")[0], each.setting)
+    if len(firsts) <= 1:
+        return
+    rates = {name: setting.get("lr") for name, setting in firsts.items()}
+    if None in rates.values():
+        yield (
+            "All strategies had the same learning rate, and each may want another: add "
+            "--vary lr=0.01,0.1,1"
+        )
+    elif len(set(rates.values())) > 1:
+        wants = ", ".join(f"{name} with lr={rate}" for name, rate in rates.items())
+        yield f"Each strategy wants its own learning rate: {wants}"

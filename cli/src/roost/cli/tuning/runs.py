@@ -1,0 +1,173 @@
+"""Runs settings side by side, as experiments on models of their own, and stops the bad ones."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+
+from roost.cli.errors import CliError
+from roost.cli.options import Call
+from roost.cli.tuning.judging import Measure, Tried, hopeless, looks
+from roost.cli.tuning.settings import Setting, applied, name_of
+from roost.client.connection import Wire
+from roost.client.errors import RoostError
+from roost.client.experiments import Experiment, Experiments, Row
+from roost.client.faults import faults_of
+from roost.client.models import find_version, publish_first
+from roost.client.orders import Fields, decode_order
+from roost.client.retained import model_index
+from roost.client.trend import measure_of
+from roost.protocol.round.label import without_label
+from roost.protocol.round.messages import ExperimentStart, ExperimentState, ExperimentStatus
+from roost.protocol.round.model import parse_model
+from roost.protocol.round.topics import MODEL, copied_from, copy_of
+
+_NOT_MEASURED = (
+    "no device measured a version, so settings cannot be compared. Devices with fewer than 200 "
+    "samples hold none out: add --hyperparams '{\"holdout\": 0.2}'. A script needs `fl.evaluate`"
+)
+
+
+@dataclass
+class Entry:
+    """A setting in a tuning.
+
+    Attributes:
+        tried: How it did so far.
+        experiments: One for each seed.
+        rows: Their curves, as they were read last.
+    """
+
+    tried: Tried
+    experiments: list[Experiment] = field(default_factory=list)
+    rows: list[list[Row]] = field(default_factory=list)
+
+
+@dataclass
+class Tuning:
+    """Settings that learn at the same time, on the same devices, from the same version.
+
+    Attributes:
+        call: Reaches the broker, and the person.
+        order: What all of them have in common, with nothing left open.
+        entries: Those that were started.
+        measure: By what they are judged, once a version was measured.
+    """
+
+    call: Call
+    order: Fields
+    entries: list[Entry] = field(default_factory=list)
+    measure: Measure | None = None
+
+    def run(self, settings: Sequence[Setting], seeds: int, *, drops: bool) -> None:
+        """Let them learn to the end; if that is broken off, none goes on.
+
+        Raises:
+            RoostError: an order was refused, or nothing can be compared.
+        """
+        rounds = self.order["rounds"]
+        try:
+            self._start(settings, seeds)
+            for number in looks(rounds) if drops else ():
+                self._look(number)
+                self._drop(number)
+            self._look(None)
+        except BaseException:
+            for each in self._running():
+                self._stop(each, "the tuning was broken off")
+            raise
+
+    def _start(self, settings: Sequence[Setting], seeds: int) -> None:
+        each_seed = range(seeds) if seeds > 1 else [None]
+        orders = [[applied(self.order, one, seed) for seed in each_seed] for one in settings]
+        for its in orders:  # a slip in the last one starts none
+            decode_order(ExperimentStart, its[0])
+        with self.call.wire() as wire:
+            copies = self._copies(wire, len(settings) * seeds)
+        for setting, its in zip(settings, orders, strict=True):
+            self.entries.append(Entry(Tried(setting)))
+            for order in its:
+                number, uri = next(copies)
+                own = {"experiment_id": f"{order['experiment_id']}-{number}", "model_uri": uri}
+                self.entries[-1].experiments.append(Experiments(self.call.wire).order(order | own))
+
+    def _copies(self, wire: Wire, count: int) -> Iterator[tuple[int, str]]:
+        """Publish the base model under names that the next tuning of it takes again."""
+        uri = self.order["model_uri"]
+        base = find_version(wire, "", copied_from(uri))
+        model = parse_model(wire.fetch(base.topic, self.call.timeout_s))
+        model = replace(model, metadata=without_label(model.metadata))
+        stem = f"{(MODEL.match(base.topic) or {})['name'][:18]}-{base.digest[:4]}".replace("_", "-")
+        topics = [
+            publish_first(wire, f"{stem}-tune-{number}", model, self.call.timeout_s).topic
+            for number in range(1, count + 1)
+        ]
+        return enumerate(topics if uri == base.topic else map(copy_of, topics), 1)
+
+    def _running(self) -> list[Entry]:
+        return [each for each in self.entries if each.tried.ended is None]
+
+    def _look(self, number: int | None) -> None:
+        """Wait until the versions of a round are measured, or with None all; read the curves."""
+        running = self._running()
+        for entry in running:
+            states = [self._await(each, number) for each in entry.experiments]
+            entry.rows = [each.rows() for each in entry.experiments]
+            for experiment, state in zip(entry.experiments, states, strict=True):
+                if state.state is ExperimentStatus.FAILED and entry.tried.ended is None:
+                    self._end(entry, entry.tried, f"failed: {_why(experiment, state)}")
+        self.measure = self.measure or self._measure()
+        for entry in running:
+            name = self.measure.name
+            curves = [
+                {int(row["round"] or 0): float(row[name] or 0) for row in rows if name in row}
+                for rows in entry.rows
+            ]
+            entry.tried = replace(entry.tried, curves=curves)
+
+    def _await(self, experiment: Experiment, number: int | None) -> ExperimentState:
+        for state in experiment.watch():
+            if isinstance(state, ExperimentState):
+                self.call.out.status(f"round {state.rounds_completed} of {state.rounds}")
+                if state.state.final or (number is not None and state.rounds_completed > number):
+                    return state
+        return experiment.state()
+
+    def _measure(self) -> Measure:
+        made = {row["model"] for entry in self.entries for rows in entry.rows for row in rows}
+        with self.call.wire() as wire:
+            index = model_index(wire)
+        versions = (
+            each for line in (index.models.values() if index else ()) for each in line.versions
+        )
+        measured = [each.evaluation for each in versions if each.topic in made and each.evaluation]
+        if (name := measure_of(measured)) is not None:
+            return Measure(name, min(each.get("num_samples", 1) for each in measured))
+        if not self._running():
+            raise CliError("each setting has failed")
+        raise CliError(_NOT_MEASURED)
+
+    def _drop(self, number: int) -> None:
+        assert self.measure is not None
+        running = self._running()
+        bad = hopeless([each.tried.until(number) for each in running], self.measure)
+        for entry in running:
+            if (tried := entry.tried.until(number)) in bad:
+                self._end(entry, tried, f"dropped after round {number}")
+
+    def _end(self, entry: Entry, tried: Tried, why: str) -> None:
+        entry.tried = replace(tried, ended=why)
+        self.call.out.note(f"{name_of(tried.setting)}: {why}")
+        self._stop(entry, f"tuning: {why}"[:200])
+
+    @staticmethod
+    def _stop(entry: Entry, why: str) -> None:
+        for each in entry.experiments:
+            with suppress(RoostError):  # without a coordinator nothing goes on anyway
+                each.stop(why)
+
+
+def _why(experiment: Experiment, end: ExperimentState) -> str | None:
+    """Say why an experiment failed, in the words of a device if one gave any."""
+    last = experiment.rounds()[-1:]
+    faults = (f"{who}: {why}" for each in last for who, why in faults_of(each).items())
+    return next(faults, end.message)

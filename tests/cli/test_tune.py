@@ -1,0 +1,130 @@
+"""`roost tune`: which settings are tried, dropped and advised."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import pytest
+from roost.cli import chart
+from roost.cli.errors import UsageProblem
+from roost.cli.tuning.judging import Measure, Tried, advice, hopeless, looks, ranked
+from roost.cli.tuning.settings import applied, combinations
+
+from .conftest import Roost, Running
+
+PAGE = Path(__file__).parents[2] / "specs" / "tuning.md"
+ACCURACY = Measure("accuracy", 400)
+
+
+def tried(*values: float, ended: str | None = None, **setting: str) -> Tried:
+    """A setting with one seed."""
+    return Tried(setting, [dict(enumerate(values, 1))], ended)
+
+
+def test_each_combination_is_tried_once() -> None:
+    """A strategy's own settings have commas, too."""
+    found = combinations(["strategy=fedavg, fedadam:lr=0.02,tau=0.01", "lr=.1,1", "lr=1"], 1)
+    assert len(found) == 4
+    order = {"hyperparams": {"epochs": 2}, "strategy": "median", "strategy_settings": {"a": 1}}
+    assert applied(order, found[0]) == {
+        "hyperparams": {"epochs": 2, "lr": 0.1},
+        "strategy": "fedavg",
+    }
+    assert applied(order, found[3], 2) == {
+        "hyperparams": {"epochs": 2, "lr": 1, "seed": 2},
+        "strategy": "fedadam",
+        "strategy_settings": {"lr": 0.02, "tau": 0.01},
+    }
+
+
+@pytest.mark.parametrize(
+    ("varied", "seeds", "said"),
+    [("lr", 1, "NAME=A,B"), ("lr=1,,2", 1, "NAME=A,B"), ("seed=1,2", 1, "--seeds"),
+     ("lr=1,2,3,4,5", 5, "25 runs")],
+)  # fmt: skip
+def test_a_slip_is_named(varied: str, seeds: int, said: str) -> None:
+    """Before anything runs."""
+    with pytest.raises(UsageProblem, match=said):
+        combinations([varied], seeds)
+
+
+def test_only_who_is_surely_behind_is_dropped() -> None:
+    """Of the worse half, and never the best of a strategy."""
+    close = [tried(0.9 - n / 200, lr=str(n)) for n in range(4)]
+    assert hopeless(close, ACCURACY) == []
+    apart = [tried(0.9 - n / 10, lr=str(n)) for n in range(5)]
+    assert hopeless(apart[::-1], ACCURACY) == apart[3:]
+    slow = tried(0.1, strategy="fedavgm")
+    assert hopeless([tried(0.9, strategy="fedavg"), slow], ACCURACY) == []
+    assert [looks(rounds) for rounds in (3, 4, 10, 40)] == [[], [2], [2, 5], [10, 20]]
+
+
+def test_of_a_loss_the_least_is_best() -> None:
+    """And who was dropped is never the best one."""
+    high, low, gone = tried(3, 2, lr="a"), tried(3, 1, lr="b"), tried(0.5, lr="c", ended="dropped")
+    assert ranked([high, gone, low, Tried({})], Measure("loss", 100)) == [low, high, gone]
+
+
+def test_advice() -> None:
+    """It names what is as good, what lies at the edge, and too few rounds."""
+    rising = [tried(0.5, 0.7, 0.9, lr="1"), tried(0.5, 0.7, 0.89, lr="0.1"), tried(0.2, lr="0.01")]
+    said = "\n".join(advice(rising, ACCURACY, 3))
+    assert "400 held-out samples cannot tell it from lr=0.1\n" in said
+    assert "lr=1 is the largest" in said
+    assert "still improving after 3 rounds" in said
+    level = [tried(0.2, lr="1"), tried(0.9, 0.9, 0.901, lr="0.1"), tried(0.2, lr="0.01")]
+    assert [*advice(level, ACCURACY, 3)] == []
+
+
+def test_strategies_want_learning_rates_of_their_own() -> None:
+    """Compared at one, the table tells little."""
+    same = [tried(0.9, strategy="fedavg"), tried(0.5, strategy="fedavgm")]
+    assert "--vary lr=" in "".join(advice(same, ACCURACY, 1))
+    each = [
+        tried(value, strategy=strategy, lr=lr)
+        for value, strategy, lr in [(0.9, "fedavg", "1"), (0.3, "fedavg", "0.1"),
+                                    (0.2, "fedavgm", "1"), (0.8, "fedavgm", "0.1")]
+    ]  # fmt: skip
+    assert "fedavg with lr=1, fedavgm with lr=0.1" in "".join(advice(each, ACCURACY, 1))
+
+
+@pytest.mark.parametrize("values", [(1.0, 1.0), (0.0, 0.0), (0.31, 0.93)])
+@pytest.mark.parametrize("are_shares", [True, False])
+def test_names_stay_text_in_the_picture(values: tuple[float, ...], are_shares: bool) -> None:
+    """And each point lies inside it, however flat the curve is."""
+    curves = {"<b>&": [list(enumerate(values, 1))]}
+    picture = ET.fromstring(chart.draw("t", curves, are_shares=are_shares))
+    assert any((each.text or "").startswith("<b>&: ") for each in picture)
+    points = next(each for each in picture if each.tag.endswith("polyline")).attrib["points"]
+    assert all(40 <= float(each.split(",")[1]) <= 320 for each in points.split())
+
+
+@pytest.mark.system
+def test_as_the_page_says(roost: Roost, running: Running, tmp_path: Path) -> None:
+    """The best rate is found, the worst dropped, and the model itself stays as it was."""
+    block = re.search(r"<!-- run: tune -->\n```sh\nroost (.*?)\n```", PAGE.read_text())
+    assert block is not None
+    answer = roost(*shlex.split(block[1]), "--json", *running.at)
+    assert answer.code == 0, answer.err
+    *rows, end = answer.json
+    assert [(row["lr"], row["message"]) for row in rows] == [
+        ("0.3", None), ("0.03", "dropped after round 4"), ("0.003", "dropped after round 2")
+    ]  # fmt: skip
+    assert rows[0]["best accuracy"] > 0.85
+    assert end["options"] == """--hyperparams '{"lr": 0.3}'"""
+    assert (tmp_path / "tune.svg").read_text().count("<polyline") == 3
+    assert roost("model", "pull", "1", "-o", "m", *running.at).code != 0
+    assert roost("model", "pull", rows[0]["best version"], "-o", "m", *running.at).code == 0
+
+
+@pytest.mark.system
+def test_a_setting_that_fails_ends_alone(roost: Roost, running: Running) -> None:
+    """With the guest's own words; the seeds of the other one differ."""
+    varied = ("--vary", "lr=0.1,5000", "--seeds", 2, "--rounds", 1)
+    good, bad, _ = roost("tune", *varied, "--json", *running.at).json
+    assert good["least"] < good["best accuracy"] < good["most"]
+    assert bad["message"].startswith("failed: proplet-1")
+    assert "1000" in bad["message"]
