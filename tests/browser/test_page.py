@@ -83,6 +83,8 @@ def test_leaving(phone: Phone) -> None:
     browser.click("leave")
     browser.click("leave-yes")
     browser.await_phase("uninvited")
+    browser.when("document.body.innerText.includes('All is deleted here')")
+    assert browser.text("status") == "You have left"
     site.operator.wait(
         "phones/state", lambda said: DEVICE not in {each["device"] for each in said["phones"]}
     )

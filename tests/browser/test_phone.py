@@ -194,12 +194,14 @@ def test_a_table_and_its_model(phone: Phone, tmp_path: Path) -> None:
     shown = "document.querySelector(`[data-testid=${args[0]}]`).innerText.includes(args[1])"
     browser.when(shown, "data-text", told)
     site.publish_for_table(name, FRUIT, "kind", tmp_path)
-    for version in range(2):
-        order = {"model_uri": f"fl/models/{name}_v{version}", "hyperparams": {"epochs": 40}}
-        site.start_round(f"{name}-{version}", [phone.device], **order)
-        outcome = site.operator.wait(f"fl/rounds/{name}-{version}/complete")
-        assert outcome["verdicts"] == {phone.device: "accepted"}, outcome
-    browser.when(shown, "trial-text", f"version 1 of “{name}”")
+    order = {"model_uri": f"fl/models/{name}_v0", "hyperparams": {"epochs": 40}}
+    site.start_round(f"{name}-1", [phone.device], **order)
+    outcome = site.operator.wait(f"fl/rounds/{name}-1/complete")
+    assert outcome["verdicts"] == {phone.device: "accepted"}, outcome
+    # Regression: it was the model with which the round began, so this one knew nothing.
+    browser.when(shown, "trial-text", f"version 0 of “{name}” after it has learned from your data")
+    browser.when(shown, "history", " · fetched ")
+    browser.when(shown, "cost-text", ", and worked for about ")
     for weight, kind in (("0,95", "pear"), ("0.2", "apple")):
         browser.run(_FILL, "weight", weight)
         browser.when(shown, "trial-answer", f"kind: {kind}, ")

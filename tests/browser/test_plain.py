@@ -241,6 +241,7 @@ def test_leaving_although_the_browser_deletes_nothing(phone: Phone) -> None:
     browser.await_phase("uninvited")
     browser.when("document.querySelector('[data-testid=problem]').textContent.includes(args[0])",
                  "did not delete")  # fmt: skip
+    assert "deleted" not in browser.text("status-detail")
     browser.open(phone.site.bridge.url)
     browser.await_phase("uninvited")
     assert browser.run("return localStorage.length") == 0

@@ -16,6 +16,7 @@ import { Wake, isOldIos } from "./phone/wake.js";
 import { Workshop } from "./phone/workshop.js";
 import { DataView } from "./ui/data.js";
 import { byId } from "./ui/dom.js";
+import { listenToLeave } from "./ui/leaving.js";
 import { listenToCopies, showShortcut } from "./ui/shortcut.js";
 import { Trial } from "./ui/trial.js";
 import { View } from "./ui/view.js";
@@ -52,6 +53,8 @@ export class App {
     this.wasAwake = false;
     this.resumes = false;
     this.isRemoved = false;
+    /** @type {Shown["left"]} */
+    this.left = null;
     this.isBusy = false;
     this.problem = "";
     /** @type {Entry[]} */
@@ -85,7 +88,7 @@ export class App {
       event.preventDefault();
       this.useLink(/** @type {HTMLInputElement} */ (byId("link")).value);
     });
-    this.listenToLeave();
+    listenToLeave(() => this.leave());
     listenToCopies();
     addEventListener("hashchange", () => this.who === null && this.useLink(location.hash));
     addEventListener("online", () => this.life?.hurry());
@@ -95,16 +98,6 @@ export class App {
       event.persisted ? location.reload() : this.appear(),
     );
     document.addEventListener("visibilitychange", () => (document.hidden ? this.hide() : this.appear()));
-  }
-
-  listenToLeave() {
-    const leaving = /** @type {HTMLDialogElement} */ (byId("leaving"));
-    byId("leave").addEventListener("click", () => leaving.showModal());
-    byId("leave-no").addEventListener("click", () => leaving.close());
-    byId("leave-yes").addEventListener("click", () => {
-      leaving.close();
-      this.leave();
-    });
   }
 
   /** @param {string} link */
@@ -142,6 +135,7 @@ export class App {
     this.who = who;
     this.token = null;
     this.isRemoved = false;
+    this.left = null;
     history.replaceState(null, "", location.pathname); // the token is used, and nobody's business
   }
 
@@ -190,11 +184,13 @@ export class App {
     this.life = this.who = null;
     this.wasAwake = false;
     this.history = [];
+    this.left = "left";
     this.show(); // the phone has left, however long its disk takes, or if that never answers
     try {
       await this.store.clear();
       await this.shelf.load();
       await this.trial.load();
+      this.left = "deleted";
     } catch {
       this.problem = LEFT_HERE;
     }
@@ -242,7 +238,7 @@ export class App {
       makeWorker: () => new Worker(new URL("./guest/worker.js", import.meta.url), { type: "module" }),
       post: (type, fields) => life.happen(type, fields),
       onProgress: (progress) => life.setProgress(progress),
-      onFinished: (task) => this.trial.take(task),
+      onFinished: (task, outputs) => this.trial.take(task, outputs),
     });
     const life = new Life(model, {
       now: Date.now,
@@ -276,6 +272,7 @@ export class App {
       isPaired: this.who !== null,
       isInvited: this.token !== null,
       isRemoved: this.isRemoved,
+      left: this.left,
       isAwake: life?.isAwake ?? false,
       wasAwake: this.wasAwake,
       link: life?.link ?? "off",

@@ -141,6 +141,7 @@ export type Entry = {
   reason: string | null;
   progress: Progress | null;
   bytes: number;
+  fetched?: number;
   isMasked?: boolean;
   wallS: number;
 };

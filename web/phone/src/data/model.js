@@ -6,6 +6,7 @@ import { days, hours, number, signs } from "./values.js";
 /** @import { Decimal } from "./values.js" */
 
 const MAX_BYTES = 2 ** 23; // models for tables and digits are far smaller; others need not fill a phone
+const BIN_32 = 0xc6, BIN_HEAD = 5; // in MessagePack bytes follow this mark and their count
 /** @type {Record<string, number>} bytes of a number */
 const SIZES = { F16: 2, F32: 4, F64: 8 };
 
@@ -41,6 +42,30 @@ export function readModel(bytes) {
   } catch {
     return null; // JSON, or what nobody can read
   }
+}
+
+/**
+ * The model's file in an update of the training guest, which is MessagePack and ends with it; null: it is another update.
+ * @param {Uint8Array} update
+ */
+export function fileIn(update) {
+  const view = new DataView(update.buffer, update.byteOffset, update.length);
+  for (let at = 0; at + BIN_HEAD <= update.length && update.length <= MAX_BYTES; at++) {
+    if (update[at] === BIN_32 && view.getUint32(at + 1) === update.length - at - BIN_HEAD) return update.slice(at + BIN_HEAD);
+  }
+  return null;
+}
+
+/**
+ * A network with the numbers of another file; null if that is of another shape.
+ * @param {Network} base
+ * @param {Uint8Array} file
+ * @returns {Network | null}
+ */
+export function updated(base, file) {
+  const layers = readModel(file)?.layers ?? [];
+  const sizes = (/** @type {Layer[]} */ all) => all.map(({ weight, bias }) => [weight.length, bias.length]).join();
+  return sizes(layers) === sizes(base.layers) ? { ...base, layers } : null;
 }
 
 /** Whether the layers have an input for each column and word, and an output for each class. @param {Network} network */

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { BadField, answer, readModel, recognise, takesDigits } from "./model.js";
+import { BadField, answer, fileIn, readModel, recognise, takesDigits, updated } from "./model.js";
 
 const place = new URL("../../../../specs/vectors/table-models.json", import.meta.url);
 const { columns, rows, models } = JSON.parse(readFileSync(place, "utf8"));
@@ -54,4 +54,14 @@ test("a drawing", () => {
   const pixels = new Array(64).fill(0);
   pixels[3] = 1;
   assert.equal(recognise(network, pixels)[0].text, "7");
+});
+
+test("an update gives its numbers to a model of its shape, and to no other", () => {
+  const base = readModel(kind);
+  const blank = { ...base, layers: base.layers.map(({ weight, bias }) => ({ weight: weight.map(() => 0), bias })) };
+  const update = Uint8Array.from([0x81, 0xa1, 0xc6, 0xc6, 0, 0, kind.length >> 8, kind.length & 255, ...kind]);
+  assert.deepEqual(updated(blank, fileIn(update)), base);
+  assert.equal(fileIn(new TextEncoder().encode('{"w":[0,0],"b":0}')), null);
+  assert.equal(updated(base, price), null);
+  assert.equal(updated(base, new Uint8Array(3)), null);
 });

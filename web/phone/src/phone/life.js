@@ -21,7 +21,7 @@ const AGAIN_MS = [1000, 2000, 4000, 8000, 15_000];
  * @typedef {object} LifeWorld
  * @property {() => number} now milliseconds
  * @property {(connectionId: string, events: LineEvents) => OpenLine} open
- * @property {{ work: Function, halt: () => void, handIn: Function, isFetching: boolean }} workshop
+ * @property {{ work: Function, halt: () => void, handIn: Function, isFetching: boolean, fetched: number }} workshop
  * @property {(ask: PhoneAsk) => Promise<PhoneAnswer>} answer helps to open a private sum
  * @property {(key: Key) => void} drop forget what an attempt gave
  * @property {() => Reading} read what the sensors say now
@@ -217,6 +217,9 @@ export class Life {
    */
   record({ task, report }, outcome, reason) {
     const usage = report?.usage ?? {};
+    const { workshop } = this.world;
+    const { fetched } = workshop;
+    workshop.fetched = 0;
     this.world.record({
       id: `${task.task_id}#${task.attempt}`,
       title: task.env.ROUND_ID ?? task.task_id,
@@ -225,6 +228,7 @@ export class Life {
       reason,
       progress: this.progress,
       bytes: usage.out_bytes ?? 0,
+      fetched,
       isMasked: task.sum !== undefined,
       wallS: usage.wall_s ?? 0,
     });

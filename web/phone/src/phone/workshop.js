@@ -5,7 +5,7 @@ import { BridgeAway, NotToBeHad, NotWanted, TooLarge } from "./errors.js";
 /** @import { Bridge } from "./bridge.js" */
 /** @import { PrivateSums } from "./private_sums.js" */
 /** @import { Store } from "./store.js" */
-/** @import { Bytes, EndEvent, GuestEnd, GuestRun, Key, Mount, PhoneFile, PhoneSum, PhoneTask, Progress } from "../types.js" */
+/** @import { Bytes, EndEvent, GuestEnd, GuestRun, Key, Mount, NamedBytes, PhoneFile, PhoneSum, PhoneTask, Progress } from "../types.js" */
 
 const AGAIN_MS = 2000;
 const REPORT_MS = 1000;
@@ -21,7 +21,7 @@ const REPORT_MS = 1000;
  * @property {() => number} now milliseconds
  * @property {(type: string, fields: object) => void} post hands an event to the phone
  * @property {(progress: Progress | null) => void} onProgress each one that came; null at a begin
- * @property {(task: PhoneTask) => void} onFinished a guest has done its task here
+ * @property {(task: PhoneTask, outputs: NamedBytes[]) => void} onFinished a guest has done its task here
  */
 
 /** @param {PhoneTask} task @returns {Key} */
@@ -35,6 +35,8 @@ export class Workshop {
     this.running = null;
     /** @type {Set<string>} */
     this.sending = new Set();
+    /** Bytes that came over the network since they were last counted. */
+    this.fetched = 0;
   }
 
   /** Whether a guest runs, as opposed to files being fetched for it. */
@@ -91,7 +93,7 @@ export class Workshop {
     if (end === null || run.stopped) return;
     // On the disk before anybody hears of it: a page may be gone at any moment.
     await this.world.store.keepFinished(keyOf(task), { ...end, progress: run.last, untilMs });
-    if (end.end.reason === null) this.world.onFinished(task);
+    if (end.end.reason === null) this.world.onFinished(task, end.outputs);
     run.tell("ended", end.end);
   }
 
@@ -143,6 +145,7 @@ export class Workshop {
       if (kept) return kept;
       try {
         const bytes = await this.world.bridge.fetch(file);
+        this.fetched += bytes.length;
         // A full disk need not stop it: next time the file is fetched again.
         await this.world.store.keepFile(file.sha256, bytes, this.world.now()).catch(() => {});
         return bytes;

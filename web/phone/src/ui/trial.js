@@ -1,15 +1,17 @@
-// "Try the model": the model that came with the last round answers for a row, or a drawing.
+// "Try the model": what this phone made of the last round's model answers for a row, or a drawing.
 
-import { BadField, answer, readModel, recognise, takesDigits } from "../data/model.js";
+import { BadField, answer, fileIn, readModel, recognise, takesDigits, updated } from "../data/model.js";
 import { byId, make, setText } from "./dom.js";
+import { percent } from "./numbers.js";
 import { Pad } from "./pad.js";
+import { trialText } from "./past.js";
 
 /** @import { Input, Network, Said, Schema } from "../data/model.js" */
 /** @import { Decimal } from "../data/values.js" */
 /** @import { Store } from "../phone/store.js" */
-/** @import { PhoneTask } from "../types.js" */
+/** @import { NamedBytes, PhoneTask } from "../types.js" */
 
-const INPUT = "model"; // what a round calls it
+const INPUTS = ["model", "private_model"], UPDATE = "update"; // what a round calls them
 const DARKEST = 16;
 const OTHERS = 3;
 const NONE = "After a round with your data you can try its model here.";
@@ -17,9 +19,6 @@ const STRANGE = "The model of the last round takes neither tables nor digits, so
 
 /** The sign that the person's language puts before fractions. */
 const ownDecimal = () => /** @type {Decimal} */ ((1.5).toLocaleString().includes(",") ? "," : ".");
-
-/** @param {number} share */
-const percent = (share) => `${Math.round(share * 100)}%`;
 
 export class Trial {
   /** @param {Pick<Store, "own" | "keep" | "file">} store */
@@ -37,29 +36,36 @@ export class Trial {
     byId("trial-row").addEventListener("submit", (event) => event.preventDefault());
   }
 
-  /** Remember the model of a task that was done here. @param {PhoneTask} task */
-  async take({ env, inputs }) {
-    const model = inputs.find(({ name }) => name === INPUT);
+  /**
+   * Remember the model of a task that was done here, and what the task made of it: the version that the
+   * round makes of all updates comes only with the next task.
+   * @param {PhoneTask} task
+   * @param {NamedBytes[]} outputs
+   */
+  async take({ env, inputs, args }, outputs) {
+    const model = inputs.find(({ name }) => INPUTS.includes(name));
     if (model === undefined) return;
-    await this.store.keep("model", { uri: env.MODEL_URI ?? "", sha256: model.sha256 });
+    const isWhole = (env.UPDATE_TYPE ?? "F32") === "F32"; // the others are differences, or masked
+    const update = isWhole ? outputs.find(({ name }) => name === UPDATE)?.bytes : undefined;
+    const learned = update === undefined ? null : fileIn(update);
+    await this.store.keep("model", { uri: env.MODEL_URI ?? "", sha256: model.sha256, learned, isMeasured: args[0] === "evaluate" });
     await this.load();
   }
 
   /** Read the model that was kept, and make a field for each of its columns. */
   async load() {
-    const { uri = "", sha256 = null } = (await this.store.own("model")) ?? {};
+    const { uri = "", sha256 = null, learned = null, isMeasured = false } = (await this.store.own("model")) ?? {};
     const bytes = sha256 === null ? undefined : await this.store.file(sha256);
-    this.network = bytes === undefined ? null : readModel(bytes);
+    const base = bytes === undefined ? null : readModel(bytes);
+    const own = base !== null && learned !== null ? updated(base, learned) : null;
+    this.network = own ?? base;
     const { schema = null } = this.network ?? {};
     const isDrawn = this.network !== null && takesDigits(this.network);
     byId("trial-row").hidden = schema === null;
     byId("trial-draw").hidden = !isDrawn;
     this.setFields(schema);
-    const [, name, version] = /([^/]+)_v(\d+)$/.exec(uri) ?? ["", uri, ""];
-    const which = `This is version ${version} of “${name}”`;
     if (schema === null && !isDrawn) setText(byId("trial-text"), bytes === undefined ? NONE : STRANGE);
-    else if (version === "0") setText(byId("trial-text"), `${which}, which has learned nothing yet. The next round brings a better one.`);
-    else setText(byId("trial-text"), `${which}, with which the last round began. ${schema ? "Leave empty what you do not know." : "Draw a digit."}`);
+    else setText(byId("trial-text"), trialText({ uri, isOwn: own !== null, isMeasured, isDrawn }));
     this.show();
   }
 

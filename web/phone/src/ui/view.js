@@ -1,7 +1,8 @@
 // Shows what is so. It decides nothing: words come from words.js, acts go to the app.
 
 import { byId, make, setText, showText } from "./dom.js";
-import { entryText, homeText, keptText, phaseOf, powerText, readersText, screenText, shareOf, statusOf } from "./words.js";
+import { costText, entryText } from "./past.js";
+import { homeText, keptText, phaseOf, powerText, readersText, screenText, shareOf, statusOf } from "./words.js";
 
 /** @import { Entry, Reading } from "../types.js" */
 /** @import { Phase, Situation } from "./words.js" */
@@ -111,6 +112,7 @@ export class View {
   /** @param {Entry[]} entries */
   showHistory(entries) {
     byId("no-history").hidden = entries.length > 0;
+    showText(byId("cost-text"), costText(entries));
     const when = new Intl.DateTimeFormat(undefined, { dateStyle: "short", timeStyle: "short" });
     byId("history").replaceChildren(
       ...entries.map((entry) =>

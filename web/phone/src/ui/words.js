@@ -1,7 +1,9 @@
 // What the page says, from what is so: no clock, no document.
 
+import { percent, size } from "./numbers.js";
+
 /** @import { CsvData } from "../data/shelf.js" */
-/** @import { Entry, Job, Progress, Reading, Verdict } from "../types.js" */
+/** @import { Job, Progress, Reading, Verdict } from "../types.js" */
 
 /**
  * @typedef {"loading" | "unsupported" | "elsewhere" | "uninvited" | "invited" | "ready" | "paused" |
@@ -13,6 +15,7 @@
  * @property {boolean} isPaired
  * @property {boolean} isInvited
  * @property {boolean} isRemoved
+ * @property {"left" | "deleted" | null} left whether the person has just left, and all is deleted by now
  * @property {boolean} isAwake
  * @property {boolean} wasAwake
  * @property {"off" | "connecting" | "away" | "online"} link
@@ -33,6 +36,7 @@ export const nothing = () => ({
   isPaired: false,
   isInvited: false,
   isRemoved: false,
+  left: null,
   isAwake: false,
   wasAwake: false,
   link: "off",
@@ -99,9 +103,6 @@ const FAILURES = {
   data_refused: "It would have told more than a private sum may",
 };
 
-/** @param {number} share from 0 to 1 */
-const percent = (share) => `${Math.round(share * 100)}%`;
-
 /**
  * Return how far a guest has come, from 0 to 1, or null where it does not say.
  * @param {Progress | null} progress
@@ -143,10 +144,7 @@ export function statusOf(phase, now, device) {
       "It lacks WebAssembly or storage. Lockdown Mode and private tabs take them away.",
     ],
     elsewhere: ["Open in another tab", "Roost works in one tab at a time. This one goes on when the other closes."],
-    uninvited: [
-      "No invitation",
-      `Scan the code that “roost phone invite” shows, or paste its link here. If this ${device} was a member before, the browser has deleted that.`,
-    ],
+    uninvited: strangerWords(now, device),
     invited: ["You are invited", `This ${device} can help to improve a shared model. Your data stays here.`],
     ready: ["Ready", "Tap Start and keep this page open, with the screen on."],
     paused: ["Paused", "Nothing runs and nothing is sent. Tap Start to go on."],
@@ -154,7 +152,7 @@ export function statusOf(phase, now, device) {
     away: ["Roost is out of reach", "Trying again. What is finished is kept and sent later."],
     waiting: ["Waiting for a round", "Nothing to do just now. Keep this page open."],
     standby: standbyWords(now, device),
-    fetching: ["Getting ready", `Fetching the model for ${title}.${away}`],
+    fetching: ["Getting ready", `Fetching the model for ${title}${modelSize(now.job)}.${away}`],
     working: ["Learning", `${progressText(now.progress) || `Round ${title}`}${away ? `.${away}` : ""}`],
     sending: ["Sending what was learned", away ? "It is kept here until Roost is back." : `For ${title}.`],
     sent: ["Sent", now.job?.task.sum ? "Thank you. Keep this page open: Roost may need it to open the total." : `Thank you. ${title} has what was learned here.`],
@@ -163,6 +161,18 @@ export function statusOf(phase, now, device) {
     removed: ["No longer a member", `This ${device} was removed, or its invitation was revoked.`],
   };
   return words[phase];
+}
+
+/** @param {Situation} now @param {string} device @returns {[string, string]} */
+function strangerWords({ left }, device) {
+  if (left !== null) return ["You have left", `${left === "deleted" ? "All is deleted here. " : ""}Thank you. To come back you need a new invitation.`];
+  return ["No invitation", `Scan the code that “roost phone invite” shows, or paste its link here. If this ${device} was a member and did not leave, the browser has deleted that.`];
+}
+
+/** @param {Job | null} job */
+function modelSize(job) {
+  const bytes = (job?.task.inputs ?? []).reduce((sum, input) => sum + input.size, 0);
+  return bytes > 0 ? `: ${size(bytes)}` : "";
 }
 
 /** @param {Situation} now @param {string} device @returns {[string, string]} */
@@ -286,14 +296,4 @@ export function tableText({ file, mount, samples: { y, features, columns, output
   const more = (output.classes?.length ?? 0) > SHOWN ? ", …" : "";
   const goal = classes === undefined ? `the number ${output.name}` : `${output.name} (${classes}${more})`;
   return [`${file}, as “${mount}”: ${y.length} rows. Predicts ${goal} from ${kinds.join(", ")}.`, ...notes].join(" ");
-}
-
-/** @param {Entry} entry */
-export function entryText(entry) {
-  if (entry.outcome === "failed") return failureText(entry.reason);
-  if (entry.outcome === "dropped") return "Ended before it was done";
-  if (entry.isMasked) return "Sent masked, for a private sum";
-  const size = entry.bytes < 1000 ? `${entry.bytes} bytes` : `${Math.round(entry.bytes / 1000)} KB`;
-  const right = typeof entry.progress?.accuracy === "number" ? ` · ${percent(entry.progress.accuracy)} right` : "";
-  return `Sent ${size}${right}`;
 }

@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
-import { addedText, entryText, homeText, keptText, nothing, phaseOf, powerText, progressText, readersText, screenText, shareOf, statusOf } from "./words.js";
+import { costText, entryText, trialText } from "./past.js";
+import { addedText, homeText, keptText, nothing, phaseOf, powerText, progressText, readersText, screenText, shareOf, statusOf } from "./words.js";
 
 const verdict = (readiness, why) => ({ readiness, why, low: false });
 const GO = verdict("eligible", "charging");
@@ -147,4 +148,28 @@ test("a phone that handed in to a private sum may be needed once more", () => {
   const done = job("ended", { status: "succeeded" });
   const now = awake({ job: { ...done, task: { ...done.task, sum: {} } } });
   assert.match(statusOf("sent", now, "iPhone")[1], /Keep this page open/);
+});
+
+test("who has left is told so, and that all is deleted only when it is", () => {
+  const said = (left) => statusOf("uninvited", { ...nothing(), left }, "iPhone").join(". ");
+  assert.match(said("deleted"), /^You have left\. All is deleted here\./);
+  assert.doesNotMatch(said("left"), /deleted/);
+  assert.match(said(null), /^No invitation/);
+});
+
+test("what rounds cost", () => {
+  const entry = { outcome: "sent", bytes: 10_112, fetched: 154_000, wallS: 1.4, progress: null };
+  assert.equal(entryText(entry), "Sent 10 KB · fetched 154 KB");
+  assert.equal(costText([]), "");
+  assert.equal(costText([entry]), "The last round fetched 154 KB, sent 10 KB, and worked for about 1 s.");
+  const ofBefore = { outcome: "sent", bytes: 2_000_000, wallS: 600 };
+  const masked = { ...entry, bytes: 0, isMasked: true };
+  assert.equal(costText([ofBefore, masked]), "The last 2 rounds fetched 154 KB, sent 2.0 MB beside masked numbers, and worked for about 10 min.");
+});
+
+test("which model is tried", () => {
+  const said = (more) => trialText({ uri: "fl/models/m_v0", isOwn: false, isMeasured: false, isDrawn: true, ...more });
+  assert.match(said({}), /version 0 of “m”, which has learned nothing yet/);
+  assert.match(said({ isOwn: true }), /version 0 of “m” after it has learned from your data.*Draw a digit/);
+  assert.match(said({ uri: "fl/models/m_v7", isMeasured: true, isDrawn: false }), /just measured.*Leave empty/);
 });

@@ -1,0 +1,14 @@
+// The question before a phone leaves.
+
+import { byId } from "./dom.js";
+
+/** @param {() => void} leave called once the person has confirmed it */
+export function listenToLeave(leave) {
+  const leaving = /** @type {HTMLDialogElement} */ (byId("leaving"));
+  byId("leave").addEventListener("click", () => leaving.showModal());
+  byId("leave-no").addEventListener("click", () => leaving.close());
+  byId("leave-yes").addEventListener("click", () => {
+    leaving.close();
+    leave();
+  });
+}
