@@ -112,6 +112,17 @@ def test_a_flood_is_told_and_not_kept(device: Device) -> None:
     assert said[-1] == "calm again"
 
 
+def test_a_disk_that_took_nothing_is_named(device: Device) -> None:
+    """Regression: programs were blamed for printing too much, and each try counted as a line."""
+    device.folder.touch()
+    device.prints("a\nb\n")
+    for _ in range(3):
+        device.log.flush()
+    device.folder.unlink()
+    device.prints("c\n")
+    assert device.said() == ["2 lines are missing: the disk did not take them", "c"]
+
+
 def test_nothing_is_kept_where_the_owner_says_so(tmp_path: Path) -> None:
     """`ROOST_LOG_MB=0` (TASK-210)."""
     device = Device(tmp_path / "printed", most=0)

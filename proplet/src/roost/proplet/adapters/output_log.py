@@ -51,6 +51,7 @@ class OutputLog:
     _minute: float = 0.0
     _spent: int = 0
     _dropped: int = 0
+    _unwritten: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def __post_init__(self) -> None:
@@ -119,13 +120,17 @@ class OutputLog:
         with self._lock:
             self._tell_dropped()
             lines, self._lines, self._size = self._lines, [], 0
-            if not lines:
+            if not lines and not self._unwritten:
                 return
+            text = f"{self._unwritten} lines are missing: the disk did not take them"
+            gap: Entry = (lines[0][0] if lines else self.clock(), None, "", text)
             try:
-                self._write(lines)
+                self._write([gap, *lines] if self._unwritten else lines)
             except OSError as error:
-                self._dropped += len(lines)
+                self._unwritten += len(lines)
                 get_logger().warning("output_log.unwritten", why=str(error))
+            else:
+                self._unwritten = 0
 
     def close(self) -> None:
         """Write the rest: nothing will be missing."""
