@@ -254,6 +254,12 @@ def runs(
     return seed
 
 
+def run_of(schedule: str, name: str, status: TaskStatus, **more: Any) -> Callable[[Site], None]:
+    """How a task of a schedule stands."""
+    launch = Launch(topic=f"tasks/schedules/{schedule}/set", sha256="0" * 64, key="k")
+    return task(name, status, launch=launch, **more)
+
+
 def went_back(
     name: str, why: str, state: UpdateState = UpdateState.ROLLED_BACK
 ) -> Callable[[Site], None]:
@@ -414,15 +420,32 @@ SITE = {
                 )(site)
                 for name in ("mirror", "held")
             ),
-            task("held:1", TaskStatus.QUEUED, proplet="roof", message="is not online")(site),
+            run_of("held", "held:1", TaskStatus.QUEUED, proplet="roof", message="is away")(site),
+            run_of(
+                "mirror", "mirror:1:a", TaskStatus.RUNNING, proplet="a", group="mirror:1",
+                since=LATER,
+            )(site),
+            run_of("mirror", "mirror:1:b", TaskStatus.SUCCEEDED, proplet="b", group="mirror:1")(
+                site
+            ),
         ),
-        "schedule mirror", "task 'mirror:1', had not ended", "roost task cancel mirror:1",
+        "schedule mirror", "does not end on a, and leaves", "roost task cancel mirror:1",
     ),
     "a schedule did not run while its manager was away": Fault(
-        schedule(
-            "nightly",
-            last_run=ScheduledRun(planned=EARLIER, task_id="n:1", outcome=TaskStatus.SUCCEEDED),
-            last_skipped=SkippedRun(planned=MOMENT, reason="the manager was not running then"),
+        lambda site: (
+            *(
+                schedule(
+                    name,
+                    last_run=ScheduledRun(
+                        planned=EARLIER, task_id="n:1", outcome=TaskStatus.SUCCEEDED
+                    ),
+                    last_skipped=SkippedRun(
+                        planned=MOMENT, reason="the manager was not running then"
+                    ),
+                )(site)
+                for name in ("nightly", "made-up")
+            ),
+            runs("tasks/schedules/made-up/run", "program:late", TaskStatus.SUCCEEDED)(site),
         ),
         "schedule nightly", "the manager was not running then", "roost schedule run nightly",
     ),
@@ -540,7 +563,7 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", ["removed", "mended", "well", "stale", "schedule held"])
+@pytest.mark.parametrize("name", ["removed", "mended", "well", "stale", "schedule held", "made-up"])
 def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:
     """Regression: the run that failed was named for a week."""
     assert not [each for each in site if name in each["what"]]
@@ -658,13 +681,13 @@ def stranger(board: Joined) -> None:
     board.board.authority.write_bytes(other.certificate)
 
 
-def ended_there(board: Joined) -> None:
-    """The broker shows a certificate that has ended."""
+def ended_there(board: Joined, days_ago: int = 0) -> None:
+    """The broker shows a certificate that has ended, as the board's clock has it."""
     paths = board.hub.folder.paths
     authority = certificates.Authority(
         paths.authority.read_bytes(), paths.authority_key.read_bytes()
     )
-    began = SINCE - timedelta(days=certificates.SERVER_DAYS)
+    began = SINCE - timedelta(days=certificates.SERVER_DAYS + days_ago)
     names = [board.hub.site.name, "127.0.0.1"]
     shown = written(board.board.root / "old.pem", "")
     shown.write_bytes(b"".join(certificates.issue(authority, names, began)))
@@ -750,6 +773,9 @@ BOARD = {
     "the broker is another one": Fault(cut(stranger), WHAT, "does not trust its broker", AGAIN),
     "the broker's certificate has ended": Fault(
         cut(ended_there), WHAT, "whose certificate has ended", "roost broker renew"
+    ),
+    "its clock is years ahead": Fault(
+        cut(lambda board: ended_there(board, 700)), WHAT, "its own clock is wrong", "timedatectl"
     ),
     "it was revoked": Fault(
         cut(lambda board: board.set(password="x" * 43)), WHAT, "is not let in", AGAIN
@@ -857,6 +883,24 @@ def test_a_board_that_is_well(joined: Joined, roost: Roost) -> None:
     assert doctor.code == 0, doctor
     assert found["proplet attic"]["found"] == f"runs with pid {os.getpid()}"
     assert found["broker"]["level"] == "ok"
+
+
+@pytest.mark.system
+def test_a_line_that_drops_large_packets(
+    joined: Joined, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: all was well until the fifth time; and in its own folder a board was none."""
+    now = datetime.now(UTC)
+    lines = [(90, GONE), (89, "[info     ] broker.connected"), (60, GONE)]
+    text = (f"{now - timedelta(seconds=s):%Y-%m-%dT%H:%M:%S.%fZ} {line}\n" for s, line in lines)
+    written(joined.state / LAST, "".join(text))
+    monkeypatch.delenv("ROOST_STATE_DIR")
+    lock = lock_state(joined.state)
+    try:
+        told = roost("doctor", "--json", "--state", joined.board.root).json
+    finally:
+        os.close(lock)
+    check(told, Fault(id, WHAT, "lost its connection 2 times", "ping -M do -s 1400", None))
 
 
 @pytest.mark.system

@@ -193,6 +193,22 @@ def test_normal_use_is_no_trouble(name: str, site: StateDir) -> None:
         assert not [*logged.of_site(site, [])]
 
 
+def test_backups_that_would_find_no_disk(site: StateDir, roost: Roost, tmp_path: Path) -> None:
+    """Regression: it was told when the next one had failed, up to a day later."""
+    log(site, "backup", (300, f"[info     ] backups.planned folder={tmp_path / 'usb'}"))
+    with long_running(site):
+        (told,) = named(roost, site, "backups")
+        (tmp_path / "usb").mkdir()
+        assert not named(roost, site, "backups")
+    assert "Is its disk mounted?" in told
+
+
+def test_who_made_room_is_not_told_to(tmp_path: Path) -> None:
+    """Regression: `Make room` until the next try."""
+    why = f"cannot write {tmp_path}/a: No space left on device"
+    assert "There is room again" in logged.cure(why, "")
+
+
 def test_the_broker_s_last_words(site: StateDir, roost: Roost) -> None:
     """Regression: `is Roost running?`, under a line that it is."""
     site.logs.mkdir()

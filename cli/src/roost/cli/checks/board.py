@@ -12,7 +12,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from roost.chassis.logs import LAST
 from roost.cli import success
@@ -26,6 +28,7 @@ from roost.site.board import Board
 from roost.site.unit_writes import UNIT, UNITS
 from roost.updater.launch import updates_of
 
+SET_CLOCK = "`sudo timedatectl set-ntp true` sets it by the network, `sudo date -s` by hand"
 _LINES = 1000
 _JOURNAL_S = 10.0
 _MB = 1024 * 1024
@@ -91,9 +94,10 @@ def find(call: Call) -> Here | None:
     told = os.environ.get("ROOST_STATE_DIR")
     places = [Path(told).absolute().parent] if told else []
     found = (Board(place) for place in (*places, call.state.board))
-    return next(
-        (Here(each) for each in found if each.settings.exists() or each.authority.exists()), None
-    )
+    usual = (each for each in found if each.settings.exists() or each.authority.exists())
+    # Where `roost proplet join --dir` may have put it.
+    near = map(Board, (call.state.root / "board", call.state.root, Path.cwd()))
+    return next(map(Here, chain(usual, (each for each in near if each.settings.exists()))), None)
 
 
 def closed() -> Iterator[Finding]:
@@ -130,7 +134,7 @@ def clock(here: Here, now: datetime) -> Iterator[Finding]:
         yield fault(
             here.what,
             "has a wrong clock",
-            "`sudo timedatectl set-ntp true` sets it by the network, `sudo date -s` by hand",
+            SET_CLOCK,
             since=least,
             why=f"it says {now:%Y-%m-%d %H:%M} UTC",
         )
@@ -209,13 +213,16 @@ def unit(here: Here) -> Iterator[Finding]:
 
 def _line(here: Here, now: datetime) -> Iterator[Finding]:
     """Whether its connection lasts."""
-    ends = words.unsteady([each for each in here.said if now - each.at < _LONG_AGO])
+    ends = words.unsteady([each for each in here.said if now - each.at < _LONG_AGO], now)
     if ends:
+        host = urlsplit(here.settings.get("ROOST_BROKER", "")).hostname or "BROKER"
         yield fault(
             here.what,
             f"lost its connection {len(ends)} times",
-            "Look after its Wi-Fi or cable: `ping` the broker's machine for a minute. If other "
-            "boards lose theirs too, on that machine: `roost doctor`",
+            "Look after its Wi-Fi or cable: `ping` the broker's machine for a minute. If that is "
+            f"answered and `ping -M do -s 1400 {host}` is not, the line drops large packets: lower "
+            "the MTU, `sudo ip link set DEVICE mtu 1280`. If other boards lose theirs too, on that "
+            "machine: `roost doctor`",
             since=ends[0].at,
             why=ends[-1].why,
             level=WARNING,

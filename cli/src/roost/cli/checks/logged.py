@@ -182,6 +182,8 @@ def cure(why: str, otherwise: str) -> str:
     if os.strerror(errno.EROFS) in why:
         return room.cure(there, is_full=False)
     if os.strerror(errno.ENOSPC) in why:
+        if room.lack(there) is None:
+            return f"There is room again at {there}, so the next try should do"
         return room.cure(there, is_full=True)
     if os.strerror(errno.EACCES) in why:
         return f"`ls -ld {shlex.quote(str(there))}` shows whose it is, `sudo chown` gives it back"

@@ -48,7 +48,7 @@ def cure(place: Path, *, is_full: bool) -> str:
         )
     if is_full:
         return (
-            f"Make room: `du -xhd1 $(stat -c %m {_quoted(place)}) | sort -h` shows what takes it, "
+            f"Make room: `du -axhd1 $(stat -c %m {_quoted(place)}) | sort -h` shows what takes it, "
             f"`df -h {_quoted(place)}` what is left"
         )
     return (

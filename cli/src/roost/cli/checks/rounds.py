@@ -49,7 +49,7 @@ def failed(site: Site, now: float) -> Iterator[Finding]:
             yield fault(
                 f"model {end.model}",
                 "has learned nothing",
-                cure(end.why, f"`{end.look}` has the details"),
+                cure(end.why, f"`{end.look}` has the details, `roost doctor` on a board more"),
                 since=datetime.fromtimestamp(end.at, UTC),
                 why=f"{end.what} failed: {end.why}",
                 level=WARNING,

@@ -1,11 +1,13 @@
 """Schedules that do not run, or not always."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from roost.cli.checks.finding import WARNING, Finding, fault
 from roost.cli.views import local_time
 from roost.client.moments import unix_seconds
 from roost.protocol.task.schedule import ScheduleState
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import SCHEDULE_RUN
 
 _NAMED = 20
 
@@ -13,14 +15,16 @@ _NAMED = 20
 def all_of(
     schedules: Iterable[ScheduleState],
     boards: Mapping[str, Mapping[str, str]],
-    held: Collection[str],
+    runs: Mapping[str | None, Sequence[TaskState]],
+    told: Collection[str],
 ) -> Iterator[Finding]:
     """What is the matter with those that are not paused.
 
     Args:
         schedules: those.
         boards: all that were ever seen, with their labels.
-        held: tasks that wait for their board, of which that is said.
+        runs: their tasks, by schedule.
+        told: boards of which it is said that they keep tasks waiting.
     """
     for schedule in schedules:
         what = f"schedule {schedule.schedule_id}"
@@ -38,8 +42,8 @@ def all_of(
             why = _other_labels(schedule.selector or {}, boards.values())
             cause, cure = "is for labels that no board has", f"{again} --on replaces it"
             yield fault(what, cause, cure, why=why, level=WARNING)
-        elif schedule.last_run is None or schedule.last_run.task_id not in held:
-            yield from _left_out(schedule, what)
+        else:
+            yield from _left_out(schedule, what, runs.get(schedule.schedule_id, ()), told)
 
 
 def is_for_somebody(schedule: ScheduleState, boards: Mapping[str, Mapping[str, str]]) -> bool:
@@ -62,22 +66,30 @@ def paused(schedules: Iterable[ScheduleState]) -> Iterator[Finding]:
         yield fault(f"schedule {name}", "is paused", cure, level=WARNING)
 
 
-def _left_out(schedule: ScheduleState, what: str) -> Iterator[Finding]:
+def _left_out(
+    schedule: ScheduleState, what: str, runs: Sequence[TaskState], told: Collection[str]
+) -> Iterator[Finding]:
     """Whether planned times have passed without a run since the last one."""
     last, skipped = schedule.last_run, schedule.last_skipped
     if skipped is None or (last and unix_seconds(last.planned) > unix_seconds(skipped.planned)):
         return
     if last is not None and last.outcome is None:
+        its = (each for each in runs if last.task_id in (each.task_id, each.group))
+        places = {each.proplet: each for each in its if each.proplet and not each.state.final}
+        hanging = [each for name, each in places.items() if name not in told]
+        if places and not hanging:
+            return
+        where = ", ".join(str(each.proplet) for each in hanging[:_NAMED])
         yield fault(
             what,
-            "has a run that does not end, and leaves out others,",
-            f"`roost task logs {last.task_id}` shows whether it gets on, `roost task cancel "
-            f"{last.task_id}` ends it",
+            f"has a run that does not end{where and f' on {where}'}, and leaves out others,",
+            f"`roost task logs {hanging[0].task_id if hanging else last.task_id}` shows whether it "
+            f"gets on, `roost task cancel {last.task_id}` ends it",
             since=last.planned,
             why=f"at {local_time(skipped.planned)} {skipped.reason}",
             level=WARNING,
         )
-    else:
+    elif not any(_makes_up(each, skipped.planned) for each in runs):
         yield fault(
             what,
             "has left out its last run,",
@@ -86,3 +98,9 @@ def _left_out(schedule: ScheduleState, what: str) -> Iterator[Finding]:
             why=skipped.reason,
             level=WARNING,
         )
+
+
+def _makes_up(task: TaskState, planned: str) -> bool:
+    """Whether somebody ran a schedule by hand after a time."""
+    by_hand = task.launch is not None and SCHEDULE_RUN.match(task.launch.topic) is not None
+    return by_hand and task.since is not None and unix_seconds(task.since) >= unix_seconds(planned)

@@ -1,5 +1,6 @@
 """What the retained topics say of a site: its boards, tasks, schedules and models."""
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 
 from roost.cli.checks import fleet, rounds, schedules, tasks, waiting
@@ -31,10 +32,12 @@ def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Findi
         for row in boards
         if row["drain"] or row["status"] == PresenceStatus.OFFLINE
     }
-    held = {each.task_id for each in launched if each.proplet in told}
+    runs = defaultdict(list)
+    for each in launched:
+        runs[tasks.schedule_of(each)].append(each)
     cards = filter(None, map(site.presence, site.names(Kind.PROPLET)))
     labels = {card.proplet_id: card.selected_by for card in cards}
-    yield from schedules.all_of(planned, labels, held)
+    yield from schedules.all_of(planned, labels, runs, told)
     in_vain = {each.schedule_id for each in planned if not schedules.is_for_somebody(each, labels)}
     launched = [each for each in launched if tasks.schedule_of(each) not in in_vain]
     yield from tasks.all_of(launched, {each.schedule_id for each in planned}, now)

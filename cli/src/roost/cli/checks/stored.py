@@ -2,10 +2,12 @@
 
 import shlex
 from collections.abc import Iterator
+from pathlib import Path
 
+from roost.cli.checks import room, words
 from roost.cli.checks.finding import Finding, changed_at, fault
 from roost.cli.state import StateDir, holder
-from roost.cli.upkeep import lost_models
+from roost.cli.upkeep import lost_models, series
 
 
 def models(state: StateDir) -> Iterator[Finding]:
@@ -23,3 +25,17 @@ def models(state: StateDir) -> Iterator[Finding]:
         since=changed_at(lost.folder) if lost.folder.exists() else None,
         why=str(lost),
     )
+
+
+def backups(state: StateDir) -> Iterator[Finding]:
+    """Whether the next daily backup will find room; else nobody would know before it is due."""
+    said = words.read(words.lines_of(state.logs / "backup.log"))
+    planned = [each for each in said if each.event == series.PLANNED][-1:]
+    if not planned or state.running_pid() is None:
+        return
+    folder = Path(planned[0].fields["folder"])
+    if planned[0].at >= changed_at(state.root / "lock") and (lack := room.lack(folder)):
+        why, cure = lack
+        last = series.all_of(folder)[-1:]
+        made = "".join(f"; the last one is {each.name}" for each in last)
+        yield fault("backups", f"cannot be written to {folder}", cure, why=why + made)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, takewhile
 
 from roost.cli.checks.finding import WARNING, Finding, fault
+from roost.cli.views import local_time
 from roost.client.moments import unix_seconds
 from roost.protocol.task.release import UPDATE
 from roost.protocol.task.report import FailureReason
@@ -30,6 +31,7 @@ _CURES = {
     FailureReason.MEMORY_LIMIT.value: "`roost program allow --memory-mb` on the device, and "
     "`--memory-mb` of the task, let it have more",
     os.strerror(errno.ENOSPC): "`sudo roost doctor` on the device names the disk that is full",
+    "still on their way to the device": "`roost doctor` on that board says whether its line holds",
     "exit code 126": "`chmod +x` on the device lets the file be run",
     FailureReason.TIME_LIMIT.value: "`--wall-s` of the task, and of `roost program allow`, "
     "gives it more time",
@@ -134,8 +136,9 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
                 f"service {task.task_id}",
                 f"ended {ends} times on {task.proplet}",
                 cure(_why(task), f"`roost task logs {task.task_id}` shows what it printed"),
-                since=task.since,
-                why=task.message,
+                why="; ".join(
+                    filter(None, (f"it began at {local_time(task.since)}", task.message))
+                ),
                 level=WARNING,
             )
 

@@ -14,10 +14,11 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.sighting import NoBrokerSeen
 from roost.chassis.tls import clock_cure, tls_context
 from roost.cli import success
-from roost.cli.checks.board import Here
+from roost.cli.checks.board import SET_CLOCK, Here
 from roost.cli.checks.finding import Finding, fault, ok
 from roost.site import certificates
 from roost.site.login import broker_of, why_refused
+from roost.site.trust import RENEW_BEFORE
 from roost.wire.message import describe
 
 _CONNECT_S = 3.0
@@ -103,13 +104,7 @@ def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) ->
         )
     except ssl.SSLCertVerificationError as problem:
         if _EXPIRED in problem.verify_message:
-            return fault(
-                here.what,
-                "does not trust its broker, whose certificate has ended",
-                "On the broker's machine `roost broker renew` makes a new one, or says how",
-                since=_ended(place),
-                why=f"this board's clock says {datetime.now(UTC):%Y-%m-%d}",
-            )
+            return _expired(here, _ended(place), datetime.now(UTC))
         return fault(
             here.what,
             "does not trust its broker",
@@ -122,6 +117,26 @@ def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) ->
         cure = "Is that the right port? `roost broker show` on the broker's machine tells"
         return fault(here.what, "cannot talk to its broker", cure, why=why)
     return None
+
+
+def _expired(here: Here, end: datetime | None, now: datetime) -> Finding:
+    """Only a person knows whether the clock or the certificate is wrong; the likelier is first."""
+    today, renew = f"{now:%Y-%m-%d}", "on the broker's machine `roost broker renew`"
+    if end is not None and now - end > RENEW_BEFORE:  # nobody leaves a whole site away so long
+        return fault(
+            here.what,
+            f"does not trust its broker, most likely as its own clock is wrong: that says {today}",
+            f"{SET_CLOCK}. If that date is right: {renew}",
+            since=here.since_cut_off,
+            why=f"by it the broker's certificate ended on {end:%Y-%m-%d}",
+        )
+    return fault(
+        here.what,
+        "does not trust its broker, whose certificate has ended",
+        f"If that date is right, {renew} makes a new one, or says how. Else {SET_CLOCK}",
+        since=end,
+        why=f"this board's clock says {today}",
+    )
 
 
 def _refused(here: Here, settings: BrokerSettings) -> Finding | None:

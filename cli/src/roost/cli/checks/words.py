@@ -31,6 +31,7 @@ _UNWRITABLE: Final = "cannot write to "
 _WRITES: Final = ("state.writable_again", STARTED)
 _SHORT: Final = timedelta(seconds=2)
 _STEADY: Final = timedelta(minutes=1)
+_JUST_NOW: Final = timedelta(minutes=5)
 _MANY: Final = 5
 _ERRORS: Final = 3
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
@@ -166,10 +167,11 @@ def is_steady(said: Sequence[Said], now: datetime) -> bool:
     return now - began > _STEADY and next(cut_off(said), None) is None
 
 
-def unsteady(said: Sequence[Said]) -> list[Said]:
-    """The ends of connections, if these are many."""
+def unsteady(said: Sequence[Said], now: datetime) -> list[Said]:
+    """The ends of connections, if these are many, or the last two came just now."""
     ends = [each for each in said if each.event == LOST]
-    return ends if len(ends) >= _MANY else []
+    goes_on = len(ends) > 1 and now - ends[-2].at < _JUST_NOW
+    return ends if goes_on or len(ends) >= _MANY else []
 
 
 def unwritable(said: Iterable[Said]) -> datetime | None:

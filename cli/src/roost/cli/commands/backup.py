@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -64,6 +65,9 @@ def backup(
         _add(call, file, keep, with_data=with_data)
         return
     configure("backup", "info", "console")
+    with suppress(OSError):  # the first backup tells of it
+        file.mkdir(parents=True, exist_ok=True)
+    get_logger().info(series.PLANNED, folder=str(file.absolute()))
     while True:
         wait = series.due(file, timedelta(hours=every), datetime.now(UTC))
         time.sleep(wait.total_seconds())

@@ -71,6 +71,7 @@ def _look_at_site(call: Call) -> Iterator[Finding]:
         owned.programs(call),
         owned.private_data(call),
         stored.models(call.state),
+        stored.backups(call.state),
         broker.site(call),
         broker.store(call),
         broker.certificates(call),

@@ -17,6 +17,8 @@ from roost.cli.upkeep.archive import unpack
 from roost.cli.upkeep.restoring import refuse_newer_states
 from roost.cli.upkeep.snapshot import DATABASE
 
+PLANNED: Final = "backups.planned"
+"""What a process logs that makes them by itself."""
 _NAME: Final = "roost-%Y%m%d-%H%M%S.backup"
 
 
