@@ -222,8 +222,8 @@ def test_a_sum_is_as_large_as_the_strictest_mount_wants() -> None:
         rules.guard(["a", "b"]).admit(A).bind(SUMMED)
     plain = TaskSpec(image="program:x")
     assert not rules.guard(["b"]).admit(B).bind(plain).summed
-    assert rules.summed_for(A) == {"a", "b"}
-    assert rules.summed_for(B) == frozenset()
+    assert rules.held_for(A) == {"a", "b"}
+    assert rules.held_for(B) == frozenset()
 
 
 def test_a_mount_asks_for_sums_if_all_its_programs_do() -> None:

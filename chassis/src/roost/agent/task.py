@@ -33,10 +33,12 @@ class Access:
     Attributes:
         mounts: The mounts that it got.
         image: SHA-256 of its program.
+        charged: The mounts to whose budgets it was charged.
     """
 
     mounts: tuple[str, ...]
     image: str
+    charged: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

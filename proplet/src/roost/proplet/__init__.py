@@ -8,6 +8,7 @@ Error tree of this package::
     ├── InputUnavailable    an input could not be had
     ├── MountUnknown        a task names a data mount that this device has not got
     ├── DataRefused         the device's owner does not allow it
+    │   └── NotCounted      a mount's budget does not cover the task
     ├── NotSummed           an output cannot be part of a private sum
     │   └── NotAddable      what it holds is no number, or too large
     ├── OutOfTime           the deadline came before the guest could begin

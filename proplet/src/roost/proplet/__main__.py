@@ -20,6 +20,7 @@ from roost.chassis.offers import Offers
 from roost.chassis.service import Context, Every, Wiring, load_settings, serve
 from roost.chassis.transport import MqttTransport
 from roost.chassis.version import roost_version
+from roost.proplet.adapters.budget_watch import BudgetWatch
 from roost.proplet.adapters.data_rules import NAME, RulesFile
 from roost.proplet.adapters.decode import decode, own_presence, subscriptions
 from roost.proplet.adapters.device import on_battery, own_python, resources, runtimes
@@ -27,6 +28,7 @@ from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.followers import Followers
 from roost.proplet.adapters.images import image_store
 from roost.proplet.adapters.last_will import LastWill, goodbye, last_trouble, last_word
+from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.adapters.log_requests import LogRequests
 from roost.proplet.adapters.mounts import Mounts, find
 from roost.proplet.adapters.once import Once
@@ -107,7 +109,7 @@ def mounts_of(settings: PropletSettings) -> Mounts:
     """
     named, folder = settings.mount_rules, settings.data_dir
     path = named or (None if folder is None else folder / NAME)
-    return Mounts(folder, RulesFile(path, required=named is not None))
+    return Mounts(folder, RulesFile(path, required=named is not None), Ledgers(settings.state_dir))
 
 
 def rests(settings: PropletSettings) -> bool:
@@ -193,6 +195,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         background=(
             sampler,
             *([Every(_POWER_S, "power", sampler.tell_rest)] if settings.personal else []),
+            BudgetWatch(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramWatch(programs, context.clock, will.post),
             log.every,
             LogRequests(context.session, settings.proplet_id, log, context.clock, sent.add),

@@ -60,6 +60,10 @@ class DataRefused(PropletError):  # noqa: N818
         super().__init__(str(Refused(replace(DATA_REFUSED, cure=cure), detail)).rstrip())
 
 
+class NotCounted(DataRefused):
+    """A mount's budget does not cover the task; the message tells nothing of the data."""
+
+
 class NotSummed(PropletError):  # noqa: N818
     """An output cannot be part of a private sum; the message tells nothing of its content."""
 

@@ -15,6 +15,7 @@ from roost.chassis.disk_faults import in_words, is_temporary
 from roost.chassis.logs import get_logger
 from roost.chassis.transport import Transport
 from roost.images.interrupt import Interrupt
+from roost.proplet.adapters.counted import Counted
 from roost.proplet.adapters.followers import Followers
 from roost.proplet.adapters.health import HealthWatch, ask
 from roost.proplet.adapters.inputs import fetch_inputs
@@ -30,7 +31,7 @@ from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import Guard
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
 from roost.proplet.core.events import HealthChecked, PreparationEnded
-from roost.proplet.errors import OutOfTime, PropletError, TaskStopped
+from roost.proplet.errors import NotCounted, OutOfTime, PropletError, TaskStopped
 from roost.proplet.guest import Stopper
 from roost.proplet.guest.folders import remove
 from roost.proplet.guest.output import Piped
@@ -160,9 +161,12 @@ class Executor:
         except Exception as error:  # noqa: BLE001 - the task fails by name, the proplet goes on
             failed = self._failed(effect, error)
             return None if failed is None else (failed, None)
+        hush = ready.guard.hush
         try:
             with nullcontext() if effect.spec.stays_up else self._slot(stopper):
                 outcome = self._go(effect, ready, stopper)
+        except NotCounted as error:
+            outcome, hush = Outcome(error.reason, str(error)), Guard().hush
         except Exception as error:  # noqa: BLE001 - as above
             outcome = self._failed(effect, error, quiet=ready.guard.quiet)
         if not effect.spec.stays_up:  # a service may start again without a network
@@ -171,7 +175,7 @@ class Executor:
         # From here on it may have read something, whatever became of it.
         if outcome is None:
             return None
-        return self._reported(effect, ready, ready.guard.hush(outcome)), ready.access
+        return self._reported(effect, ready, hush(outcome)), ready.access
 
     def _report(self, effect: Execute) -> str:
         return REPORT.format(proplet_id=self.followers.proplet_id, task_id=effect.task_id)
@@ -272,14 +276,14 @@ class Executor:
         access = Access(tuple(mounts), "" if found is None else found.identity)
         if found is not None and not found.keeps_apart:
             # An earlier task of it may have left something where this one finds it.
-            left = self.mounts.summed_for(found.identity)
+            left = self.mounts.held_for(found.identity)
             access = replace(access, mounts=tuple(sorted({*mounts, *left})))
         guard = self.mounts.guard(access.mounts, known)
         if found is not None:
             guard = guard.admit(found.identity).bind(spec)
         written = [output.topic for output in spec.outputs]
         guard.check(written if spec.stream is None else [*written, spec.stream.to])
-        return mounts, guard, access
+        return mounts, guard, replace(access, charged=tuple(guard.budgets))
 
     def _go(self, effect: Execute, ready: "_Ready", stopper: Stopper) -> Outcome | None:
         self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))
@@ -308,7 +312,10 @@ class Executor:
             elif effect.spec.stays_up:  # what a service prints in a year fits into no file
                 run = replace(run, piped=Piped())
             run, watch = self._watched(effect, run, stopper, stack)
-            ended = ready.runs.run(run, stopper, heard)
+            if budgets := ready.guard.budgets:
+                ended = Counted(ready.runs, budgets, self.mounts.ledgers).run(run, stopper)
+            else:
+                ended = ready.runs.run(run, stopper, heard)
         if watch is not None and watch.failure is not None:
             return Outcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
         if ended.stopped:

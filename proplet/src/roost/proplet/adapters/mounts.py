@@ -7,8 +7,11 @@ from pathlib import Path
 from typing import Final
 
 from roost.proplet.adapters.data_rules import RulesFile
+from roost.proplet.adapters.ledgers import Ledgers
+from roost.proplet.core.data_grants import limits_of
 from roost.proplet.core.data_guard import Guard
 from roost.proplet.errors import MountUnknown
+from roost.protocol.task.budgets import Budget
 from roost.wire.ids import ID_PATTERN
 
 _NAME: Final = re.compile(ID_PATTERN)
@@ -22,10 +25,12 @@ class Mounts:
     Attributes:
         data_dir: Holds the folders; None: there is no data.
         rules: What the owner says of them.
+        ledgers: What is spent of their budgets; None: nobody reads a mount that has one.
     """
 
     data_dir: Path | None
     rules: RulesFile
+    ledgers: Ledgers | None = None
 
     def find(self) -> dict[str, Path]:
         """Return the mounts that are there now; a new folder is one without a restart."""
@@ -39,9 +44,16 @@ class Mounts:
         """Return the mounts of which nothing leaves but sums, and of how many devices."""
         return tuple(self.rules.now().sums_of.items())
 
-    def summed_for(self, image: str) -> frozenset[str]:
-        """Return the mounts of which a program may let out nothing but sums."""
-        return self.rules.now().summed_for(image)
+    def budgets(self) -> dict[str, Budget]:
+        """Return the budgets that mounts have, with what is spent of them."""
+        if self.ledgers is None:
+            return {}
+        limits = limits_of(self.rules.now().grants)
+        return {name: self.ledgers.budget(name, limits[name]) for name in sorted(limits)}
+
+    def held_for(self, image: str) -> frozenset[str]:
+        """Return the mounts of which a program may let out only sums, or what is counted."""
+        return self.rules.now().held_for(image)
 
     def guard(self, names: Iterable[str], known: Mapping[str, Path]) -> Guard:
         """Return what a task that reads these mounts has to be allowed.

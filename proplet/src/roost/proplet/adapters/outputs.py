@@ -67,6 +67,7 @@ class Outputs:
         guard = replace(guard, summed=effect.spec.is_summed)
         try:
             guard = guard.admit(access.image).bind(effect.spec)
+            guard.check_charged(access.charged)
             self._send_all(effect, guard, access.image)
         except (DataRefused, NotSummed) as error:
             told = _NOT_WHERE if isinstance(error, NotAddable) and guard.sum_of else str(error)

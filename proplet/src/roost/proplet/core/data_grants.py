@@ -5,7 +5,7 @@ The rules are GUEST-040 ff.; ``data_guard`` says what the entries mean to a task
 
 import re
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from roost.chassis.toml import Path, TomlInvalid, line_of, read_toml
@@ -18,10 +18,22 @@ ANY: Final = "*"
 _DIGEST: Final = "sha256:"
 _IMAGE: Final = re.compile(rf"{_DIGEST}[0-9a-f]{{64}}|{PROGRAM_SCHEME}{ID_PATTERN}")
 _KEYS: Final = ("mount", "images", "topics", "reports", "sum_of", "numbers")
+LEAST_EPSILON: Final = 0.01
+MOST_EPSILON: Final = 100.0
+LEAST_DELTA: Final = 1e-15
+MOST_DELTA: Final = 0.01
 
 
 class RulesInvalid(ValueError):  # noqa: N818 - names what cannot be read
     """The file has errors; the message has file and line of each."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """One ``[[budget]]``: how much all tasks that read a mount may tell of one of its rows."""
+
+    epsilon: float
+    delta: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +47,7 @@ class Grant:
         reports: Whether what they say of themselves may go out, too.
         sum_of: What they make of it leaves the device only inside a sum of so many; None: as it is.
         numbers: How many numbers they hand in to it; None: as many as they make.
+        budget: The mount's, which holds for all its entries; None: nothing is counted.
     """
 
     mount: str
@@ -43,6 +56,11 @@ class Grant:
     reports: bool = False
     sum_of: int | None = None
     numbers: int | None = None
+    budget: Limit | None = None
+
+    def within(self, budget: Limit) -> "Grant":
+        """Return what is left of it under a budget: nobody unknown, and nothing uncounted."""
+        return replace(self, images=self.images - {ANY}, reports=False, budget=budget)
 
     def admits(self, image: str) -> bool:
         """Tell whether a guest of this SHA-256, or ``program:NAME``, may read the mount."""
@@ -62,6 +80,11 @@ def sums_by_program(grants: Iterable[Grant], mount: str) -> dict[str, int]:
     return found
 
 
+def limits_of(grants: Iterable[Grant]) -> dict[str, Limit]:
+    """Return the budgets of the mounts that these entries are about."""
+    return {grant.mount: grant.budget for grant in grants if grant.budget is not None}
+
+
 def read_grants(file: str, content: bytes) -> tuple[Grant, ...]:
     """Read the whole file.
 
@@ -77,16 +100,17 @@ def read_grants(file: str, content: bytes) -> tuple[Grant, ...]:
     except TomlInvalid as error:
         raise RulesInvalid(f"{file}:{error.line}: {error.text}") from None
     reader = _Reader(file, lines)
-    found = document.get("allow", [])
-    reader.unknown_keys(document, ("allow",), ())
-    if not isinstance(found, list) or not all(isinstance(each, dict) for each in found):
-        reader.complain(("allow",), "write it as [[allow]]")
-        found = []
-    grants = tuple(reader.grant(each, ("allow", index)) for index, each in enumerate(found))
+    reader.unknown_keys(document, ("allow", "budget"), ())
+    grants = tuple(reader.grant(*each) for each in reader.tables(document, "allow"))
     reader.any_beside_sums(grants)
+    limits = reader.limits(document)
     if reader.problems:
         raise RulesInvalid("; ".join(reader.problems))
-    return grants
+    unread = sorted(limits.keys() - {grant.mount for grant in grants})
+    grants += tuple(Grant(mount, frozenset(), ()) for mount in unread)
+    return tuple(
+        each.within(limits[each.mount]) if each.mount in limits else each for each in grants
+    )
 
 
 @dataclass
@@ -102,6 +126,33 @@ class _Reader:
         for key in table:
             if key not in known:
                 self.complain((*path, key), f"unknown key '{key}'; known: {', '.join(known)}")
+
+    def tables(self, document: Mapping[str, Any], name: str) -> list[tuple[dict[str, Any], Path]]:
+        found = document.get(name, [])
+        if not isinstance(found, list) or not all(isinstance(each, dict) for each in found):
+            self.complain((name,), f"write it as [[{name}]]")
+            return []
+        return [(each, (name, index)) for index, each in enumerate(found)]
+
+    def limits(self, document: Mapping[str, Any]) -> dict[str, Limit]:
+        found = dict[str, Limit]()
+        for table, path in self.tables(document, "budget"):
+            self.unknown_keys(table, ("mount", "epsilon", "delta"), path)
+            mount = self._mount(table, path)
+            if mount and mount in found:
+                self.complain(path, f"mount '{mount}' has a budget already: leave one of them out")
+            found[mount] = Limit(
+                self._number(table, (*path, "epsilon"), LEAST_EPSILON, MOST_EPSILON),
+                self._number(table, (*path, "delta"), LEAST_DELTA, MOST_DELTA),
+            )
+        return found
+
+    def _number(self, table: Mapping[str, Any], path: Path, least: float, most: float) -> float:
+        found = table.get(str(path[-1]), "")
+        if type(found) in (int, float) and least <= found <= most:
+            return float(found)
+        self.complain(path, f"'{path[-1]}' must be a number from {least:g} to {most:g}")
+        return least
 
     def grant(self, table: Mapping[str, Any], path: Path) -> Grant:
         self.unknown_keys(table, _KEYS, path)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from roost.proplet.core.data_grants import Grant, sums_by_program
+from roost.proplet.core.data_grants import Grant, Limit, limits_of, sums_by_program
 from roost.proplet.errors import DataRefused
 from roost.protocol.task.outcome import Outcome
 from roost.protocol.task.report import FailureReason, Usage
@@ -82,6 +82,22 @@ class Guard:
         found = (grant.numbers for grants in self.mounts.values() for grant in grants)
         return frozenset(each for each in found if each is not None)
 
+    @property
+    def budgets(self) -> dict[str, Limit]:
+        """The budgets that the task is charged to, by mount."""
+        return limits_of(grant for grants in self.mounts.values() for grant in grants)
+
+    def check_charged(self, charged: Iterable[str]) -> None:
+        """Make sure that a run was charged to all budgets that there are now.
+
+        Raises:
+            DataRefused: one is newer than the run.
+        """
+        if new := sorted(self.budgets.keys() - set(charged)):
+            raise DataRefused(
+                f"mount '{new[0]}' got a budget after this task had begun", "Order it again."
+            )
+
     def bind(self, spec: TaskSpec) -> "Guard":
         """Return what is left for an admitted program once its task is known to hand in to sums.
 
@@ -89,8 +105,15 @@ class Guard:
         could still tell of it, again and again if it is a service.
 
         Raises:
-            DataRefused: something of the task would leave alone, or in too small a sum.
+            DataRefused: something of the task would leave alone, or in too small a sum; or
+                it would go on speaking of data that has a budget.
         """
+        if self.budgets and (spec.stream is not None or spec.stays_up or not spec.outputs):
+            raise DataRefused(
+                f"mount '{min(self.budgets)}' has a budget, so nothing leaves of it but the "
+                "outputs of a task that ends: no printed text, no stream, no service",
+                cure="",
+            )
         sums = [output.sum.at_least if output.sum else 0 for output in spec.outputs]
         if self.sum_of and (spec.stream is not None or min(sums, default=0) < self.sum_of):
             names = ", ".join(
@@ -117,7 +140,12 @@ class Guard:
             return outcome
         failed = outcome.reason is not None
         why = f"details withheld, because the task read the guarded mount {', '.join(self.mounts)}"
-        if self.summed:
+        if self.budgets:
+            why = (
+                f"details withheld, because mount '{min(self.budgets)}' has a budget: try the "
+                "program by hand there"
+            )
+        elif self.summed:
             why = (
                 "details withheld, because what the task finds leaves this device only inside a "
                 "sum: try the program by hand there"
@@ -169,10 +197,12 @@ class Rules:
             if programs and all(programs.values())
         }
 
-    def summed_for(self, image: str) -> frozenset[str]:
-        """Return the mounts of which this program may let out nothing but sums."""
+    def held_for(self, image: str) -> frozenset[str]:
+        """Return the mounts of which this program may let out only sums, or what is counted."""
         return frozenset(
-            grant.mount for grant in self.grants if grant.sum_of and image in grant.images
+            grant.mount
+            for grant in self.grants
+            if (grant.sum_of or grant.budget) and image in grant.images
         )
 
     def broken_by(self, why: str) -> "Rules":

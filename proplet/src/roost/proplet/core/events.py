@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from roost.agent.events import AttemptEvent, Trigger
+from roost.protocol.task.budgets import Budget
 from roost.protocol.task.health import Health
 from roost.protocol.task.sums import DeviceKeys
 
@@ -38,6 +39,19 @@ class MountsFound:
     mounts: tuple[str, ...]
     guarded: tuple[str, ...] = ()
     sums_of: tuple[tuple[str, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class BudgetsFound:
+    """The budgets of the data mounts, said at the start and whenever they change.
+
+    Attributes:
+        at: When.
+        budgets: Each with the name of its mount.
+    """
+
+    at: float
+    budgets: tuple[tuple[str, Budget], ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from roost.chassis.effects import Publish, SetTimer, note
 from roost.proplet.core.changes import DRAINING, LINK, OPEN, Changes
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import (
+    BudgetsFound,
     DrainOrdered,
     KeysChanged,
     MountsFound,
@@ -98,7 +99,7 @@ class PropletCore:
             case SaidOffline():
                 # As if nothing had been said: it is said again below.
                 changes.link = replace(changes.link, presence=None)
-            case MountsFound() | ProgramsFound():
+            case MountsFound() | BudgetsFound() | ProgramsFound():
                 changes.link = changes.link.learn(event)
             case SharingChanged(tasks=tasks):
                 changes.link = replace(changes.link, sharing=tasks)

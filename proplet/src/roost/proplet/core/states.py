@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass, replace
 
-from roost.proplet.core.events import MountsFound, ProgramsFound
+from roost.proplet.core.events import BudgetsFound, MountsFound, ProgramsFound
+from roost.protocol.task.budgets import Budget
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.sums import DeviceKeys
 
@@ -16,6 +17,7 @@ class Link:
         mounts: Names of the data mounts.
         guarded: Names of those that are not for everybody.
         sums_of: Those of which nothing leaves but sums, each with how many devices these must have.
+        budgets: Those that have a budget, each with it.
         programs: Names of the programs that the device's owner allows.
         runtimes: What runs them.
         presence: The presence last published; None: none on this connection.
@@ -28,6 +30,7 @@ class Link:
     mounts: tuple[str, ...] = ()
     guarded: tuple[str, ...] = ()
     sums_of: tuple[tuple[str, int], ...] = ()
+    budgets: tuple[tuple[str, Budget], ...] = ()
     programs: tuple[str, ...] = ()
     runtimes: tuple[str, ...] = ()
     presence: Presence | None = None
@@ -35,10 +38,12 @@ class Link:
     sharing: tuple[str, ...] = ()
     keys: DeviceKeys | None = None
 
-    def learn(self, event: MountsFound | ProgramsFound) -> "Link":
+    def learn(self, event: MountsFound | BudgetsFound | ProgramsFound) -> "Link":
         """Return what is known after some news of the device."""
         if isinstance(event, MountsFound):
             return replace(self, mounts=event.mounts, guarded=event.guarded, sums_of=event.sums_of)
+        if isinstance(event, BudgetsFound):
+            return replace(self, budgets=event.budgets)
         return replace(self, programs=event.programs, runtimes=event.runtimes)
 
     def describe(self, card: Presence) -> Presence:
@@ -48,6 +53,7 @@ class Link:
             "mounts": self.mounts,
             "guarded": self.guarded,
             "sums_of": dict(self.sums_of),
+            "budgets": dict(self.budgets),
             "programs": self.programs,
             "runtimes": runtimes,
         }

@@ -5,6 +5,7 @@ from typing import Final, Self
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from roost.protocol.task import accounting
 from roost.protocol.task.accounting import NOTHING, Renyi
+from roost.protocol.task.fields import ShortText
 from roost.wire.json import NotJson, read_json
 from roost.wire.message import Part, describe
 
@@ -84,6 +85,9 @@ class Budget(Part):
         description="their Renyi cost for each order of `roost.protocol.task.accounting`: costs "
         "add up, epsilons do not",
     )
+    problem: ShortText | None = Field(
+        default=None, description="why more may be spent: no task reads it until its owner looks"
+    )
 
     def after(self, cost: Renyi) -> float:
         """Return the epsilon of all tasks once this is spent, too."""
@@ -91,4 +95,4 @@ class Budget(Part):
 
     def allows(self, cost: Renyi) -> bool:
         """Tell whether so much is left."""
-        return self.after(cost) <= self.epsilon
+        return self.problem is None and self.after(cost) <= self.epsilon

@@ -35,6 +35,6 @@ class PropletState(Message):
     rivals_at: ShortText | None = Field(
         default=None,
         description="when two devices were last seen to use this id, as after a memory card was "
-        "copied; absent an hour later",
+        "copied; absent three minutes later",
     )
     card: Presence = Field(description="what it said of itself last, but for its tasks")

@@ -1,0 +1,49 @@
+"""What an older Roost counted stays counted, and no change of version takes it back."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from roost.proplet.adapters.ledgers import Ledgers
+from roost.proplet.core.data_grants import Limit
+from roost.protocol.task.accounting import epsilon, gaussian, total
+from roost.updater.folder import Updates
+
+from tests.budgets.test_ledger import entry
+
+#: Two runs, a correction of the first, and half a line. Recorded files stay for ever.
+KEPT = sorted((Path(__file__).parent / "budgets").glob("*.ledger"))
+SPENT = [gaussian(1.5, 0.1, 20), gaussian(60, 1), gaussian(10, 1, 2)]
+LIMIT = Limit(3, 1e-5)
+
+
+@pytest.mark.parametrize("recorded", KEPT, ids=lambda path: path.stem)
+def test_a_recorded_ledger_goes_on(recorded: Path, tmp_path: Path) -> None:
+    """From where it was, where it was (BUDGET-020)."""
+    folder = tmp_path / "budgets/train"
+    folder.mkdir(parents=True)
+    (folder / "lock").touch()
+    (folder / "ledger").write_bytes(recorded.read_bytes())
+    Ledgers(tmp_path).charge({"train": LIMIT}, entry("new", noise=5))
+    found = Ledgers(tmp_path).budget("train", LIMIT)
+    assert found.spent == pytest.approx(epsilon(total([*SPENT, gaussian(5, 1)]), 1e-5))
+
+
+def test_the_way_back_from_an_update_leaves_it_alone(tmp_path: Path) -> None:
+    """Although it puts back the state of before (BUDGET-020)."""
+    updates = Updates(tmp_path / "updates", tmp_path / "state.sqlite")
+    updates.root.mkdir()
+
+    def form(change: str = "") -> int:
+        with closing(sqlite3.connect(updates.state)) as state:
+            state.execute(change)
+            return int(state.execute("PRAGMA user_version").fetchone()[0])
+
+    form("PRAGMA user_version = 1")
+    updates.save_state("0.2.0")
+    form("PRAGMA user_version = 2")
+    Ledgers(tmp_path).charge({"train": LIMIT}, entry("on trial"))
+    updates.fit_state("0.2.0")
+    updates.tidy(["0.2.0"])
+    assert (form(), list(Ledgers(tmp_path).look("train").entries)) == (1, ["on trial"])
