@@ -1,22 +1,25 @@
 """Reads a proplet's `mounts.toml`, and adds entries to it (rules GUEST-040 and following).
 
-Existing lines stay as they are: a new entry goes to the end, and the file is replaced as
-a whole, so that a proplet never reads a part of it.
+Existing lines stay as they are, but for the numbers of a budget: a new entry goes to the end, and
+the file is replaced as a whole, so that a proplet never reads a part of it.
 """
 
 import json
 import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from roost.chassis.blobs import file_sha256
 from roost.chassis.files import write_whole
+from roost.chassis.toml import read_toml
 from roost.cli.errors import UsageProblem
 from roost.client_wasm import guest_digest, released_guests
-from roost.proplet.core.data_grants import ANY, Grant, RulesInvalid, read_grants
+from roost.proplet.core.data_grants import ANY, Grant, Limit, RulesInvalid, limits_of, read_grants
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 _DIGEST = re.compile(r"(?:sha256:|blob:[A-Za-z0-9._-]+/)([0-9a-f]{64})")
+_VALUE = re.compile(rb"=[ \t]*[^\s#]+")
 
 
 def digest_of(image: str) -> str:
@@ -64,6 +67,11 @@ def read(file: Path) -> tuple[Grant, ...]:
         ) from problem
 
 
+def state_beside(file: Path) -> Path:
+    """The state folder of the proplet whose file this is, as `roost up` and boards lay it out."""
+    return file.absolute().parent.parent / "state"
+
+
 def left_behind(file: Path) -> Iterator[Grant]:
     """Entries that let training guests of earlier releases read a mount that today's may not.
 
@@ -87,8 +95,12 @@ def add(
     reports: bool,
     sum_of: int | None = None,
     numbers: int | None = None,
+    budget: Limit | None = None,
 ) -> Grant | None:
-    """Add an entry to the file. Returns it, or None if the file had it already.
+    """Add an entry to the file, and give its mount a budget or another one.
+
+    Returns:
+        The entry, or None if the file had it already.
 
     Raises:
         UsageProblem: the file has errors, or the entry would have.
@@ -104,17 +116,47 @@ def add(
         raise UsageProblem(f"{problem.object!r:.200} is not valid UTF-8") from problem
     except RulesInvalid as problem:
         raise UsageProblem(str(problem)) from problem
-    if entry in before:
-        return None
-    gap = b"\n" if old else b""
-    if old and not old.endswith(b"\n"):
-        gap = b"\n\n"
-    try:
-        file.parent.mkdir(parents=True, exist_ok=True)
-        write_whole(file, old + gap + text)
-    except OSError as problem:
-        raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
-    return entry
+    had = limits_of(before).get(mount)
+    is_new = (entry if had is None else entry.within(had)) not in before
+    new = _lengthened(old, text) if is_new else old
+    if budget is not None and budget != had:
+        new = _with_budget(file, new, mount, budget)
+    if new != old:
+        try:
+            file.parent.mkdir(parents=True, exist_ok=True)
+            write_whole(file, new)
+        except OSError as problem:
+            raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
+    return entry if is_new else None
+
+
+def _lengthened(old: bytes, text: bytes) -> bytes:
+    gap = b"\n" if old.endswith(b"\n") else b"\n\n"
+    return old + gap + text if old else text
+
+
+def _with_budget(file: Path, old: bytes, mount: str, budget: Limit) -> bytes:
+    """The content of a file in which a mount has this budget.
+
+    Raises:
+        UsageProblem: its budgets are written in a way that only a person can change.
+    """
+    numbers = {"epsilon": budget.epsilon, "delta": budget.delta}
+    document, places = read_toml(old)
+    mounts = [table["mount"] for table in document.get("budget", [])]
+    if mount in mounts:
+        lines = old.split(b"\n")
+        for name, number in numbers.items():
+            if (line := places.get(("budget", mounts.index(mount), name))) is not None:
+                lines[line - 1] = _VALUE.sub(b"= %r" % number, lines[line - 1], count=1)
+        new = b"\n".join(lines)
+    else:
+        said = "".join(f"{name} = {number!r}\n" for name, number in numbers.items())
+        new = _lengthened(old, f"[[budget]]\nmount = {_quoted(mount)}\n{said}".encode())
+    with suppress(RulesInvalid):
+        if limits_of(read_grants(str(file), new)).get(mount) == budget:
+            return new
+    raise UsageProblem(f"{file} does not have its budgets as [[budget]]: change it by hand")
 
 
 def _entry(

@@ -1,25 +1,40 @@
 """`roost data`: private data for proplets of this machine, and who may read it."""
 
+import math
 import shlex
 from collections.abc import Iterator, Sequence
+from dataclasses import asdict
 from pathlib import Path
 
 import click
 from roost.cli import mount_rules
+from roost.cli.commands.data_budget import budget
 from roost.cli.commands.data_import import import_, keep_data, replace_option
 from roost.cli.commands.data_sent import sent
 from roost.cli.digits_data import ALPHA, MOUNT, TEST_SPLIT, deal_digits
 from roost.cli.errors import UsageProblem
-from roost.cli.on_linux import on_linux
 from roost.cli.options import Call, local
 from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
+from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.adapters.mounts import find
-from roost.proplet.core.data_grants import ANY, Grant, sums_by_program
+from roost.proplet.core.data_grants import (
+    ANY,
+    LEAST_DELTA,
+    LEAST_EPSILON,
+    MOST_DELTA,
+    MOST_EPSILON,
+    Grant,
+    Limit,
+    limits_of,
+    sums_by_program,
+)
+from roost.proplet.core.ledger import shown
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.sums import LEAST, MOST
 
 DEFAULT_PROPLETS = 5
+_USUAL_DELTA = 1e-5
 
 
 @click.group(name="data")
@@ -29,10 +44,10 @@ def group() -> None:
 
 group.add_command(import_)
 group.add_command(sent)
+group.add_command(budget)
 
 
 @group.command("digits")
-@on_linux
 @click.option(
     "--proplets",
     type=click.IntRange(min=1),
@@ -84,7 +99,6 @@ def _place(call: Call, proplet: str | None, file: Path | None) -> Path:
 
 
 @group.command("allow")
-@on_linux
 @click.option("--proplet", metavar="ID", help="Proplet that has the data.")
 @click.option("--mount", required=True, metavar="NAME", help="Name of the data.")
 @click.option(
@@ -117,9 +131,21 @@ def _place(call: Call, proplet: str | None, file: Path | None) -> Path:
     help="With --sum-of: let the program hand in exactly so many numbers. How many it does can be "
     "seen, and would tell how many patients there are if it prints a number for each.",
 )
+@click.option(
+    "--epsilon",
+    type=click.FloatRange(LEAST_EPSILON, MOST_EPSILON),
+    help="Give the mount a privacy budget, or another one: all tasks together may tell no more of "
+    "any one row than this. It holds for every program, and those that add no noise are refused.",
+)
+@click.option(
+    "--delta",
+    type=click.FloatRange(LEAST_DELTA, MOST_DELTA),
+    show_default=f"as it is, or {_USUAL_DELTA:g}",
+    help="With --epsilon: the chance that the bound fails. Choose less than 1 / rows.",
+)
 @_file_option
 @local
-def allow(
+def allow(  # noqa: PLR0913, PLR0917 - one for each option
     call: Call,
     proplet: str | None,
     mount: str,
@@ -128,6 +154,8 @@ def allow(
     file: Path | None,
     sum_of: int | None,
     numbers: int | None,
+    epsilon: float | None,
+    delta: float | None,
     *,
     reports: bool,
 ) -> None:
@@ -138,21 +166,36 @@ def allow(
     require_id("mount", mount)
     place = _place(call, proplet, file)
     digests = [mount_rules.digest_of(each) for each in images or (f"sha256:{guest_digest()}",)]
-    if sum_of is not None:
-        topics = topics or ("#",)  # a total is nobody's
+    before = mount_rules.read(place)
+    limit = _limit(limits_of(before).get(mount), epsilon, delta)
+    if limit is not None and (reports or ANY in digests):
+        raise UsageProblem(
+            f"a budget holds only if {mount!r} is read by programs that you know, and nothing "
+            "leaves but their outputs: leave out --reports and --image any"
+        )
+    if sum_of is not None or limit is not None:
+        topics = topics or ("#",)  # a total is nobody's, and what is counted may go anywhere
     entry = mount_rules.add(
-        place, mount, digests, list(topics), reports=reports, sum_of=sum_of, numbers=numbers
-    )
+        place, mount, digests, list(topics), reports=reports, sum_of=sum_of, numbers=numbers,
+        budget=limit,
+    )  # fmt: skip
     said = "may now" if entry else "could already"
     written = f"{said} read {mount!r} and write to {', '.join(topics) or 'no topic'}"
     if sum_of is not None:
         written = f"{said} read {mount!r}; what they make of it {_only_summed(sum_of)}"
+    if limit is not None:
+        written += f", {_within(limit)}"
     call.out.result(
         {"mount": mount, "images": digests, "topics": topics, "reports": reports,
-         "sum_of": sum_of, "numbers": numbers, "file": str(place), "new": entry is not None},
+         "sum_of": sum_of, "numbers": numbers, "budget": limit and asdict(limit),
+         "file": str(place), "new": entry is not None},
         f"{', '.join(digests)} {written} ({place})",
     )  # fmt: skip
-    if sum_of is not None and (names := _that_can_send(call, digests)):
+    if limit is not None:
+        _begin_ledger(call, place, mount, limit, is_proplets=proplet is not None)
+        if any(each.reports or ANY in each.images for each in before if each.mount == mount):
+            call.out.note(f'"*" and `reports` in earlier entries no longer count for {mount!r}')
+    if (sum_of is not None or limit is not None) and (names := _that_can_send(call, digests)):
         call.out.note(
             f"{', '.join(names)} can send over the network what it reads: allow it without "
             "that, by `roost program allow`"
@@ -170,6 +213,37 @@ def allow(
         call.out.note(f"there is no data in {place.parent / mount} yet")
 
 
+def _limit(had: Limit | None, epsilon: float | None, delta: float | None) -> Limit | None:
+    """The budget that a mount is to have.
+
+    Raises:
+        UsageProblem: the options name none.
+    """
+    if epsilon is None:
+        if delta is not None:
+            raise UsageProblem("--delta needs --epsilon")
+        return had
+    limit = Limit(epsilon, delta or (_USUAL_DELTA if had is None else had.delta))
+    if math.isnan(limit.epsilon + limit.delta):
+        raise UsageProblem("--epsilon and --delta must be numbers")
+    return limit
+
+
+def _within(limit: Limit) -> str:
+    return f"within a budget of epsilon {limit.epsilon:g} (delta {limit.delta:g}) for all tasks"
+
+
+def _begin_ledger(call: Call, place: Path, mount: str, limit: Limit, *, is_proplets: bool) -> None:
+    """Have a ledger before the next backup, and say what it holds from earlier."""
+    state = mount_rules.state_beside(place)
+    if is_proplets or (state / "state.sqlite").exists():
+        found = Ledgers(state).budget(mount, limit)
+        if found.problem is not None:
+            call.out.note(f"{mount!r}: {found.problem}; see `roost data budget`")
+        elif found.spent:
+            call.out.note(f"epsilon {shown(found.spent)} of that is spent already")
+
+
 def _that_can_send(call: Call, images: Sequence[str]) -> list[str]:
     from roost.cli import programs  # noqa: PLC0415 - it needs Linux, and `roost data import` does not
 
@@ -177,7 +251,6 @@ def _that_can_send(call: Call, images: Sequence[str]) -> list[str]:
 
 
 @group.command("policy")
-@on_linux
 @click.option(
     "--proplet", metavar="ID", show_default="all proplets", help="Show the rules of this proplet."
 )
@@ -197,6 +270,8 @@ def policy(call: Call, proplet: str | None, file: Path | None) -> None:
     call.out.table(columns, rows, empty="no proplet here has data, or rules about any")
     for name, place in places:
         grants = mount_rules.read(place)
+        for mount, limit in sorted(limits_of(grants).items()):
+            call.out.note(f"{mount!r} of {name} is read {_within(limit)}: `roost data budget`")
         for mount in sorted({grant.mount for grant in grants if grant.sum_of}):
             for line in _about_sums(grants, mount, name):
                 call.out.note(line)
@@ -254,6 +329,7 @@ def _row(proplet: str, grant: Grant) -> dict[str, object]:
         "reports": grant.reports,
         "guarded": True,
         **({} if grant.sum_of is None else {"sum_of": grant.sum_of, "numbers": grant.numbers}),
+        **({} if grant.budget is None else {"budget": asdict(grant.budget)}),
     }
 
 

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 import click
 from roost.cli.errors import UsageProblem
 from roost.cli.moments import seconds_ago
-from roost.cli.on_linux import on_linux
 from roost.cli.options import Call, local
 from roost.client.ids import require_id
 
@@ -20,7 +19,6 @@ _DIGEST = re.compile(r"^([0-9a-f]{12})[0-9a-f]{52}$")
 
 
 @click.command("sent")
-@on_linux
 @click.option(
     "--proplet",
     metavar="ID",

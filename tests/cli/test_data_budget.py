@@ -1,0 +1,136 @@
+"""`roost data allow --epsilon` and `roost data budget`, as an owner types them."""
+
+import io
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from roost.cli.state import StateDir
+from roost.proplet.adapters.ledgers import Ledgers
+from roost.proplet.core.data_grants import Limit, limits_of, read_grants
+from roost.proplet.errors import NotCounted
+
+from tests.budgets.test_ledger import THREE, entry
+
+from .conftest import Answer
+
+Roost = Callable[..., Answer]
+ALLOW = ("data", "allow", "--proplet", "p1", "--mount", "m", "--image", "program:x")
+RULES = Path(".roost/proplets/p1/data/mounts.toml")
+STATE = Path(".roost/proplets/p1/state")
+
+
+@pytest.fixture
+def ledgers(roost: Roost) -> Ledgers:
+    """Those of p1, whose mount has a budget of 3."""
+    assert "within a budget of epsilon 3 (delta 1e-05)" in roost(*ALLOW, "--epsilon", 3).out
+    return Ledgers(STATE)
+
+
+def test_a_budget_is_changed_in_its_place(roost: Roost, ledgers: Ledgers) -> None:
+    """What a person wrote stays, and so does what is spent (BUDGET-001)."""
+    ledgers.charge(THREE, entry(1))
+    before = RULES.read_text().replace("3.0", "3  # as the board decided").replace("\n", "\r\n")
+    RULES.write_bytes(before.encode())
+    assert roost(*ALLOW).code == 0
+    assert RULES.read_bytes().decode() == before
+    assert "epsilon 1.44 of that is spent" in roost(*ALLOW, "--epsilon", 5, "--delta", 1e-5).err
+    assert RULES.read_bytes().decode() == before.replace("= 3 ", "= 5.0 ")
+    roost(*ALLOW, "--epsilon", 4, "--delta", 1e-7)
+    roost(*ALLOW, "--epsilon", 2)
+    assert limits_of(read_grants("m", RULES.read_bytes())) == {"m": Limit(2, 1e-7)}
+    assert "within a budget of epsilon 2 (delta 1e-07)" in roost("data", "policy").err
+
+
+@pytest.mark.parametrize(
+    ("more", "why"),
+    [
+        (("--reports",), "leave out --reports"),
+        (("--image", "any"), "programs that you know"),
+        (("--delta", 1e-6), "--delta needs --epsilon"),
+        (("--epsilon", "nan"), "must be numbers"),
+        (("--epsilon", 0), "--epsilon"),
+    ],
+)
+def test_what_would_not_hold_is_refused(
+    roost: Roost, ledgers: Ledgers, more: tuple[object, ...], why: str
+) -> None:
+    """And the file stays as it was (BUDGET-002)."""
+    before = RULES.read_bytes()
+    refused = roost(*ALLOW, *more)
+    assert (refused.code, RULES.read_bytes()) == (2, before)
+    assert why in refused.err
+
+
+def test_earlier_entries_are_held_to_it(roost: Roost) -> None:
+    """Their owner is told (BUDGET-002)."""
+    roost(*ALLOW, "--image", "any", "--reports", "--topic", "a")
+    assert "no longer count" in roost(*ALLOW, "--epsilon", 3).err
+
+
+def test_a_budget_in_another_form_is_left_to_its_owner(roost: Roost, ledgers: Ledgers) -> None:
+    """TOML has several ways to write a list of tables."""
+    RULES.write_text('budget = [{mount = "m", epsilon = 3, delta = 1e-5}]\n')
+    assert "change it by hand" in roost(*ALLOW, "--epsilon", 5).err
+
+
+def test_an_owner_sees_what_was_spent_by_whom(roost: Roost, ledgers: Ledgers) -> None:
+    """And what is left."""
+    ledgers.charge(THREE, entry(1))
+    ledgers.charge(THREE, entry(2).model_copy(update={"program": "a" * 64}))
+    [row] = roost("data", "budget", "--file", RULES, "--json").json
+    assert (row["spent"], row["left"], row["tasks"]) == (2.11, 0.89, 2)
+    shown = roost("data", "budget").out
+    assert "program:x ran 1 of these tasks, the last one t-1; alone they come to" in shown
+    assert "sha256:aaaaaaaaaaaa… ran 1" in shown
+    tasks = roost("data", "budget", "--tasks", "--json").json
+    assert [(each["task"], each["epsilon_alone"]) for each in tasks] == [
+        ("t-1", 1.44),
+        ("t-2", 1.44),
+    ]
+
+
+def test_a_reset_asks(roost: Roost, ledgers: Ledgers, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A proplet that runs sees it (BUDGET-022)."""
+    ledgers.charge(THREE, entry(1, 3))
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\ny\n"))
+    refused = roost("data", "budget", "--reset")
+    assert "Forget that epsilon 2.64 of 'm' of p1 is spent?" in refused.err
+    assert refused.code != 0
+    assert ledgers.budget("m", THREE["m"]).spent > 2
+    assert roost("data", "budget", "--reset").code == 0
+    ledgers.charge(THREE, entry(2, 3))
+    assert "name one mount" in roost("data", "budget", "--reset", "--mount", "other").err
+
+
+@pytest.mark.parametrize("before", [0, 1], ids=["unused", "used"])
+def test_a_restored_backup_gives_nothing_back(roost: Roost, ledgers: Ledgers, before: int) -> None:
+    """No task reads until the owner goes on, best with the ledger of before (BUDGET-021)."""
+    for name in range(before):
+        ledgers.charge(THREE, entry(name))
+    assert roost("backup", "b.tar", "--with-data").code == 0
+    ledgers.charge(THREE, entry("later", 3 - before))
+    Path(".roost").rename("old")
+    assert roost("restore", "b.tar").code == 0
+    with pytest.raises(NotCounted, match="from a backup"):
+        Ledgers(STATE).charge(THREE, entry("new"))
+    assert "from a backup" in roost(*ALLOW, "--epsilon", 3).err
+    assert "Go on with --resume" in roost("data", "budget").err
+    resume = ("data", "budget", "--resume", "--yes", "--ledger")
+    assert "it is no ledger" in roost(*resume, RULES).err
+    old = Ledgers(StateDir.at(Path("old")).proplet("p1") / "state").file("m")
+    assert "goes on from epsilon 2.64" in roost(*resume, old).out
+    with pytest.raises(NotCounted, match=r"would make it 3\.1"):
+        Ledgers(STATE).charge(THREE, entry("new"))
+
+
+def test_going_on_with_a_damaged_ledger_asks(
+    roost: Roost, ledgers: Ledgers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Lines that can be read still count (BUDGET-021)."""
+    ledgers.file("m").write_bytes(b"\0\0\n" + entry(1).line())
+    with pytest.raises(NotCounted, match="line 1 of its ledger is damaged"):
+        ledgers.charge(THREE, entry(2))
+    monkeypatch.setattr("sys.stdin", io.StringIO("y\n"))
+    assert "Go on from 1.44?" in roost("data", "budget", "--resume").err
+    ledgers.charge(THREE, entry(2))
