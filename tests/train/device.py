@@ -33,6 +33,7 @@ class Given:
     args: tuple[str, ...] = ()
     proplet: str = PROPLET
     metadata: Mapping[str, Any] = field(default_factory=dict)
+    env: Mapping[str, str] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         """Write the files."""
@@ -40,12 +41,14 @@ class Given:
             (self.folder / name).mkdir(parents=True, exist_ok=True)
         if self.base is not None:
             model = Model(ModelForm.SAFETENSORS, self.base, {**self.metadata, "name": "m"})
-            (self.folder / "in/model").write_bytes(encode_model(model))
+            name = self.settings.get("dp_sgd", {}).get("input", "model")
+            (self.folder / "in" / name).write_bytes(encode_model(model))
         env = {
             "ROUND_ID": f"r-{self.number}",
             "MODEL_URI": f"fl/models/m_v{self.number - 1}",
             "HYPERPARAMS": json.dumps(dict(self.settings)),
             "PROPLET_ID": self.proplet,
+            **self.env,
         }
         told = {"task_id": f"t-{self.number}", "attempt": 1, "args": list(self.args), "env": env}
         (self.folder / "task.json").write_text(json.dumps(told))

@@ -15,9 +15,11 @@ import atexit
 import os
 import sys
 
+from roost.train.beginning import begin_task
 from roost.train.errors import Misused, NotAModel, NotFinite, TrainError, WrongModel
 from roost.train.loading import load
 from roost.train.printing import Printing
+from roost.train.tasks import Tasks
 from roost.train.tracebacks import show
 from roost.train.trainer import Trainer
 
@@ -32,6 +34,7 @@ __all__ = [
     "has_test_set",
     "load",
     "log",
+    "private",
     "round",
     "rounds",
     "settings",
@@ -39,9 +42,12 @@ __all__ = [
     "version",
 ]
 
-_trainer = Trainer(os.environ)
+_trainer = Trainer(os.environ, begin_task)
 atexit.register(_trainer.finish)
 if _trainer.is_in_task:
+    # `python -m roost.train` does that once it knows the script, and for each task.
+    if sys.argv[0] != "-m" or __name__ not in sys.orig_argv:
+        begin_task(Tasks(os.environ).first())
     sys.excepthook = show
     _printing = Printing(sys.stdout)
     _printing.take_warnings()
@@ -52,6 +58,7 @@ round = _trainer.round  # noqa: A001 - called as fl.round
 rounds = _trainer.rounds
 evaluate = _trainer.evaluate
 log = _trainer.log
+private = _trainer.private
 settings = _trainer.settings
 shard = _trainer.shard
 data_folder = _trainer.data_folder

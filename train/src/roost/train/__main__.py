@@ -17,10 +17,12 @@ from pathlib import Path
 from types import ModuleType
 
 from roost.train.ahead import Imports, import_ahead, is_spoilt
+from roost.train.beginning import begin_task
 from roost.train.joining import LINES, may_join
 from roost.train.outdated import LoadedFiles
 from roost.train.printing import Complaints, Printing
 from roost.train.seeds import seed_all, seed_of
+from roost.train.silence import SILENCE
 from roost.train.sources import Project
 from roost.train.tasks import Control, Tasks
 from roost.train.tracebacks import show
@@ -40,7 +42,8 @@ def main() -> None:
     sys.path[0] = str(script.resolve().parent)
     project = Project(script.resolve().parent)
     _check_joins(script, source, project)
-    if "ROOST_CONTROL" not in os.environ:
+    tasks = Tasks(os.environ)
+    if "ROOST_CONTROL" not in os.environ or (tasks.are_given and tasks.first().is_asked):
         _become(script, source)
         return
     if ahead := os.environ.pop(_AHEAD, "1") != "0":
@@ -122,6 +125,7 @@ def _become(script: Path, source: bytes) -> None:
         sys.stderr = Complaints(sys.stderr)
         # A part that the script holds back by chance has to be the same one in each round.
         task = tasks.first()
+        begin_task(task)
         seed_all(seed_of(str(task.settings.get("seed")), task.env.get("PROPLET_ID", "")))
     try:
         exec(compile(source, str(script), "exec"), module.__dict__)  # noqa: S102 - it is the job
@@ -129,6 +133,7 @@ def _become(script: Path, source: bytes) -> None:
         if end.code:
             if tasks.are_given:
                 _give_up(end)
+                SILENCE.end_for_errors()
             raise
 
 

@@ -16,15 +16,15 @@ LINES = (
     "`with fl.round(model, samples=n):`"
 )
 _LIBRARY = "roost.train"
-_CALLS = {"round", "rounds"}
+_CALLS = frozenset({"round", "rounds"})
 #: What may run files that nobody sees in the text.
 _HIDING = {"import_module", "__import__", "exec", "runpy", "subprocess", "system", "instantiate",
            "LightningCLI"}  # fmt: skip
 
 
-def may_join(script: Path, source: bytes, project: Project) -> bool:
-    """Whether a script has the two lines, or may have them in what it imports."""
-    found = _Found()
+def may_join(script: Path, source: bytes, project: Project, calls: frozenset[str] = _CALLS) -> bool:
+    """Whether a script makes one of these calls of the library, or may in what it imports."""
+    found = _Found(calls)
     left, seen = [(script, source, "")], {script}
     while left:
         _, text, package = left.pop()
@@ -52,20 +52,21 @@ def may_join(script: Path, source: bytes, project: Project) -> bool:
 class _Found:
     """What the files of a project name."""
 
-    def __init__(self) -> None:
+    def __init__(self, calls: frozenset[str]) -> None:
+        self._calls = calls
         self.words = set[str]()
         self.libraries = set[str]()
 
     @property
     def has_joined(self) -> bool:
-        return bool(self.libraries & {_LIBRARY, "roost"}) and bool(_CALLS & self.words)
+        return bool(self.libraries & {_LIBRARY, "roost"}) and bool(self._calls & self.words)
 
     @property
     def may_join(self) -> bool:
         if _HIDING & self.words:
             return True
         if self.libraries & {_LIBRARY, "roost"}:
-            return False  # it imports the library, and never begins a round
+            return False  # it imports the library, and never makes the call
         known = packages_distributions()
         tops = {name.partition(".")[0] for name in self.libraries} - set(sys.stdlib_module_names)
         return any(_may_lead_there(known.get(name, [])) for name in tops)

@@ -28,6 +28,7 @@ from roost.train.kept_layers import Kept, kept_folder
 from roost.train.largest import Rest, largest
 from roost.train.model import Model
 from roost.train.printing import warn
+from roost.train.privacy import NAME
 from roost.train.repeats import Repeats
 from roost.train.seeds import seed_all, seed_of
 from roost.train.tasks import Task
@@ -181,6 +182,7 @@ class Participation:
             "round_id": self._round_id,
             "base_model_uri": self._uri,
             _NUM_SAMPLES: self._samples,
+            **({} if self._task.privacy is None else {NAME: True}),
         }
         metrics: dict[str, Any] = dict(self.metrics)
         if self._measured:
@@ -205,7 +207,13 @@ class Participation:
         counts = (trained, self._measured.get(_NUM_SAMPLES, 0))
         shares = (share_of(counts[0], self._task.env), share_of(counts[1], self._task.env))
         file = self._task.outputs / "total"
-        write_total(file, shares, self.metrics, self._measured, self._base, new)
+        is_private = self._task.privacy is not None
+        write_total(
+            file, shares, self.metrics, self._measured, self._base, new, is_private=is_private
+        )
+
+    def end(self) -> None:
+        """End the round, whether or not anything was handed in."""
 
     def has_changed(self) -> bool:
         """Whether the script went on to change what it handed in."""

@@ -33,6 +33,11 @@ class TorchModel(Model):
         # The wrapped module has the same parameters, and names that other devices have as well.
         self._module = module.module if type(module).__name__ in _PARALLEL else module
 
+    @property
+    def module(self) -> Any:
+        """The module itself."""
+        return self._module
+
     def tensors(self) -> dict[str, Array]:
         """Return the tensors; types that NumPy lacks, such as BF16, as float32."""
         return {_plain(name): self._array(name, value) for name, value in self._state()}

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from roost.train.errors import Misused
+from roost.train.privacy import NAME, Privacy
 
 
 @dataclass(frozen=True)
@@ -50,9 +51,36 @@ class Task:
 
     @property
     def base(self) -> Path | None:
-        """The file with the base model; None if the task is to make the first one."""
-        file = self.inputs / "model"
-        return file if file.exists() else None
+        """The file with the base model; None if the task is to make the first one.
+
+        Raises:
+            Misused: a private round has not brought it under its own name.
+        """
+        file = self.inputs / ("model" if self.privacy is None else "private_model")
+        if file.exists():
+            return file
+        if self.privacy is not None and not self.wants_first:
+            raise Misused(
+                "the manager's federated-learning.toml is of an earlier release: copy today's "
+                "there, then `roost workload reload`"
+            )
+        return None
+
+    @property
+    def wants_first(self) -> bool:
+        """Whether it is no round, and wants version 0 of a model."""
+        return "ROUND_ID" not in self.env
+
+    @cached_property
+    def privacy(self) -> Privacy | None:
+        """How the round wants its noise; None: it is a plain one."""
+        return Privacy.of(self.settings[NAME]) if NAME in self.settings else None
+
+    @property
+    def is_asked(self) -> bool:
+        """Whether the device only wants to know what learning would cost, and gives no data."""
+        learns = "MODEL_URI" in self.env or NAME in self.settings
+        return learns and self.env.get("ROOST_COST") == "ask"
 
     @property
     def version(self) -> int:

@@ -25,6 +25,8 @@ def write_total(
     measured: Mapping[str, float],
     base: Tensors,
     new: Tensors,
+    *,
+    is_private: bool = False,
 ) -> None:
     """Write what training measured, and by how much it changed each parameter.
 
@@ -35,6 +37,7 @@ def write_total(
         measured: The same of the base model.
         base: The round's model.
         new: The numbers after training; none where the device only measures.
+        is_private: Whether all of it has its noise, which one more number at the end says.
     """
     head: list[float] = []
     for share, told in zip(shares, (metrics, measured), strict=True):
@@ -44,7 +47,7 @@ def write_total(
             is_told = 0 <= value <= most
             head += [share, share * value / most] if is_told else [0.0, 0.0]
     changes = (_change(base[name], new[name]) * shares[0] for name in sorted(new))
-    numbers = [np.array(head), *(each.ravel() for each in changes)]
+    numbers = [np.array(head), *(each.ravel() for each in changes), np.zeros(int(is_private))]
     np.concatenate(numbers).astype("<f4").tofile(file)
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from types import TracebackType
 
 from roost.train.errors import TrainError
+from roost.train.silence import SILENCE
 
 _HERE = str(Path(__file__).parent)
 
@@ -22,4 +23,5 @@ def show(kind: type[BaseException], problem: BaseException, at: TracebackType | 
             if last.tb_next.tb_frame.f_code.co_filename.startswith(_HERE):
                 last.tb_next = None
             last = last.tb_next
+    SILENCE.end_for_errors()
     traceback.print_exception(kind, problem, first or at)

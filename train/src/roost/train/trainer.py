@@ -22,8 +22,10 @@ from roost.train.owners import is_nobodys
 from roost.train.participation import Measure, Participation, as_number, measure
 from roost.train.parts import parse_part, take_part, take_unlike_part
 from roost.train.printing import warn
+from roost.train.private_round import Batches, PrivateParticipation
 from roost.train.pytrees import is_tree
 from roost.train.scikit import check_goes_on, is_estimator, is_fresh, leave, when_fitted
+from roost.train.silence import SILENCE
 from roost.train.tasks import Task, Tasks
 from roost.train.variables import Place, caller
 
@@ -102,13 +104,17 @@ class Trainer:
 
     Args:
         environ: Its environment, where the proplet describes the first task.
+        on_task: Hears of each further one, before anything is done for it.
 
     Attributes:
         settings: The hyperparameters of the present round.
     """
 
-    def __init__(self, environ: Mapping[str, str]) -> None:
+    def __init__(
+        self, environ: Mapping[str, str], on_task: Callable[[Task], None] = lambda _task: None
+    ) -> None:
         self._environ = environ
+        self._on_task = on_task
         self._tasks = Tasks(environ)
         self._task: Task | None = None
         self._present: Participation | None = None
@@ -160,7 +166,8 @@ class Trainer:
         names = _patterns(keep), self._environ, _patterns(non_trainable)
 
         def join(task: Task, found: Model) -> Participation | None:
-            return self._join(task, Participation(task, found, samples, *names))
+            kind = Participation if task.privacy is None else PrivateParticipation
+            return self._join(task, kind(task, found, samples, *names))
 
         return Round(self, model, join, caller(1), keep_frozen=keep_frozen)
 
@@ -219,6 +226,27 @@ class Trainer:
         self._measure = lambda: measure(function, samples)
         self._measures_late = self._handed_in
         return function
+
+    def private(
+        self, model: object, optimizer: object, loader: Any, *, loss_reduction: str = "mean"
+    ) -> Any:
+        """Let a PyTorch script take part in private rounds (``--epsilon``); it needs Opacus.
+
+        There the round says how many batches there are and how their rows are drawn, and each step
+        of the optimizer gets noise. In other rounds, and alone, nothing changes.
+
+        Args:
+            model: The round's module.
+            optimizer: What trains it.
+            loader: A ``DataLoader`` with the rows that it is trained on.
+            loss_reduction: Whether the loss is the ``"mean"`` or the ``"sum"`` over a batch.
+
+        Returns:
+            The loader to take the batches from.
+        """
+        if not self._tasks.are_given or (self._present and not self._private()):
+            return loader
+        return Batches(model, optimizer, loader, loss_reduction, self._private)
 
     def log(self, **metrics: Any) -> None:
         """Report how training goes, such as ``log(loss=0.3, accuracy=0.9)``.
@@ -286,6 +314,7 @@ class Trainer:
         """At the end of the process: say so if its task wanted a round and there was none."""
         failed = getattr(sys, "last_value", None) is not None
         if self._tasks.are_given and not self._handed_in and not failed:
+            SILENCE.end_for_errors()
             sys.stderr.write(_NOTHING)
             if self._left_round:
                 sys.stdout.flush()
@@ -299,12 +328,20 @@ class Trainer:
     def _now(self) -> Task:
         return self._task or self._tasks.first()
 
+    def _private(self) -> PrivateParticipation | None:
+        return self._present if isinstance(self._present, PrivateParticipation) else None
+
     def _settings(self) -> Mapping[str, Any]:
         return self._now().settings if self._tasks.are_given else {}
 
     def _take(self) -> Task | None:
         """Return the next task; None at the end, or alone."""
-        self._task = self._tasks.first() if self._task is None else self._tasks.next()
+        if self._task is None:
+            self._task = self._tasks.first()
+            return self._task
+        self._task = self._tasks.next()
+        if self._task is not None:
+            self._on_task(self._task)
         return self._task
 
     def _join(self, task: Task, found: Participation) -> Participation | None:
@@ -355,7 +392,10 @@ class Trainer:
         self._given = model
         present, self._present = self._present, None
         self._left_round = present is not None and not trained
-        if present is not None and trained:
+        if present is None:
+            return
+        present.end()
+        if trained:
             self.settings.check_heeded()
             present.hand_in()
             self._handed_in, self._last = True, present

@@ -1,0 +1,163 @@
+"""One device's part in a private round: nothing is handed in but what has its noise."""
+
+from __future__ import annotations
+
+import json
+import secrets
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from roost.train.errors import Misused
+from roost.train.files import Array
+from roost.train.model import Model
+from roost.train.models import as_model, is_module
+from roost.train.participation import Measure, Participation
+from roost.train.privacy import LINE, NAME, Privacy, not_private, write_cost
+from roost.train.private_steps import OTHERWISE, Steps, check_possible, rows_of
+from roost.train.pytorch import TorchModel
+from roost.train.seeds import seed_all
+from roost.train.silence import SILENCE
+from roost.train.tasks import Task
+
+
+class PrivateParticipation(Participation):
+    """What a script does for one task with ``dp_sgd``; the arguments are those of its base.
+
+    Raises:
+        Misused: this model cannot take part so.
+    """
+
+    def __init__(
+        self,
+        task: Task,
+        model: Model,
+        samples: int,
+        keep: tuple[str, ...],
+        environ: Mapping[str, str],
+        non_trainable: tuple[str, ...] = (),
+    ) -> None:
+        assert task.privacy is not None
+        self.privacy: Privacy = task.privacy
+        if not isinstance(model, TorchModel):
+            raise Misused(not_private("this model is no module of PyTorch"))
+        check_possible(model.module)
+        if keep or task.env.get("UPDATE_TYPE", "").startswith("topk"):
+            raise Misused(
+                "a private round takes nothing from earlier ones: leave out `keep` in the script, "
+                "and --update-type topk in the order"
+            )
+        super().__init__(task, model, self.privacy.count(samples), keep, environ, non_trainable)
+        self._rows = samples
+        self._loaded: dict[str, Array] = {}
+        self._steps: Steps | None = None
+
+    def load(self) -> None:
+        """Put the round's parameters into the script's model; see the base."""
+        super().load()
+        self._loaded = self.travelling()
+        seed_all(secrets.randbits(63))  # known dropout would tie a row's gradient to its place
+
+    def measure_base(self, function: Measure) -> None:
+        """Measure nothing: a script's own numbers have no noise."""
+
+    def give_measurement(self) -> Mapping[str, float]:
+        """Hand in how many rows there are, with noise, if the order takes no step."""
+        is_counted = self.privacy.steps == 0
+        self._measured = {"num_samples": self._samples if is_counted else 0}
+        write_cost(self._task.outputs, self.privacy if is_counted else None)
+        if self._is_summed:
+            self._write_total({})
+        else:
+            told = json.dumps({NAME: True, **self._measured})
+            (self._task.outputs / "metrics.json").write_text(told, encoding="utf-8")
+        return self._measured
+
+    def batches(self, given: Batches) -> Iterator[Any]:
+        """Return the batches of the steps that are left, which become private from now on.
+
+        Raises:
+            Misused: the script trains something else than the round's model on its samples.
+        """
+        rows = rows_of(given.loader)
+        if len(rows) != self._rows or not rows:
+            raise Misused("in a private round `samples` is the number of the loader's rows, not 0")
+        if self._steps is None:
+            if not is_module(given.model) or not _has(given.model, self._loaded):
+                raise Misused(f"`{LINE}` needs the round's model, as the round brought it")
+            write_cost(self._task.outputs, self.privacy)
+            self._steps = Steps(
+                self.privacy, self._samples, given.model, given.optimizer, given.loss_reduction,
+                self._tell,
+            )  # fmt: skip
+        if given.model is not self._steps.module or given.optimizer is not self._steps.optimizer:
+            raise Misused("a private round has one model and one optimizer: make them once in it")
+        return self._steps.batches(given.loader, rows)
+
+    def hand_in(self) -> None:
+        """Write the update.
+
+        Raises:
+            Misused: not all of it is from private steps.
+        """
+        if self._steps is None:
+            raise Misused(not_private("the script took no batch from `fl.private`"))
+        self._steps.check_unchanged()
+        if not _has(self._steps.module, self.travelling()):
+            raise Misused(OTHERWISE)
+        self.metrics.clear()
+        super().hand_in()
+
+    def end(self) -> None:
+        """Leave the script's model and optimizer as plain ones."""
+        if self._steps is not None:
+            self._steps.end()
+
+    def _warn_of_idle(self, new: Mapping[str, Array], same: list[str], fixed: set[str]) -> None:
+        """Say nothing, and note nothing for the next round."""
+
+    def _tell(self, done: int) -> None:
+        SILENCE.report({"event": "step_finished", "step": done, "steps": self.privacy.steps})
+
+
+def _has(module: Any, tensors: Mapping[str, Array]) -> bool:
+    """Whether a module has these very numbers."""
+    own = as_model(module).tensors()
+    return all(
+        name in own and np.array_equal(own[name], each, equal_nan=True)
+        for name, each in tensors.items()
+    )
+
+
+@dataclass(frozen=True, eq=False)
+class Batches:
+    """A script's loader: as it is, but in a private round.
+
+    Attributes:
+        model: What is trained on its batches.
+        optimizer: By what.
+        loader: The script's own.
+        loss_reduction: Whether the loss is the ``mean`` or the ``sum`` over a batch.
+        present: Returns the round that is going on, if it is a private one.
+    """
+
+    model: Any
+    optimizer: Any
+    loader: Any
+    loss_reduction: str
+    present: Callable[[], PrivateParticipation | None]
+
+    def __iter__(self) -> Iterator[Any]:
+        """Go through the batches."""
+        found = self.present()
+        return iter(self.loader) if found is None else found.batches(self)
+
+    def __len__(self) -> int:
+        """How many there are."""
+        found = self.present()
+        return len(self.loader) if found is None else max(1, found.privacy.steps)
+
+    def __getattr__(self, name: str) -> Any:
+        """Leave all else to the loader."""
+        return getattr(object.__getattribute__(self, "loader"), name)
