@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +14,7 @@ import httpx
 import pytest
 from roost.cli.dashboard import open_door
 from roost.cli.errors import NoBroker, UsageProblem
+from roost.cli.state import StateDir
 from safetensors.numpy import load
 
 from .conftest import GREETER, Roost, Running, kill_outright, wasm
@@ -91,6 +94,30 @@ def test_a_task_that_others_launched_is_run_again(
     assert roost("task", "rerun", again, "--id", "t-third", *running.at).out.startswith(
         "task t-third"
     )
+
+
+def test_other_machines_are_told_an_address_and_a_token(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: `http://0.0.0.0:8080` was printed, and no word of a token."""
+
+    class Unbound(socket.socket):
+        def getsockname(self) -> tuple[str, int]:
+            return os.environ["ROOST_DASHBOARD_HOST"], 8080
+
+    monkeypatch.setattr("roost.cli.dashboard.own_addresses", lambda _host: ("192.0.2.7", "den"))
+    said = []
+    for host in ("127.0.0.1", "0.0.0.0"):
+        monkeypatch.setenv("ROOST_DASHBOARD_HOST", host)
+        with Unbound() as unbound:
+            monkeypatch.setattr(socket, "create_server", lambda *_, found=unbound, **__: found)
+            door = open_door("8080")
+            assert door is not None
+            said.append(door.lines(state))
+    here, (local, others, token) = said
+    assert here == [local] == ["See and steer it in a browser: http://127.0.0.1:8080"]
+    assert others == "From other machines: http://192.0.2.7:8080"
+    assert str(state.root / "dashboard/operator-token") in token
 
 
 def test_the_port_is_free_or_said(monkeypatch: pytest.MonkeyPatch) -> None:

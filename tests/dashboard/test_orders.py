@@ -91,7 +91,9 @@ def test_a_refusal_has_the_coordinators_words(desk: Desk) -> None:
         ("tasks", {}, "name the image"),
         ("tasks", {"image": "guest.wasm"}, "not an image reference"),
         ("rounds", [], "valid dictionary"),
+        ("rounds", {"labels": ["attic"]}, "labels"),
         ("models/m/rollback", {"version": -1}, "version"),
+        ("models/m/rollback", {"version": False}, "say a number"),
     ],
 )
 def test_what_cannot_be_ordered_is_refused_at_once(

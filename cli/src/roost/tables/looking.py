@@ -57,7 +57,7 @@ def look_at(
     except OpenQuestions as asked:
         return Look(questions=asked.questions)
     # Naming a label would answer whether the first line has names.
-    label = answers.label or (None if form.layout.doubtful else _likeliest(candidates))
+    label = answers.label or (None if form.layout.doubtful else _likeliest(form, candidates))
     look = Look(form.columns, candidates, label, form.questions)
     if label is None or form.questions:
         return look
@@ -81,7 +81,9 @@ def _candidates(form: Form, answers: Answers) -> tuple[str, ...]:
     )
 
 
-def _likeliest(names: tuple[str, ...]) -> str | None:
-    """Return the column that is called like a label, or else the last one."""
+def _likeliest(form: Form, names: tuple[str, ...]) -> str | None:
+    """Return the column that is called like a label, or else the last one that is no moment."""
     plain = {name.casefold(): name for name in names}
-    return next((plain[each] for each in _LABELS if each in plain), names[-1] if names else None)
+    moments = {each.name for each in form.columns if each.kind in ("date", "time")}
+    last = max(reversed(names), key=lambda name: name not in moments, default=None)
+    return next((plain[each] for each in _LABELS if each in plain), last)

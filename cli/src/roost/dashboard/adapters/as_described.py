@@ -83,8 +83,9 @@ class AsDescribed:
             raise refusal
         operation = methods[request.method]
         sent = request.headers.get("content-type", "").partition(";")[0].strip().lower()
-        # A form of another site can send neither of them.
-        if request.method in _WITH_BODY and sent != operation.content_type:
+        # A form of another site can send neither type, and no PUT, which `curl -T` sends bare.
+        is_bare_file = request.method == "PUT" and not sent and operation.content_type != JSON
+        if request.method in _WITH_BODY and sent != operation.content_type and not is_bare_file:
             what = "JSON" if operation.content_type == JSON else "the file itself"
             said = f"send {what}, as Content-Type {operation.content_type}"
             raise Refusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, said)

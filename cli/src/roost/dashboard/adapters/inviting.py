@@ -7,6 +7,7 @@ from fastapi import APIRouter, Request
 from pydantic import BaseModel, Field
 from roost.dashboard.adapters.refusals import refusals
 from roost.dashboard.adapters.watch import Watched
+from roost.dashboard.core.orders import Whole
 from roost.wire.ids import Id
 
 router = APIRouter(tags=["Order"])
@@ -18,7 +19,7 @@ class Wish(BaseModel):
     kind: Literal["phone", "proplet"] = Field(description="proplet: a board or a computer")
     name: Id | None = Field(default=None, description="its id; null: the next free one")
     labels: Mapping[Id, Id] = Field(default={}, description="of a proplet")
-    minutes: int = Field(default=60, ge=1, le=7 * 24 * 60, description="for so long it is good")
+    minutes: Whole = Field(default=60, ge=1, le=7 * 24 * 60, description="for so long it is good")
 
 
 class Invitation(BaseModel):

@@ -20,7 +20,7 @@ from roost.dashboard.adapters.refusals import ANSWER_S, refusals
 from roost.dashboard.adapters.watch import Watched
 from roost.dashboard.core.described import JSON
 from roost.dashboard.core.items import ExperimentItem, ScheduleItem, TaskItem, WholeRound
-from roost.dashboard.core.orders import ExperimentOrder, RoundOrder, ScheduleOrder, TaskOrder
+from roost.dashboard.core.orders import ExperimentOrder, RoundOrder, ScheduleOrder, TaskOrder, Whole
 from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelName, ModelVersion
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
@@ -42,7 +42,7 @@ class Reason(BaseModel):
 class Back(BaseModel):
     """Which version to go back to."""
 
-    version: int = Field(ge=0)
+    version: Whole = Field(ge=0)
 
 
 class NewModel(BaseModel):

@@ -8,6 +8,7 @@ from fastapi import FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from pydantic import BaseModel, Field
 from roost.dashboard.core.described import PROBLEM
+from roost.dashboard.core.orders import MODEL_URI
 from roost.dashboard.core.questions import Question
 from roost.protocol.round.messages import MODEL_NAME_PATTERN
 from roost.wire.ids import ID_PATTERN
@@ -19,6 +20,7 @@ _IN_WORDS: Final = {
     f"^{ID_PATTERN}$": "use 1 to 64 letters, digits, dots, dashes and underscores, and begin with "
     "a letter or a digit",
     f"^{MODEL_NAME_PATTERN}$": "use 1 to 32 letters, digits and dashes, with _ between words",
+    MODEL_URI: "say a model's name, or the topic of a version",
     "^([0-9]{1,18}|latest|best)$": "say a number, latest or best",
 }
 """What is wrong with a field, by the pattern that it does not fit."""

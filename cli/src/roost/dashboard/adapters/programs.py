@@ -16,6 +16,7 @@ from roost.dashboard.adapters.watch import Watch, Watched
 from roost.dashboard.core.orders import TaskOrder
 from roost.images.errors import ImageRefused
 from roost.images.wasm import read_module
+from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.names import some
 
@@ -84,8 +85,8 @@ def task_fields(watch: Watch, machine: Machine, order: TaskOrder) -> dict[str, A
     Raises:
         UsageProblem: it names neither, or there is no such program.
     """
-    fields = order.fields
-    name = fields.pop("program", None)
+    fields = {key: each for key, each in order.fields.items() if key in TaskRequest.model_fields}
+    name = order.program
     if "image" in fields:
         return fields
     if name is None:

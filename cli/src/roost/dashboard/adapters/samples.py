@@ -37,7 +37,7 @@ class Sample(BaseModel):
         default=[], max_length=_MOST_DEVICES, description="left out: those that this machine plays"
     )
     experiment_id: Id | None = Field(default=None, description="null: chosen for you")
-    rounds: int = Field(default=demo.ROUNDS, ge=1, le=1000)
+    rounds: int = Field(default=demo.ROUNDS, ge=1, le=1000, strict=True)
 
 
 @router.post(

@@ -16,6 +16,7 @@ _IGNORED: Final = {
     "items": {"type": "string"},
     "description": "fields and parameters of the request that are not known, if there are some",
 }
+_EMPTY: Final[dict[str, Any]] = {"content": {JSON: {"schema": {"properties": {}}}}}
 _TOKEN: Final = {
     "type": "http",
     "scheme": "bearer",
@@ -27,7 +28,9 @@ def as_it_is(document: dict[str, Any]) -> dict[str, Any]:
     """Complete the document that FastAPI made, and return it."""
     parts = document["components"]["schemas"]
     parts.update(orders.schemas())
-    for operation in (each for methods in document["paths"].values() for each in methods.values()):
+    for method, operation in (each for path in document["paths"].values() for each in path.items()):
+        if method == "post":  # for its Content-Type, even if it says nothing
+            operation["requestBody"] = {**operation.get("requestBody", _EMPTY), "required": True}
         operation.setdefault("parameters", []).append(_PREFER)
         answers = operation["responses"]
         for answer in answers.values():

@@ -1,15 +1,28 @@
 """The bodies of orders: the fields of a message, and some that are settled before it is sent."""
 
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
-from pydantic import BaseModel, ConfigDict, Field
-from roost.protocol.round.messages import EvaluationStart, ExperimentStart
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from roost.protocol.round.messages import MODEL_NAME_PATTERN, EvaluationStart, ExperimentStart
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import SetSchedule
 from roost.wire.ids import Id
 from roost.wire.message import Message
 
 _REF: Final = "#/components/schemas/{model}"
+MODEL_URI: Final = f"^{MODEL_NAME_PATTERN}$|/"
+
+
+def _no_truth(value: object) -> object:
+    if isinstance(value, bool):
+        raise ValueError("say a number, not true or false")  # noqa: TRY004 - as pydantic wants it
+    return value
+
+
+Whole = Annotated[
+    int, BeforeValidator(_no_truth), Field(json_schema_extra={"type": ["integer", "string"]})
+]
+"""A whole number, which may come as a text. False is none: it would be version 0."""
 
 
 class Order(BaseModel):
@@ -26,7 +39,9 @@ class Order(BaseModel):
 class RoundOrder(Order):
     """Beside the fields of `fl/rounds/start`."""
 
-    model_uri: str = Field(default="", description="a model's name, or the topic of a version")
+    model_uri: str = Field(
+        default="", pattern=MODEL_URI, description="a model's name, or the topic of a version"
+    )
     program: str | None = Field(
         default=None, description="trains instead of Roost's guest: one that devices allow"
     )
