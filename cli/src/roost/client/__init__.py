@@ -4,6 +4,8 @@ from roost.client import connect
 
 roost = connect()
 roost.proplets()
+
+For asyncio `roost.client.aio` has the same.
 """
 
 from __future__ import annotations
@@ -16,6 +18,8 @@ from roost.client.errors import NoBroker, NotFound, RoostError, UsageProblem, Wa
 from roost.client.finding import DEFAULT_STATE, Instance, broker_url
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from roost.client.site import Roost
 
 __all__ = ["NoBroker", "NotFound", "RoostError", "UsageProblem", "WaitedTooLong", "connect"]
@@ -37,9 +41,14 @@ def connect(broker: str | None = None, *, state: str | Path = DEFAULT_STATE) -> 
     """
     from roost.client.site import Roost  # noqa: PLC0415 - `roost --help` needs none of it
 
+    return reach(broker, state, Roost)
+
+
+def reach(broker: str | None, state: str | Path, make: Callable[[str], Roost]) -> Roost:
+    """What `connect` does; `make` makes a Roost of its broker's URL."""
     folder = Path(state).expanduser()
     folder = folder / DEFAULT_STATE if (folder / DEFAULT_STATE).is_dir() else folder
-    roost = Roost(broker_url(broker, folder))
+    roost = make(broker_url(broker, folder))
     try:
         with roost.wire():
             return roost

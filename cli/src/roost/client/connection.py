@@ -76,13 +76,16 @@ class Wire:
         self.url, self._settings = settings.broker, settings
         connection = f"roost-{secrets.token_hex(4)}"
         self.client = reply_name(settings.username, connection)
-        self.session: SessionPort = Session(settings, connection, rng=random.Random(), clean=True)  # noqa: S311
+        self.session = self._session(connection)
         self._inbox: queue.SimpleQueue[Received] = queue.SimpleQueue()
         self._wanted: set[str] = set()
         self._fatal: list[str] = []
         self._up = threading.Event()
         self.session.on_connected = lambda _generation: self._up.set()
         self.session.on_fatal = self._on_fatal
+
+    def _session(self, connection: str) -> SessionPort:
+        return Session(self._settings, connection, rng=random.Random(), clean=True)  # noqa: S311
 
     @classmethod
     @contextmanager
