@@ -16,6 +16,7 @@ from roost.chassis.logs import configure, get_logger
 from roost.chassis.ports import Token
 from roost.chassis.received import Received
 from roost.cli.errors import CliError
+from roost.cli.processes import Patience
 from roost.cli.report import report
 from roost.cli.state import RELEASES
 from roost.client.connection import Wire, image_reference, read
@@ -83,8 +84,8 @@ def _offer_all(wire: Wire, folder: Path) -> None:
 
 
 def _ready(wire: Wire, expected: list[str]) -> dict[str, object]:
-    """What there is, once every service has told its state, or time is up."""
-    start = time.monotonic()
+    """What there is, once every service has told its state, or none is loading any more."""
+    start, patience = time.monotonic(), Patience(os.getppid(), _READY_WAIT_S)
     wire.subscribe(*_SERVICES)
     told: set[str] = set()
     while True:
@@ -92,7 +93,7 @@ def _ready(wire: Wire, expected: list[str]) -> dict[str, object]:
         online = online_proplets(wire)
         missing = [service for topic, service in _SERVICES.items() if topic not in told]
         missing += [name for name in expected if name not in online]
-        if not missing or time.monotonic() - start > _READY_WAIT_S:
+        if not missing or patience.is_over():
             break
     wire.unsubscribe(*_SERVICES)
     index = model_index(wire)
