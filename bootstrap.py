@@ -20,6 +20,7 @@ pip and uv.
     spark   install PySpark for those of the example with Spark, which want Java too (480 MB)
     engine  the proplet's tests with the newest Wasmtime of the package index; run it on a schedule
     swift   build and test the Swift package for iPhone apps (downloads Swift if there is none)
+    arm     a guest, a demo and the devices' tests on emulated aarch64 (as root, on Debian)
     clean   remove everything that was ever written here
 
 What follows the target is passed on: `python3 bootstrap.py up --proplets 3`.
@@ -324,6 +325,12 @@ def swift(args: "list[str]") -> None:
     run(BIN / "python", ROOT / "swift_build.py", *args)
 
 
+def arm(args: "list[str]") -> None:
+    """Run a guest, a short demo and the fast tests of devices on an emulated aarch64 board."""
+    sync(*TESTER)
+    run(BIN / "python", "-m", "tests.emulated_arm", *args)
+
+
 def clean(args: "list[str]") -> None:
     """Remove the environment, the state, caches and build output."""
     del args
@@ -382,6 +389,7 @@ TARGETS = {
         engine,
         guest,
         swift,
+        arm,
         clean,
     )
 }

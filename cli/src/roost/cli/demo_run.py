@@ -17,7 +17,7 @@ from roost.cli.follow import ExperimentTeller
 from roost.cli.local import DEFAULT_PORT
 from roost.cli.output import Output
 from roost.cli.ports import free_port, holder_of
-from roost.cli.progress import complete_text, percent
+from roost.cli.progress import complete_text
 from roost.cli.state import StateDir
 from roost.cli.welcome import first_steps, own_name
 from roost.client.architectures import accuracy
@@ -28,6 +28,7 @@ from roost.client.finding import is_open
 from roost.client.ids import fresh_id
 from roost.client.models import find_version, fresh_model, publish_first
 from roost.client.retained import experiment_states, model_index
+from roost.client.words import percent
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     ExperimentStart,
@@ -45,7 +46,14 @@ _FETCH_S = 20.0
 
 
 def run_demo(
-    out: Output, state: StateDir, *, rounds: int, port: int | None, broker: str, stays: bool
+    out: Output,
+    state: StateDir,
+    *,
+    rounds: int,
+    port: int | None,
+    broker: str,
+    stays: bool,
+    proplets: int = PROPLETS,
 ) -> int:
     """Run the demo from data to last line.
 
@@ -56,6 +64,7 @@ def run_demo(
         port: loopback port of the broker; None for a free one.
         broker: `auto`, `embedded` or `mosquitto`.
         stays: whether everything runs on after the last round, until Ctrl-C.
+        proplets: how many devices share the digits.
 
     Returns:
         0 if the last model reached the target.
@@ -68,11 +77,11 @@ def run_demo(
             f"Roost already runs on {state.root} (pid {pid}): end it with Ctrl-C there, or give "
             "the demo a folder of its own with --state"
         )
-    test = _prepare_data(out, state)
-    options = ["--proplets", str(PROPLETS), "--broker", broker]
+    test = _prepare_data(out, state, proplets)
+    options = ["--proplets", str(proplets), "--broker", broker]
     with running_roost(state, "--port", str(port or choose_port(out, state)), *options) as roost:
         roost.on_ended = lambda event: out.note(_ended(event, state))
-        out.status("starting broker, manager, model server, coordinator and five proplets …")
+        out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")
         found = roost.ready(state)
         plan = _plan(state)
         out.line(f"Everything runs ({plan.kind} broker on port {plan.port}; logs in {state.logs}).")
@@ -85,7 +94,7 @@ def run_demo(
             _prepare_model(out, wire)
             told = Told.of(state)
             course = _course(out, wire, rounds, found, told)
-            measured, model = _learn(out, wire, test, course, told)
+            measured, model = _learn(out, wire, test, course, told, proplets)
         is_good = _judge(out, measured, model)
         if stays:
             _stay(out, roost, url)
@@ -93,12 +102,12 @@ def run_demo(
     return 0 if is_good else 1
 
 
-def _prepare_data(out: Output, state: StateDir) -> Split:
+def _prepare_data(out: Output, state: StateDir, proplets: int) -> Split:
     """Deal the digits unless that was done before; the test split."""
-    names = [f"proplet-{n}" for n in range(1, PROPLETS + 1)]
+    names = [f"proplet-{n}" for n in range(1, proplets + 1)]
     held_back = state.held_back(TEST_SPLIT)
     given = [name for name in names if (state.mount(name, MOUNT) / "x.npy").exists()]
-    if not (held_back / "x.npy").exists() or len(given) < PROPLETS:
+    if not (held_back / "x.npy").exists() or len(given) < proplets:
         if given:
             raise UsageProblem(
                 f"{', '.join(given)} in {state.root} have other data than the demo's, which it "
@@ -194,14 +203,16 @@ def _course(out: Output, wire: Wire, rounds: int, found: Mapping[str, Any], told
     return _Course(name, rounds, 0, order)
 
 
-def _learn(out: Output, wire: Wire, test: Split, course: _Course, told: Told) -> tuple[float, str]:
+def _learn(
+    out: Output, wire: Wire, test: Split, course: _Course, told: Told, proplets: int = PROPLETS
+) -> tuple[float, str]:
     """Watch the experiment, a line for each round; the last accuracy and model topic.
 
     Raises:
         CliError: a round or the experiment failed.
     """
     seen = set(range(course.done + 1))
-    teller = ExperimentTeller(out, course.rounds, PROPLETS)
+    teller = ExperimentTeller(out, course.rounds, proplets)
 
     earlier = all_kept(wire, ROUND_COMPLETE, RoundComplete) if course.order is None else []
     ended = teller.follow(wire, course.experiment_id, course.order, _ROUND_S)

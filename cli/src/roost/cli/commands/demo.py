@@ -4,7 +4,7 @@ import os
 import sys
 
 import click
-from roost.cli.demo_run import run_demo
+from roost.cli.demo_run import PROPLETS, run_demo
 from roost.cli.options import Call, local
 from roost.client.demo import ROUNDS
 
@@ -15,6 +15,12 @@ from roost.client.demo import ROUNDS
     type=click.IntRange(min=1, max=1000),
     default=ROUNDS,
     help="Number of rounds to run.",
+)
+@click.option(
+    "--proplets",
+    type=click.IntRange(min=2, max=20),
+    default=PROPLETS,
+    help="Number of proplets that share the digits.",
 )
 @click.option(
     "--port",
@@ -36,14 +42,24 @@ from roost.client.demo import ROUNDS
     "it.",
 )
 @local
-def demo(call: Call, rounds: int, port: int | None, broker: str, stay: bool | None) -> int:
+def demo(
+    call: Call, rounds: int, proplets: int, port: int | None, broker: str, stay: bool | None
+) -> int:
     """Let five proplets learn handwritten digits; exit with 0 if the accuracy is 95 % or better.
 
     The accuracy is that of the published model, on test samples that no proplet has. The state
     folder is kept: `roost up` continues with it, and a second demo starts from the newest model.
     """
     stays = _has_a_person() if stay is None else stay
-    return run_demo(call.out, call.state, rounds=rounds, port=port, broker=broker, stays=stays)
+    return run_demo(
+        call.out,
+        call.state,
+        rounds=rounds,
+        port=port,
+        broker=broker,
+        stays=stays,
+        proplets=proplets,
+    )
 
 
 def _has_a_person() -> bool:
