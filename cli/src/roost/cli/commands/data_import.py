@@ -1,11 +1,11 @@
 """`roost data import`: somebody's table as private data of a proplet."""
 
+import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli import on_linux
 from roost.cli.digits_data import MOUNT
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
@@ -95,10 +95,10 @@ def import_(  # noqa: PLR0913 - an option each
     require_id("mount", mount)
     if proplet is not None:
         require_id("proplet", proplet)
-        if not on_linux.here():
+        if sys.platform == "win32":
             raise UsageProblem(
-                "proplets run on Linux: write the data to a folder with --data DIR here, and copy "
-                "what is in it to the proplet's data folder"
+                "`roost up` runs no proplets on Windows: name the folder with --data DIR, for "
+                "`roost work` its own, .roost/board/data"
             )
     folder = data / mount if data is not None else call.state.mount(proplet or "", mount)
     keep_data({proplet or str(data): folder}, mount, replace=replace)

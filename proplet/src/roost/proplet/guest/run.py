@@ -237,7 +237,10 @@ class _Verdict:
         succeeded = news["kind"] == "exit" and news["code"] == 0
         if not succeeded and news.get("memory_refused"):
             return FailureReason.MEMORY_LIMIT, self._wanted(news["memory_refused"])
-        return _ENDS[news["kind"]](news)
+        reason, message = _ENDS[news["kind"]](news)
+        if sys.platform != "linux" and reason is FailureReason.TRAP:  # nobody tells of memory there
+            message += f" (if it lacked memory: its limit is {self.run.memory_mb} MiB, memory_mb)"
+        return reason, message
 
     def _killed(self, cause: str) -> tuple[FailureReason | None, str]:
         run = self.run
@@ -269,10 +272,11 @@ class _Verdict:
         return f"its process died with status {self.ended.status} and no outcome: {tail[-300:]}"
 
     def _usage(self, news: Mapping[str, Any]) -> Usage:
+        peak_kb = max(self.ended.peak_kb, int(news.get("peak_kb", 0)))
         return Usage(
             wall_s=float(news.get("wall_s", self.ended.wall_s)),
             cpu_s=float(news.get("cpu_s", self.ended.cpu_s)),
-            memory_mb=max(self.ended.peak_kb, int(news.get("peak_kb", 0))) / 1024,
+            memory_mb=peak_kb / 1024 if sys.platform == "linux" else None,
             out_bytes=measure(self.run.out).size,
         )
 
