@@ -1,0 +1,29 @@
+// swift-tools-version: 5.9
+// The package for iPhone apps (specs/swift.md). This file is at the root because Swift Package Manager looks
+// nowhere else in a repository, and because the C targets include client-wasm/guest and chassis/masks.
+import PackageDescription
+
+let sources = "ios-bridge/swift/Sources"
+
+let package = Package(
+    name: "Roost",
+    platforms: [.iOS(.v16), .macOS(.v13)],
+    products: [
+        .library(name: "Roost", targets: ["Roost"]),
+        .library(name: "RoostTraining", targets: ["RoostTraining"]),
+        .executable(name: "roost-phone", targets: ["RoostPhone"]),
+    ],
+    targets: [
+        .target(
+            name: "Roost",
+            dependencies: ["CRoost", .target(name: "CRoostOpenSSL", condition: .when(platforms: [.linux]))],
+            path: "\(sources)/Roost"),
+        .target(name: "RoostTraining", dependencies: ["Roost", "CRoostTraining"], path: "\(sources)/RoostTraining"),
+        .executableTarget(name: "RoostPhone", dependencies: ["Roost", "RoostTraining"], path: "\(sources)/RoostPhone"),
+        .target(name: "CRoost", path: "\(sources)/CRoost"),
+        .target(name: "CRoostTraining", dependencies: ["CRoost"], path: "\(sources)/CRoostTraining"),
+        .systemLibrary(name: "CRoostOpenSSL", path: "\(sources)/CRoostOpenSSL"),
+        .testTarget(
+            name: "RoostTests", dependencies: ["Roost", "RoostTraining"], path: "ios-bridge/swift/Tests/RoostTests"),
+    ]
+)

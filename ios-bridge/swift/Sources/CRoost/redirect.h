@@ -1,0 +1,60 @@
+/* Comes before the source of a command, which is compiled unchanged. ROOST_MAIN names its `main`. */
+
+/* A fused multiply-add rounds once where WebAssembly rounds twice. */
+#pragma STDC FP_CONTRACT OFF
+
+/* Before the macros below, which must not change what they declare. */
+#include <errno.h>
+#include <fcntl.h>
+#include <float.h>
+#include <limits.h>
+#include <math.h>
+#include <stdarg.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include <wctype.h>
+
+#include "process.h"
+
+/* Renamed for the linker alone: only a function called `main` may end without `return`. */
+#define ROOST_TEXT(name) #name
+#define ROOST_SYMBOL(prefix, name) ROOST_TEXT(prefix) ROOST_TEXT(name)
+int main(int argc, char **argv) __asm__(ROOST_SYMBOL(__USER_LABEL_PREFIX__, ROOST_MAIN));
+
+#undef _DEFAULT_SOURCE /* a source may define it, and it has done its work */
+#undef stdout
+#undef stderr
+#undef printf
+#undef towlower
+
+#define GUEST_MAY_STOP() roost_may_stop()
+#define exit(code) roost_exit(code)
+#define getenv(name) roost_getenv(name)
+#define towlower(character) roost_towlower(character)
+#define getentropy(bytes, count) roost_getentropy(bytes, count)
+
+#define malloc(size) roost_malloc(size)
+#define aligned_alloc(alignment, size) ((alignment) <= 64 ? roost_malloc(size) : NULL)
+#define calloc(count, size) roost_calloc(count, size)
+#define realloc(old, size) roost_realloc(old, size)
+#define free(memory) roost_free(memory)
+
+#define stdout roost_stream(STDOUT_FILENO)
+#define stderr roost_stream(STDERR_FILENO)
+#define printf(...) fprintf(stdout, __VA_ARGS__)
+#define fopen(path, mode) roost_fopen(path, mode)
+#define fflush(file) roost_fflush(file)
+#define fclose(file) roost_fclose(file)
+#define open(...) roost_open(__VA_ARGS__)
+#define write(descriptor, bytes, count) roost_write(descriptor, bytes, count)
+#define close(descriptor) roost_close(descriptor)
+#define stat(path, info) roost_stat(path, info)
+#define rename(from, to) roost_rename(from, to)
+#define remove(path) roost_remove(path)
+#define unlink(path) roost_remove(path)

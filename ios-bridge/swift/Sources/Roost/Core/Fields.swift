@@ -1,0 +1,72 @@
+import Foundation
+
+/// Why a payload from outside is not taken.
+enum Refusal: String, Error {
+    case malformed
+    case newerVersion = "newer_version"
+}
+
+/// Reads the fields of a message and checks them. A field that is null counts as absent.
+struct Fields {
+    private struct Key: CodingKey {
+        let stringValue: String
+        var intValue: Int? { nil }
+
+        init(stringValue: String) { self.stringValue = stringValue }
+        init?(intValue: Int) { nil }
+    }
+
+    private let container: KeyedDecodingContainer<Key>
+
+    init(_ decoder: any Decoder) throws {
+        container = try decoder.container(keyedBy: Key.self)
+    }
+
+    func optional<Value: Decodable>(_ name: String, where isValid: (Value) -> Bool = { _ in true }) throws -> Value? {
+        guard let value = try container.decodeIfPresent(Value.self, forKey: Key(stringValue: name)) else { return nil }
+        guard isValid(value) else { throw Refusal.malformed }
+        return value
+    }
+
+    func required<Value: Decodable>(_ name: String, where isValid: (Value) -> Bool = { _ in true }) throws -> Value {
+        guard let value = try optional(name, where: isValid) else { throw Refusal.malformed }
+        return value
+    }
+
+    func checkVersion() throws {
+        let version: Int = try optional("v") { $0 >= 1 } ?? 1
+        if version > 1 { throw Refusal.newerVersion }
+    }
+}
+
+extension Decodable {
+    /// Reads a payload, or throws a `Refusal`.
+    init(payload: Data) throws {
+        do {
+            self = try JSONDecoder().decode(Self.self, from: payload)
+        } catch {
+            throw error as? Refusal ?? Refusal.malformed
+        }
+    }
+}
+
+/// The forms of names on the wire. None of them can lead out of a folder or a topic level.
+extension String {
+    var isIdentifier: Bool { isName(maxLength: 64) }
+    var isFileName: Bool { isName(maxLength: 128) }
+    var isDigest: Bool { Data(hex: self)?.count == 32 }
+
+    var isDerivedIdentifier: Bool {
+        utf8.count <= 200 && components(separatedBy: ":").allSatisfy(\.isIdentifier)
+    }
+
+    private func isName(maxLength: Int) -> Bool {
+        guard let first = utf8.first, first.isLetterOrDigit, utf8.count <= maxLength else { return false }
+        return utf8.allSatisfy { $0.isLetterOrDigit || "._-".utf8.contains($0) }
+    }
+}
+
+extension UInt8 {
+    var isDigit: Bool { (0x30...0x39).contains(self) }
+    var isLetterOrDigit: Bool { isDigit || (0x61...0x7A).contains(self | 0x20) }
+}

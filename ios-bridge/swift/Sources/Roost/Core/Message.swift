@@ -1,0 +1,150 @@
+/// What a phone says to its bridge.
+enum Message: Encodable, Sendable {
+    case state(State)
+    case report(Report)
+    case asleep(connectionID: String)
+    case answer(Answer)
+
+    /// The last level of its topic.
+    var topic: String {
+        switch self {
+        case .state: "state"
+        case .report: "report"
+        case .asleep: "asleep"
+        case .answer: "answer"
+        }
+    }
+
+    private enum CodingKeys: String, CodingKey {
+        case version = "v"
+        case connectionID = "connection_id"
+    }
+
+    func encode(to encoder: any Encoder) throws {
+        var container = encoder.container(keyedBy: CodingKeys.self)
+        try container.encode(1, forKey: .version)
+        switch self {
+        case .state(let state): try state.encode(to: encoder)
+        case .report(let report): try report.encode(to: encoder)
+        case .asleep(let id): try container.encode(id, forKey: .connectionID)
+        case .answer(let answer): try answer.encode(to: encoder)
+        }
+    }
+}
+
+/// All that the bridge needs to know of a phone that is awake.
+struct State: Encodable, Sendable {
+    struct Resources: Encodable, Sendable {
+        let cpus: Int
+        let memoryMB: Int
+        let arch: String
+
+        enum CodingKeys: String, CodingKey {
+            case cpus, arch
+            case memoryMB = "memory_mb"
+        }
+    }
+
+    let bootID: String
+    let app: String
+    var resources: Resources?
+    var mounts: [String] = []
+    var keys: PublicKeys?
+    var connectionID: String?
+    var reading = Reading()
+    var orderID: String?
+    var holding: Attempt?
+
+    enum CodingKeys: String, CodingKey {
+        case app, resources, mounts, keys, reading, holding
+        case bootID = "boot_id"
+        case connectionID = "connection_id"
+        case orderID = "order_id"
+    }
+}
+
+/// News of an attempt.
+struct Report: Encodable, Sendable {
+    enum News: Sendable {
+        case running
+        case progress(JSON)
+        case paused(reason: String)
+        case ended(Outcome)
+    }
+
+    let attempt: Attempt
+    let news: News
+
+    private enum CodingKeys: CodingKey {
+        case status, progress, pause
+    }
+
+    func encode(to encoder: any Encoder) throws {
+        try attempt.encode(to: encoder)
+        var container = encoder.container(keyedBy: CodingKeys.self)
+        switch news {
+        case .running:
+            try container.encode("running", forKey: .status)
+        case .progress(let progress):
+            try container.encode("progress", forKey: .status)
+            try container.encode(progress, forKey: .progress)
+        case .paused(let reason):
+            try container.encode("paused", forKey: .status)
+            try container.encode(reason, forKey: .pause)
+        case .ended(let outcome):
+            try container.encode(outcome.reason == nil ? "succeeded" : "failed", forKey: .status)
+            try outcome.encode(to: encoder)
+        }
+    }
+}
+
+/// How an attempt ended: without a reason it succeeded.
+struct Outcome: Codable, Sendable {
+    var reason: Failure.Reason?
+    var message: String?
+    var exitCode: Int?
+    var errorTail: String?
+    var usage: JSON?
+
+    enum CodingKeys: String, CodingKey {
+        case reason, message, usage
+        case exitCode = "exit_code"
+        case errorTail = "stderr_tail"
+    }
+}
+
+extension Outcome {
+    init(_ error: any Error) {
+        let failure = error as? Failure ?? Failure(.internal, "\(error)")
+        // The bridge refuses a longer message, and would never hear of the end.
+        self.init(reason: failure.reason, message: String(failure.message.unicodeScalars.prefix(4000)))
+    }
+}
+
+/// Why a task fails, by the names of the task protocol.
+struct Failure: Error {
+    enum Reason: String, Codable, Sendable {
+        case exitCode = "exit_code"
+        case trap
+        case timeLimit = "time_limit"
+        case memoryLimit = "memory_limit"
+        case stdoutLimit = "stdout_limit"
+        case outputLimit = "output_limit"
+        case outputMissing = "output_missing"
+        case outputTooLarge = "output_too_large"
+        case outputRefused = "output_refused"
+        case imageRefused = "image_refused"
+        case inputUnavailable = "input_unavailable"
+        case mountUnknown = "mount_unknown"
+        case dataRefused = "data_refused"
+        case `internal`
+    }
+
+    let reason: Reason
+    let message: String
+
+    init(_ reason: Reason, _ message: String) {
+        self.reason = reason
+        self.message = message
+    }
+}

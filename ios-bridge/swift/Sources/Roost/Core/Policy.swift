@@ -1,0 +1,113 @@
+/// What a phone's sensors say. Whatever it cannot know is `nil`.
+public struct Reading: Codable, Equatable, Sendable {
+    /// The charge in percent, from 0 to 100.
+    public var battery: Double?
+    /// Whether it charges, or is full on the charger.
+    public var isOnPower: Bool?
+    public var isLowPowerModeEnabled: Bool?
+    /// `nominal`, `fair`, `serious` or `critical`.
+    public var thermalState: String?
+    /// Minutes since the phone's own midnight.
+    public var localMinute: Int?
+    /// Seconds since a person said `isOnPower`; `nil` if it was measured.
+    var saidSecondsAgo: Double?
+
+    public init(
+        battery: Double? = nil, isOnPower: Bool? = nil, isLowPowerModeEnabled: Bool? = nil,
+        thermalState: String? = nil, localMinute: Int? = nil
+    ) {
+        self.battery = battery
+        self.isOnPower = isOnPower
+        self.isLowPowerModeEnabled = isLowPowerModeEnabled
+        self.thermalState = thermalState
+        self.localMinute = localMinute
+    }
+
+    /// The reading without what no sensor can say: for that the bridge would refuse the phone's whole state.
+    var plausible: Reading {
+        var reading = self
+        if let battery, !(0...100).contains(battery) { reading.battery = nil }
+        if let localMinute, !(0..<1440).contains(localMinute) { reading.localMinute = nil }
+        if thermalState?.isIdentifier == false { reading.thermalState = nil }
+        return reading
+    }
+
+    enum CodingKeys: String, CodingKey {
+        case battery
+        case isOnPower = "on_power"
+        case isLowPowerModeEnabled = "low_power"
+        case thermalState = "thermal"
+        case localMinute = "local_minute"
+        case saidSecondsAgo = "said_s"
+    }
+}
+
+/// Whether a phone may work, and why.
+struct Verdict: Equatable, Sendable {
+    enum Readiness: String, Sendable {
+        case preferred, eligible, standby, paused
+    }
+
+    let readiness: Readiness
+    let reason: String
+
+    /// What a person is shown of the phone's own verdict and the bridge's (PHONE-028).
+    func shown(beside told: Verdict?) -> Verdict {
+        readiness == .paused ? self : told ?? self
+    }
+}
+
+/// Judges battery, power and heat (PHONE-020 to PHONE-027). Times are milliseconds.
+struct Policy: Sendable {
+    private struct Sensor<Value: Equatable & Sendable>: Sendable {
+        var value: Value?
+        var heard = 0.0
+        var since = -Double.infinity
+
+        /// What is older than the last word gives way to it, however often it is repeated.
+        mutating func hear(_ new: Value?, at now: Double, age: Double = 0) {
+            guard let new else { return }
+            let begin = new == value ? max(now - age, since) : now - age
+            if begin >= since { (value, heard, since) = (new, now, begin) }
+        }
+
+        subscript(now: Double) -> Value? { now - heard < 15 * 60_000 ? value : nil }
+    }
+
+    private var battery = Sensor<Double>()
+    private var isOnPower = Sensor<Bool>()
+    private var isLowPowerModeEnabled = Sensor<Bool>()
+    private var thermalState = Sensor<String>()
+    private var localMinute = Sensor<Int>()
+    private var isLow = false
+
+    mutating func hear(_ reading: Reading, at now: Double) {
+        battery.hear(reading.battery, at: now)
+        isOnPower.hear(reading.isOnPower, at: now, age: (reading.saidSecondsAgo ?? 0) * 1000)
+        isLowPowerModeEnabled.hear(reading.isLowPowerModeEnabled, at: now)
+        thermalState.hear(reading.thermalState, at: now)
+        localMinute.hear(reading.localMinute, at: now)
+    }
+
+    mutating func judge(at now: Double) -> Verdict {
+        let charge = battery[now]
+        if let charge { isLow = charge < (isLow ? 25 : 20) }
+        if ["serious", "critical"].contains(thermalState[now]) { return Verdict(readiness: .paused, reason: "heat") }
+        if isLowPowerModeEnabled[now] == true { return Verdict(readiness: .paused, reason: "low_power") }
+        if charge != nil && isLow { return Verdict(readiness: .paused, reason: "low_battery") }
+        if isOnPower[now] == true {
+            return isNight(at: now)
+                ? Verdict(readiness: .preferred, reason: "charging_at_night")
+                : Verdict(readiness: .eligible, reason: "charging")
+        }
+        if let charge, charge > 50 { return Verdict(readiness: .eligible, reason: "good_battery") }
+        return Verdict(readiness: .standby, reason: "not_charging")
+    }
+
+    private func isNight(at now: Double) -> Bool {
+        guard let heard = localMinute[now] else { return false }
+        let minutes = Double(heard) + (now - localMinute.heard) / 60_000
+        let hour = (minutes / 60).truncatingRemainder(dividingBy: 24)
+        return hour >= 22 || hour < 6
+    }
+}

@@ -1,0 +1,136 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// The link that `roost phone invite` prints and shows as a QR code.
+public struct Invitation: Sendable {
+    /// Where the bridge is. Show it to the person: whoever runs it gets what the phone hands in.
+    public let address: URL
+    let token: String
+
+    /// Reads a link, or throws `PhoneError.notAnInvitation`.
+    public init(link: String) throws {
+        guard var parts = URLComponents(string: link.trimmingCharacters(in: .whitespacesAndNewlines)),
+            ["http", "https"].contains(parts.scheme), parts.host?.isEmpty == false,
+            let field = parts.fragment?.split(separator: "&").first(where: { $0.hasPrefix("t=") })
+        else { throw PhoneError.notAnInvitation }
+        token = String(field.dropFirst(2))
+        (parts.fragment, parts.query) = (nil, nil)
+        guard let address = parts.url, token.utf8.count == 22 else { throw PhoneError.notAnInvitation }
+        self.address = address
+    }
+}
+
+/// Who a phone is to its bridge.
+struct Credentials: Codable, Sendable {
+    let device: String
+    let secret: String
+    let topicPrefix: String
+
+    enum CodingKeys: String, CodingKey {
+        case device, secret
+        case topicPrefix = "topic_prefix"
+    }
+}
+
+extension Credentials {
+    init(from decoder: any Decoder) throws {
+        let fields = try Fields(decoder)
+        device = try fields.required("device", where: \.isIdentifier)
+        secret = try fields.required("secret")
+        topicPrefix = try fields.optional("topic_prefix") ?? ""
+    }
+}
+
+/// The bridge over HTTP (PHONE-040).
+struct Bridge: Sendable {
+    enum Problem: Error {
+        /// It could not be reached, or is busy; later it may do.
+        case away(String)
+        case refused(status: Int, name: String, reason: String)
+    }
+
+    typealias Transport = @Sendable (URLRequest) async throws -> (body: Data, status: Int)
+
+    /// Keeps nothing on the disk.
+    static let session = URLSession(configuration: .ephemeral)
+
+    static let network: Transport = { request in
+        let (body, response) = try await session.data(for: request)
+        return (body, (response as? HTTPURLResponse)?.statusCode ?? 500)
+    }
+
+    let address: URL
+    let credentials: Credentials
+    var transport = network
+
+    var socketAddress: URL {
+        let plain = address.appendingPathComponent("mqtt")
+        return URL(string: "ws" + plain.absoluteString.dropFirst("http".count)) ?? plain
+    }
+
+    static func pair(_ invitation: Invitation, transport: @escaping Transport = network) async throws -> Bridge {
+        var request = URLRequest(url: invitation.address.appendingPathComponent("pair"))
+        request.httpMethod = "POST"
+        request.httpBody = try JSONEncoder().encode(["token": invitation.token])
+        let reply = try await send(request, by: transport)
+        guard let credentials = try? Credentials(payload: reply) else { throw Problem.away("what answers is no bridge") }
+        return Bridge(address: invitation.address, credentials: credentials, transport: transport)
+    }
+
+    /// Whether the bridge says that it does not know this phone. The end of a WebSocket does not tell.
+    func hasForgottenPhone() async -> Bool {
+        do {
+            try await send("GET", "images/" + String(repeating: "0", count: 64), timeout: 5)
+        } catch Problem.refused(_, "unknown_phone", _) {
+            return true
+        } catch {}
+        return false
+    }
+
+    func leave() async throws {
+        try await send("DELETE", "pair", timeout: 10)
+    }
+
+    func fetch(_ file: PhoneTask.File) async throws -> Data {
+        let bytes = try await send("GET", "images/\(file.digest)")
+        guard bytes.count == file.size, Crypto.sha256(bytes).hex == file.digest else {
+            throw Problem.refused(status: 200, name: "malformed", reason: "what came is not \(file.digest)")
+        }
+        return bytes
+    }
+
+    func handIn(_ bytes: Data, as name: String, of attempt: Attempt) async throws {
+        try await send("PUT", "updates/\(attempt.taskID)/\(attempt.number)/\(name)", body: bytes)
+    }
+
+    @discardableResult
+    func send(_ method: String, _ path: String, body: Data? = nil, timeout: TimeInterval = 60) async throws -> Data {
+        var request = URLRequest(url: address.appendingPathComponent(path), timeoutInterval: timeout)
+        request.httpMethod = method
+        request.httpBody = body
+        let login = Data("\(credentials.device):\(credentials.secret)".utf8).base64EncodedString()
+        request.setValue("Basic \(login)", forHTTPHeaderField: "Authorization")
+        return try await Self.send(request, by: transport)
+    }
+
+    private static func send(_ request: URLRequest, by transport: Transport) async throws -> Data {
+        let reply: (body: Data, status: Int)
+        do {
+            reply = try await transport(request)
+        } catch {
+            throw Problem.away(error.localizedDescription)
+        }
+        if reply.status < 400 { return reply.body }
+        if reply.status >= 500 { throw Problem.away("it is busy (\(reply.status))") }
+        let said = try? Refused(payload: reply.body)
+        throw Problem.refused(status: reply.status, name: said?.name ?? "", reason: said?.reason ?? "\(reply.status)")
+    }
+
+    private struct Refused: Decodable {
+        let name: String
+        let reason: String?
+    }
+}

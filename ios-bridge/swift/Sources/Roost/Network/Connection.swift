@@ -1,0 +1,142 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// One MQTT connection through the bridge's WebSocket (PHONE-010). It does not come back by itself.
+actor Connection {
+    enum Event: Sendable {
+        /// It is subscribed to its orders.
+        case ready
+        case order(Order)
+        case ask(Ask)
+        /// Another connection of this phone took its place.
+        case takenOver
+    }
+
+    private enum Outgoing: Sendable {
+        case message(Message)
+        case packet(Data)
+    }
+
+    private let bridge: Bridge
+    private let id: String
+    private let topics: String
+    private let socket: URLSessionWebSocketTask
+    private let events = AsyncStream.makeStream(of: Event.self)
+    private let outbox = AsyncStream.makeStream(of: Outgoing.self)
+    private var tasks: [Task<Void, Never>] = []
+    private var lastPacketID: UInt16 = 1
+    private var goodbyeID: UInt16?
+    private var lastHeard = ContinuousClock.now
+    private var isReady = false
+
+    init(to bridge: Bridge, id: String) {
+        self.bridge = bridge
+        self.id = id
+        topics = "\(bridge.credentials.topicPrefix)ios/\(bridge.credentials.device)"
+        var request = URLRequest(url: bridge.socketAddress)
+        request.setValue("mqtt", forHTTPHeaderField: "Sec-WebSocket-Protocol")
+        #if canImport(FoundationNetworking)
+        request.setValue("Upgrade", forHTTPHeaderField: "Connection")  // else it says keep-alive, and is refused
+        #endif
+        socket = Bridge.session.webSocketTask(with: request)
+    }
+
+    /// Connects. The events end when the connection does.
+    func open() -> AsyncStream<Event> {
+        socket.resume()
+        tasks = [run { try await $0.write() }, run { try await $0.read() }, run { try await $0.watch() }]
+        return events.stream
+    }
+
+    /// Says a message after all that were given before. The connection ends once the bridge has heard `asleep`.
+    nonisolated func say(_ message: Message) {
+        outbox.continuation.yield(.message(message))
+    }
+
+    /// Ends it, at once or when the goodbye has gone out.
+    func close(within patience: Duration = .zero) async {
+        if let reading = tasks.dropFirst().first, patience > .zero {
+            tasks.append(run { _ in try await Task.sleep(for: patience) })
+            await reading.value
+        }
+        end()
+    }
+
+    private func end() {
+        guard !tasks.isEmpty else { return }
+        for task in tasks { task.cancel() }
+        tasks = []
+        socket.cancel()
+        events.continuation.finish()
+    }
+
+    /// Runs a part of the connection, whose end is the end of all.
+    private func run(_ part: @escaping @Sendable (Connection) async throws -> Void) -> Task<Void, Never> {
+        Task {
+            try? await part(self)
+            end()
+        }
+    }
+
+    private func write() async throws {
+        let will = Message.asleep(connectionID: id)
+        let hello = MQTT.connect(
+            user: bridge.credentials.device, password: bridge.credentials.secret,
+            willTopic: "\(topics)/up/\(will.topic)", will: try JSONEncoder().encode(will))
+        try await socket.send(.data(hello))
+        for await outgoing in outbox.stream {
+            switch outgoing {
+            case .packet(let packet):
+                try await socket.send(.data(packet))
+            case .message(let message):
+                lastPacketID = lastPacketID % .max + 1
+                if case .asleep = message { goodbyeID = lastPacketID }
+                let payload = try JSONEncoder().encode(message)
+                try await socket.send(.data(MQTT.publish(payload, on: "\(topics)/up/\(message.topic)", id: lastPacketID)))
+            }
+        }
+    }
+
+    private func read() async throws {
+        let (orders, asks) = ("\(topics)/down/order", "\(topics)/down/ask")
+        var parser = MQTT.Parser()
+        while case .data(let bytes) = try await socket.receive() {
+            lastHeard = .now
+            for packet in try parser.packets(after: bytes) {
+                switch packet {
+                case .connectionAcknowledged(isAccepted: true):
+                    outbox.continuation.yield(.packet(MQTT.subscribe(to: [orders, asks], id: 1)))
+                case .subscriptionAcknowledged(isGranted: true):
+                    isReady = true
+                    events.continuation.yield(.ready)
+                case .publish(let topic, let payload, let id):
+                    if let id { outbox.continuation.yield(.packet(MQTT.acknowledge(id))) }
+                    // What breaks the rules changes nothing (PHONE-001).
+                    if topic == orders, let order = try? Order(payload: payload) { events.continuation.yield(.order(order)) }
+                    if topic == asks, let ask = try? Ask(payload: payload) { events.continuation.yield(.ask(ask)) }
+                case .publishAcknowledged(let id) where id == goodbyeID:
+                    return try await socket.send(.data(MQTT.disconnect))
+                case .disconnect(isTakenOver: true):
+                    events.continuation.yield(.takenOver)
+                    return
+                case .connectionAcknowledged, .subscriptionAcknowledged, .disconnect:
+                    return
+                case .publishAcknowledged, .other:
+                    break
+                }
+            }
+        }
+    }
+
+    /// Returns when the bridge has fallen silent: a network that is gone does not say so.
+    private func watch() async throws {
+        let keepAlive = Duration.seconds(MQTT.keepAliveSeconds)
+        while lastHeard.duration(to: .now) < keepAlive {
+            if isReady, lastHeard.duration(to: .now) > keepAlive / 2 { outbox.continuation.yield(.packet(MQTT.ping)) }
+            try await Task.sleep(for: keepAlive / 4)
+        }
+    }
+}

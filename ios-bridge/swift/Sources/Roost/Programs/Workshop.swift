@@ -1,0 +1,122 @@
+import Foundation
+
+/// What a phone does beside talking: it fetches, runs and hands in (PHONE-015, PHONE-017).
+struct Workshop: Sendable {
+    let programs: [Program]
+    let mounts: [String: URL]
+    let bridge: Bridge
+    let store: Store
+    let sums: PrivateSums
+
+    /// Works on a task, and tells what happens. It stops when nobody listens any more.
+    func work(on task: PhoneTask, seconds: Double) -> AsyncStream<Handset.Work> {
+        let (news, continuation) = AsyncStream.makeStream(of: Handset.Work.self)
+        let work = Task {
+            do {
+                let outcome = try await finish(task, seconds: seconds) { continuation.yield($0) }
+                continuation.yield(.ended(outcome))
+            } catch {
+                continuation.yield(.ended(Outcome(error)))
+            }
+            continuation.finish()
+        }
+        continuation.onTermination = { _ in work.cancel() }
+        return news
+    }
+
+    /// Hands in all outputs, and returns what came of it and how many bytes left.
+    func handIn(_ task: PhoneTask) async -> (news: Handset.Work, bytes: Int) {
+        var count = 0
+        do {
+            for name in task.allOutputs {
+                let bytes = try store.output(named: name, of: task.attempt)
+                if let sum = task.sum, sum.file == name { try sums.release(bytes, for: sum) }
+                try await bridge.handIn(bytes, as: name, of: task.attempt)
+                count += bytes.count
+            }
+            return (.handedIn, count)
+        } catch Bridge.Problem.away {
+            return (.delayed, count)
+        } catch Bridge.Problem.refused(let status, _, let reason) {
+            return (status == 413 ? .refused(Failure(.outputTooLarge, reason)) : .notWanted, count)
+        } catch {
+            return (.refused(error as? Failure ?? Failure(.internal, "its outputs cannot be read")), count)
+        }
+    }
+
+    private func finish(_ task: PhoneTask, seconds: Double, tell: @escaping @Sendable (Handset.Work) -> Void) async throws -> Outcome {
+        if let outcome = store.outcome(of: task.attempt) {
+            tell(.began)  // it was finished before the app ended (PHONE-019)
+            return outcome
+        }
+        let deadline = Date(timeIntervalSinceNow: seconds)
+        guard let program = programs.first(where: { $0.digest == task.image.digest }) else { throw refusal(of: task.image) }
+        let folders = try folders(for: task)
+        let files = task.inputs + [task.sum?.plan].compactMap { $0 }
+        store.removeFiles(except: files.map(\.digest))
+        for file in files { try await fetch(file) }
+
+        var limits = task.limits
+        limits.seconds = min(limits.seconds ?? .infinity, deadline.timeIntervalSinceNow)
+        let context = try Program.Context(
+            root: store.makeWorkFolder(), arguments: task.arguments, environment: task.environment, limits: limits
+        ) { tell(.progressed($0)) }
+        defer { context.removeFiles() }
+        for input in task.inputs {
+            try FileManager.default.copyItem(at: store.file(input.digest), to: context.inputs.appendingPathComponent(input.name))
+        }
+        for (name, folder) in folders {
+            try FileManager.default.createSymbolicLink(at: context.data.appendingPathComponent(name), withDestinationURL: folder)
+        }
+        tell(.began)
+        var outcome = await program.run(in: context)
+        var outputs: [String: Data] = [:]
+        if outcome.reason == nil {
+            for name in task.allOutputs { outputs[name] = try context.output(named: name) }
+        }
+        if let sum = task.sum {
+            // Nothing else of what the program found may leave (SUM-044).
+            let withheld = "details withheld, because what the task finds leaves this phone only inside a sum"
+            outcome = outcome.reason.map { Outcome(reason: $0, message: withheld) } ?? Outcome(exitCode: 0)
+            if let numbers = outputs[sum.file] {
+                outputs[sum.file] = try await sums.mask(numbers, for: sum, planText: Data(contentsOf: store.file(sum.plan.digest)))
+            }
+        }
+        try Task.checkCancellation()
+        // On the disk before anybody hears of it: the app may end at any moment.
+        try store.keep(outcome, outputs: outputs, of: task.attempt, until: deadline)
+        return outcome
+    }
+
+    private func refusal(of image: PhoneTask.File) -> Failure {
+        let known = programs.map { "\($0.name) (\($0.digest.prefix(12)))" }.joined(separator: ", ")
+        return Failure(
+            .imageRefused,
+            "this app has no code for \(image.name) (\(image.digest)), and runs only what is built in: "
+                + "\(known.isEmpty ? "nothing" : known). Name one of these, or build the app with this program")
+    }
+
+    private func folders(for task: PhoneTask) throws -> [String: URL] {
+        var found: [String: URL] = [:]
+        for wanted in task.mounts {
+            found[wanted.mountName] = mounts[wanted.mountName]
+            if mounts[wanted.mountName] == nil && !wanted.hasSuffix("?") {
+                throw Failure(.mountUnknown, "this phone has no data called '\(wanted)'")
+            }
+        }
+        return found
+    }
+
+    /// Puts a file into the store, however often the network fails.
+    private func fetch(_ file: PhoneTask.File) async throws {
+        while FileManager.default.size(ofRegularFile: store.file(file.digest)) != file.size {
+            do {
+                try await bridge.fetch(file).writeDurably(to: store.file(file.digest))
+            } catch Bridge.Problem.away {
+                try await Task.sleep(for: .seconds(2))
+            } catch Bridge.Problem.refused(_, _, let reason) {
+                throw Failure(.inputUnavailable, "\(file.name): \(reason)")
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+import Foundation
+
+#if canImport(UIKit) && os(iOS)
+import UIKit
+#endif
+
+extension Reading {
+    /// What this device's sensors say now. Elsewhere than on iOS that is the time of day alone.
+    public static func current() async -> Reading {
+        var reading = await power()
+        let time = Calendar.current.dateComponents([.hour, .minute], from: Date())
+        reading.localMinute = (time.hour ?? 0) * 60 + (time.minute ?? 0)
+        return reading
+    }
+
+    #if canImport(UIKit) && os(iOS)
+    @MainActor
+    private static func power() -> Reading {
+        let device = UIDevice.current
+        device.isBatteryMonitoringEnabled = true
+        var reading = Reading(isLowPowerModeEnabled: ProcessInfo.processInfo.isLowPowerModeEnabled)
+        if device.batteryLevel >= 0 { reading.battery = (Double(device.batteryLevel) * 100).rounded() }
+        if device.batteryState != .unknown { reading.isOnPower = device.batteryState != .unplugged }
+        #if targetEnvironment(simulator)
+        reading.isOnPower = true  // it has no battery, and would wait for a charger for ever
+        #endif
+        switch ProcessInfo.processInfo.thermalState {
+        case .nominal: reading.thermalState = "nominal"
+        case .fair: reading.thermalState = "fair"
+        case .serious: reading.thermalState = "serious"
+        case .critical: reading.thermalState = "critical"
+        @unknown default: break
+        }
+        return reading
+    }
+    #else
+    private static func power() async -> Reading { Reading() }
+    #endif
+}
+
+extension State.Resources {
+    static var current: Self {
+        #if arch(arm64)
+        let arch = "arm64"
+        #elseif arch(x86_64)
+        let arch = "x86_64"
+        #else
+        let arch = "unknown"
+        #endif
+        let process = ProcessInfo.processInfo
+        return Self(cpus: process.activeProcessorCount, memoryMB: Int(process.physicalMemory >> 20), arch: arch)
+    }
+}

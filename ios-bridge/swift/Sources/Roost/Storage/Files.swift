@@ -1,0 +1,38 @@
+import Foundation
+
+extension FileManager {
+    package func createFolder(_ folder: URL) throws {
+        try createDirectory(at: folder, withIntermediateDirectories: true, attributes: [.posixPermissions: 0o700])
+    }
+
+    func files(in folder: URL) -> [URL] {
+        ((try? contentsOfDirectory(atPath: folder.path)) ?? []).map { folder.appendingPathComponent($0) }
+    }
+
+    /// `nil` for a symbolic link, a folder, or nothing.
+    func size(ofRegularFile file: URL) -> Int? {
+        guard let attributes = try? attributesOfItem(atPath: file.path),
+            attributes[.type] as? FileAttributeType == .typeRegular
+        else { return nil }
+        return (attributes[.size] as? NSNumber)?.intValue
+    }
+}
+
+extension Data {
+    /// The content of a file; `nil` only where there is none.
+    static func ifPresent(at file: URL) throws -> Data? {
+        FileManager.default.fileExists(atPath: file.path) ? try Data(contentsOf: file) : nil
+    }
+
+    /// Replaces a file as a whole, and returns when the disk has it.
+    package func writeDurably(to file: URL) throws {
+        try FileManager.default.createFolder(file.deletingLastPathComponent())
+        try write(to: file, options: .atomic)
+        for path in [file.path, file.deletingLastPathComponent().path] {
+            let descriptor = open(path, O_RDONLY)
+            guard descriptor >= 0 else { throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO) }
+            defer { close(descriptor) }
+            guard fsync(descriptor) == 0 else { throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO) }
+        }
+    }
+}

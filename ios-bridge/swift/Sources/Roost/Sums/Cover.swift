@@ -1,0 +1,79 @@
+import Foundation
+
+private let seedSize = 16
+
+/// What hides a phone's numbers: a mask of its own, and one that it shares with each neighbour. Shares of all their
+/// seeds go to the members, in boxes that only they can open.
+struct Cover {
+    /// `+KEY` and `-KEY`, as the program that adds masks takes them.
+    let masks: [String]
+    let boxes: [Data]
+    let checks: Data
+
+    init(plan: Plan, place: Int, privateKey: Data, draw: (Int) -> Data) throws {
+        let neighbours = plan.neighbours(of: place)
+        var seeds = [draw(seedSize)]
+        for other in neighbours {
+            let purpose = "mask \(min(place, other)) \(max(place, other))"
+            seeds.append(try plan.key(for: purpose, of: privateKey, and: other, count: seedSize))
+        }
+        let signs = ["+"] + neighbours.map { place < $0 ? "+" : "-" }
+        masks = zip(signs, seeds).map { $0 + KeyStream.key(of: $1).hex }
+        checks = Data(seeds.flatMap { Crypto.sha256(.labelled("check", $0)).prefix(8) })
+        let secret = Array(seeds.joined())
+        let polynomials = secret + Array(draw((plan.need - 1) * secret.count))
+        boxes = try plan.members.enumerated().map { number, member in
+            let share = Self.share(at: UInt8(number + 1), of: polynomials, count: secret.count)
+            let key = try plan.key(for: "box \(place) \(member)", of: privateKey, and: member, count: 32)
+            return try Crypto.seal(share, key: key, nonce: draw(12))
+        }
+    }
+
+    /// Shamir's share over GF(2^8) of `count` polynomials, whose coefficients lie power by power.
+    private static func share(at x: UInt8, of coefficients: [UInt8], count: Int) -> Data {
+        var values = [UInt8](repeating: 0, count: count)
+        for index in coefficients.indices.reversed() {
+            var (factor, product) = (values[index % count], coefficients[index])
+            for bit in 0..<8 {
+                product ^= factor * (x >> bit & 1)
+                factor = factor << 1 ^ (factor >> 7) * 0x1B
+            }
+            values[index % count] = product
+        }
+        return Data(values)
+    }
+}
+
+extension Plan {
+    /// A key for one purpose in this sum, which two devices have.
+    fileprivate func key(for purpose: String, of privateKey: Data, and other: Int, count: Int) throws -> Data {
+        let secret = try Crypto.sharedSecret(of: privateKey, and: devices[other].keys.agree.bytes)
+        return Crypto.deriveKey(from: secret, salt: digest, info: .labelled(purpose), count: count)
+    }
+
+    /// A member's shares of the seeds that open the total of the devices present, and of no others (SUM-012).
+    func shares(for request: Ask.Open, place: Int, privateKey: Data) throws -> Data {
+        try verify(present: request.present)
+        let text = statement(present: request.present)
+        let agreed = members.enumerated().filter { number, member in
+            guard let signature = request.signatures["\(number + 1)"] else { return false }
+            return Crypto.isValid(signature.bytes, of: text, by: devices[member].keys.sign.bytes)
+        }
+        guard agreed.count >= need, request.boxes.count == request.present.count else {
+            throw Untrue("\(agreed.count) members agreed to these devices, \(need) must")
+        }
+        let there = Set(request.present)
+        var shares = Data()
+        for (sender, box) in zip(request.present, request.boxes) {
+            let boxKey = try key(for: "box \(sender) \(place)", of: privateKey, and: sender, count: 32)
+            guard let share = try? Crypto.open(box.bytes, key: boxKey) else {
+                throw Untrue("a box was closed with another key, or changed")
+            }
+            shares += share.prefix(seedSize)
+            for (number, other) in neighbours(of: sender).enumerated() where !there.contains(other) {
+                shares += share.dropFirst(seedSize * (number + 1)).prefix(seedSize)
+            }
+        }
+        return shares
+    }
+}

@@ -1,0 +1,77 @@
+import Foundation
+
+extension Data {
+    /// Text that is hashed or signed for private sums, and can mean nothing elsewhere.
+    static func labelled(_ purpose: String, _ bytes: Data = Data()) -> Data {
+        Data("roost-sum/1 \(purpose)".utf8) + bytes
+    }
+}
+
+/// Bytes that are hexadecimal digits in JSON.
+struct Hex: Codable, Equatable, Sendable {
+    let bytes: Data
+
+    init(_ bytes: Data) {
+        self.bytes = bytes
+    }
+
+    init(from decoder: any Decoder) throws {
+        guard let bytes = Data(hex: try String(from: decoder)) else { throw Refusal.malformed }
+        self.bytes = bytes
+    }
+
+    func encode(to encoder: any Encoder) throws {
+        try bytes.hex.encode(to: encoder)
+    }
+}
+
+/// What others know of a device's keys.
+struct PublicKeys: Codable, Equatable, Sendable {
+    let sign: Hex
+    let agree: Hex
+    /// Of `agree`, by `sign`.
+    let signature: Hex
+
+    var belongTogether: Bool {
+        Crypto.isValid(signature.bytes, of: .labelled("agree", agree.bytes), by: sign.bytes)
+    }
+}
+
+/// A phone's own keys (SUM-040): one signs, the other makes secrets with other devices and is new each week.
+struct Keys: Codable, Sendable {
+    struct Agreement: Codable, Sendable {
+        let privateKey: Data
+        let publicKeys: PublicKeys
+        let created: Date
+    }
+
+    let signing: Data
+    let current: Agreement
+    /// A sum may have begun before the last renewal.
+    let previous: Agreement?
+
+    /// By then the last sum has ended that knows the previous key (SUM-008).
+    func needRenewal(at now: Date) -> Bool {
+        now.timeIntervalSince(current.created) >= week + 3600
+    }
+
+    /// The key by which a plan knows this phone.
+    func agreement(in plan: Plan, of device: String) -> Agreement {
+        guard let previous, plan.devices.contains(where: { $0.id == device && $0.keys.agree == previous.publicKeys.agree })
+        else { return current }
+        return previous
+    }
+}
+
+extension Keys {
+    init(renewing old: Keys? = nil, at now: Date) throws {
+        let signing = try old?.signing ?? Crypto.makePrivateKey()
+        let privateKey = try Crypto.makePrivateKey()
+        let point = try Crypto.publicKey(of: privateKey)
+        let publicKeys = try PublicKeys(
+            sign: Hex(Crypto.publicKey(of: signing)), agree: Hex(point),
+            signature: Hex(Crypto.sign(.labelled("agree", point), with: signing)))
+        let current = Agreement(privateKey: privateKey, publicKeys: publicKeys, created: now)
+        self.init(signing: signing, current: current, previous: old?.current)
+    }
+}

@@ -1,0 +1,92 @@
+import Foundation
+
+/// What is added: whole steps, modulo 2^32 (SUM-020 to SUM-022). No message tells anything of a number.
+enum Numbers {
+    private static let largest: Int64 = (1 << 59) / 1_000_000
+
+    /// Each number of a text as three words of its millionths.
+    static func words(of text: Data) throws -> Data {
+        guard text.count <= 1_000_000 else {
+            throw Failure(.outputRefused, "the output has more than 1000000 bytes: write float32, and give a limit")
+        }
+        let numbers = Array(text).split { $0 == 0x20 || (0x09...0x0D).contains($0) }
+        guard !numbers.isEmpty else {
+            throw Failure(.outputRefused, "the output has no number: print some, with white space between them")
+        }
+        var words: [UInt32] = []
+        for (index, number) in numbers.enumerated() {
+            let value = try millionths(of: number.filter { $0 != UInt8(ascii: "_") }[...], place: index + 1)
+            words += [UInt32(value & 0xFFFFF), UInt32(value >> 20 & 0xFFFFF), UInt32(truncatingIfNeeded: value >> 40)]
+        }
+        return Data(littleEndian: words)
+    }
+
+    /// How many steps 1.0 has: the largest power of two with which no sum overflows.
+    static func steps(limit: Double, devices: Int) -> Double {
+        ((0x1p31 - Double(devices)) / (Double(devices) * limit)).binade
+    }
+
+    /// Reads and rounds as Python's `decimal` does on other devices: to 28 digits, then to a millionth.
+    private static func millionths(of text: ArraySlice<UInt8>, place: Int) throws -> Int64 {
+        let beyond = Failure(.outputRefused, "number \(place) of the output is beyond what a sum can hold")
+        var rest = text
+        let sign = rest.takeSign()
+        let word = String(decoding: rest, as: UTF8.self).lowercased()
+        if ["inf", "infinity"].contains(word) || word.hasPrefix("nan") || word.hasPrefix("snan") { throw beyond }
+        let whole = rest.takeDigits()
+        let fraction = rest.take(oneOf: ".") ? rest.takeDigits() : []
+        let (exponentSign, exponent): (Int64, [UInt8]) = rest.take(oneOf: "eE") ? (rest.takeSign(), rest.takeDigits()) : (1, [0])
+        guard rest.isEmpty, !exponent.isEmpty, !(whole + fraction).isEmpty else {
+            throw Failure(
+                .outputRefused,
+                "what stands at place \(place) of the output is no number: "
+                    + "print numbers alone, with a decimal point and white space between them")
+        }
+        let digits = Array((whole + fraction).drop { $0 == 0 })
+        let power = exponent.reduce(0) { min($0 * 10 + Int($1), 10_000_000) }
+        let wholeCount = digits.count - fraction.count + Int(exponentSign) * power
+        if digits.isEmpty || wholeCount < -6 { return 0 }
+        guard wholeCount <= 12 else { throw beyond }
+        // 13 places before the point, so that rounding up has room.
+        var places = [UInt8](repeating: 0, count: 13 - wholeCount) + digits + [UInt8](repeating: 0, count: 48)
+        let integer = value(of: places[..<13])
+        if integer > largest || (integer == largest && places[13...].contains { $0 != 0 }) { throw beyond }
+        round(&places, toCount: 13 - wholeCount + 28)
+        round(&places, toCount: 13 + 6)
+        return sign * value(of: places[...])
+    }
+
+    private static func value(of digits: ArraySlice<UInt8>) -> Int64 {
+        digits.reduce(0) { $0 * 10 + Int64($1) }
+    }
+
+    /// Half goes to the even digit.
+    private static func round(_ digits: inout [UInt8], toCount count: Int) {
+        let isOdd = digits[count - 1] % 2 == 1
+        let isUp = digits[count] > 5 || (digits[count] == 5 && (isOdd || digits[(count + 1)...].contains { $0 != 0 }))
+        digits.removeSubrange(count...)
+        guard isUp, let last = digits.lastIndex(where: { $0 < 9 }) else { return }
+        digits[last] += 1
+        for index in last + 1..<count { digits[index] = 0 }
+    }
+}
+
+extension ArraySlice<UInt8> {
+    fileprivate mutating func take(oneOf signs: String) -> Bool {
+        guard let first, signs.utf8.contains(first) else { return false }
+        removeFirst()
+        return true
+    }
+
+    fileprivate mutating func takeSign() -> Int64 {
+        if take(oneOf: "-") { return -1 }
+        _ = take(oneOf: "+")
+        return 1
+    }
+
+    fileprivate mutating func takeDigits() -> [UInt8] {
+        let digits = prefix { $0.isDigit }
+        removeFirst(digits.count)
+        return digits.map { $0 & 0x0F }
+    }
+}

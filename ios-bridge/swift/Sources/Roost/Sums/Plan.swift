@@ -1,0 +1,158 @@
+import Foundation
+
+/// A plan, or what is asked of a member, is not as it should be.
+struct Untrue: Error, Equatable {
+    let reason: String
+
+    init(_ reason: String) {
+        self.reason = reason
+    }
+}
+
+/// Who adds what in a private sum. The phone checks it before it hands anything in (SUM-011).
+struct Plan: Sendable {
+    struct Device: Decodable, Sendable {
+        let id: String
+        let keys: PublicKeys
+        /// Whether it may be gone once it has handed in.
+        let leaves: Bool
+        let hasCard: Bool
+
+        init(from decoder: any Decoder) throws {
+            let fields = try Fields(decoder)
+            id = try fields.required("id")
+            keys = try PublicKeys(from: decoder)
+            leaves = try fields.optional("leaves") ?? false
+            let card: JSON? = try fields.optional("card")
+            hasCard = card != nil
+        }
+    }
+
+    let sumID: String
+    let devices: [Device]
+    let members: [Int]
+    let need: Int
+    let atLeast: Int
+    let limit: Double?
+    let pairChance: Double
+    let leastPairs: Int
+    private(set) var digest = Data()
+
+    init(text: Data) throws {
+        guard let plan = try? Plan(payload: text) else { throw Untrue("it cannot be read") }
+        self = plan
+        digest = Crypto.sha256(text)
+    }
+
+    /// Returns the phone's place among the devices, if it may follow this plan.
+    func verify(for sumID: String, device: String, keys: PublicKeys) throws -> Int {
+        guard let place = devices.firstIndex(where: { $0.id == device }),
+            devices[place].keys.sign == keys.sign, devices[place].keys.agree == keys.agree
+        else { throw Untrue("this device is not in it with its own keys") }
+        let (degree, pairs): (Double, Int) = devices.count <= 64 ? (64, 1) : devices.count <= 256 ? (42, 22) : (64, 41)
+        guard self.sumID == sumID, members == Self.drawMembers(of: sumID, from: devices.map { ($0.id, $0.leaves) }),
+            need == 2 * members.count / 3 + 1, pairChance == min(1, degree / Double(devices.count - 1)), leastPairs == pairs
+        else { throw Untrue("its members, or who shares masks with whom, were chosen") }
+        if let wrong = devices.first(where: { !$0.keys.belongTogether }) {
+            throw Untrue("the keys of \(wrong.id) do not belong together")
+        }
+        return place
+    }
+
+    /// Throws if the total of these devices would tell too much.
+    func verify(present: [Int]) throws {
+        guard present.allSatisfy(devices.indices.contains), zip(present, present.dropFirst()).allSatisfy({ $0 < $1 })
+        else { throw Untrue("these are not devices of the plan, each once and in order") }
+        // Where some have cards these alone count: whoever runs the broker could have invented the others.
+        let count = devices.contains(where: \.hasCard) ? present.filter { devices[$0].hasCard }.count : present.count
+        guard count >= atLeast else { throw Untrue("\(count) devices are fewer than \(atLeast)") }
+        let there = Set(present)
+        guard present.allSatisfy({ there.intersection(neighbours(of: $0)).count >= leastPairs }) else {
+            throw Untrue("a device would stand alone: too many that share masks with it are missing")
+        }
+    }
+
+    /// What a member signs: these devices, and no others, are in the sum.
+    func statement(present: [Int]) -> Data {
+        .labelled("present", digest + Data(littleEndian: present.map { UInt32($0) }))
+    }
+
+    func neighbours(of device: Int) -> [Int] {
+        Self.neighbours(of: device, among: devices.count, chance: pairChance, digest: digest)
+    }
+
+    /// The devices with which one shares a mask: the plan's digest draws them.
+    static func neighbours(of device: Int, among count: Int, chance: Double, digest: Data) -> [Int] {
+        var stream = KeyStream(seed: digest)
+        return (0..<count).filter { other in
+            let place = min(device, other) * count + max(device, other)
+            return other != device && (chance == 1 || Double(stream.word(at: place)) < chance * 0x1p32)
+        }
+    }
+
+    /// The devices that help to open a sum. Those that may leave help only where fewer than four others do.
+    static func drawMembers(of sumID: String, from devices: [(id: String, leaves: Bool)]) -> [Int] {
+        let staying = devices.indices.filter { !devices[$0].leaves }
+        let lots = (staying.count >= 4 ? staying : Array(devices.indices)).map { place in
+            (place: place, lot: Crypto.sha256(.labelled("member \(sumID) \(devices[place].id)")).hex)
+        }
+        return lots.sorted { $0.lot < $1.lot }.prefix(20).map(\.place).sorted()
+    }
+}
+
+extension Plan: Decodable {
+    init(from decoder: any Decoder) throws {
+        let fields = try Fields(decoder)
+        try fields.checkVersion()
+        sumID = try fields.required("sum_id")
+        devices = try fields.required("devices") { (devices: [Device]) in
+            (3...2000).contains(devices.count) && Set(devices.map(\.id)).count == devices.count
+        }
+        members = try fields.required("members")
+        need = try fields.required("need")
+        atLeast = try fields.required("at_least", where: (3...2000).contains)
+        limit = try fields.optional("limit") { $0 > 0 }
+        pairChance = try fields.optional("pair_chance") ?? 1
+        leastPairs = try fields.optional("least_pairs") ?? 1
+    }
+}
+
+/// Single words of a seed's ChaCha20 stream (RFC 8439, nonce 0). Whole masks are made by chassis/masks.
+struct KeyStream {
+    private var start: [UInt32] = [0x6170_7865, 0x3320_646E, 0x7962_2D32, 0x6B20_6574]
+    private var block: [UInt32] = []
+
+    static func key(of seed: Data) -> Data { Crypto.sha256(.labelled("stream", seed)) }
+
+    init(seed: Data) {
+        start += Self.key(of: seed).withUnsafeBytes { key in
+            (0..<8).map { UInt32(littleEndian: key.loadUnaligned(fromByteOffset: 4 * $0, as: UInt32.self)) }
+        }
+        start += [0, 0, 0, 0]
+    }
+
+    mutating func word(at place: Int) -> UInt32 {
+        if block.isEmpty || start[12] != place / 16 {
+            start[12] = UInt32(place / 16)
+            block = start
+            for round in 0..<20 {
+                let slant = round % 2
+                for i in 0..<4 { quarterRound(i, 4 + (i + slant) % 4, 8 + (i + 2 * slant) % 4, 12 + (i + 3 * slant) % 4) }
+            }
+        }
+        return block[place % 16] &+ start[place % 16]
+    }
+
+    private mutating func quarterRound(_ a: Int, _ b: Int, _ c: Int, _ d: Int) {
+        mix(a, b, d, by: 16)
+        mix(c, d, b, by: 12)
+        mix(a, b, d, by: 8)
+        mix(c, d, b, by: 7)
+    }
+
+    private mutating func mix(_ sum: Int, _ added: Int, _ turned: Int, by bits: UInt32) {
+        block[sum] &+= block[added]
+        let value = block[turned] ^ block[sum]
+        block[turned] = value << bits | value >> (32 - bits)
+    }
+}

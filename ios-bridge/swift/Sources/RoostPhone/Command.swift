@@ -1,0 +1,146 @@
+import Foundation
+import Roost
+import RoostTraining
+
+private let usage = """
+    Usage: roost-phone [--state DIR] [--mount NAME=DIR]... [LINK]
+
+    Take part in a Roost as an app does. LINK is what `roost phone invite` prints; it is needed once.
+
+      --state DIR       Where the phone keeps its state. [default: roost-phone]
+      --mount NAME=DIR  A folder that programs may read, such as train=data/train.
+
+    It prints each phase. Lines of standard input play the person and the system:
+
+      sleep, start, leave
+      work SECONDS      As in the background: wake up, and sleep after so long without a task.
+      {"battery": 15}   What the sensors say from now on. At first: {"on_power": true}
+    """
+
+private struct Misuse: LocalizedError {
+    let errorDescription: String?
+}
+
+private actor Sensors {
+    private(set) var reading = Reading(isOnPower: true)
+
+    func set(_ new: Reading) { reading = new }
+}
+
+private struct Options {
+    var state = URL(fileURLWithPath: "roost-phone")
+    var mounts: [String: URL] = [:]
+    var invitation: Invitation?
+
+    init(_ arguments: [String]) throws {
+        var rest = arguments[...]
+        while let word = rest.popFirst() {
+            if word == "--state", let path = rest.popFirst() {
+                state = URL(fileURLWithPath: path)
+            } else if word == "--mount", let pair = rest.popFirst()?.split(separator: "=", maxSplits: 1), pair.count == 2 {
+                guard (try? FileManager.default.contentsOfDirectory(atPath: String(pair[1]))) != nil else {
+                    throw Misuse(errorDescription: "\(pair[1]) is no folder that can be read.")
+                }
+                mounts[String(pair[0])] = URL(fileURLWithPath: String(pair[1]))
+            } else if word.hasPrefix("-") || invitation != nil {
+                throw Misuse(errorDescription: "\(word) is not understood. See roost-phone --help.")
+            } else {
+                invitation = try Invitation(link: word)
+            }
+        }
+    }
+}
+
+/// A phone at a terminal.
+@main
+private enum Command {
+    static func main() async {
+        let arguments = Array(CommandLine.arguments.dropFirst())
+        if arguments.contains("--help") { return say(usage) }
+        do {
+            try await run(Options(arguments))
+        } catch {
+            complain(error)
+            exit(1)
+        }
+    }
+
+    static func run(_ options: Options) async throws {
+        let sensors = Sensors()
+        let phone = try Phone(directory: options.state, app: "roost-phone 0.2", programs: [.training], mounts: options.mounts) {
+            await sensors.reading
+        }
+        if let invitation = options.invitation { try await phone.pair(with: invitation) }
+        guard await phone.status.device != nil else {
+            throw Misuse(errorDescription: "This phone is not paired. Give it the link of `roost phone invite NAME`.")
+        }
+        await phone.start()
+        Task {
+            for await line in input() {
+                do { try await obey(line, phone, sensors) } catch { complain(error) }
+            }
+        }
+        var last = ""
+        for await status in await phone.statuses() {
+            let line = describe(status)
+            if line != last { say(line) }
+            last = line
+            if status.phase == .removed { throw Misuse(errorDescription: "This phone was revoked. It needs a new invitation.") }
+        }
+    }
+
+    static func obey(_ line: String, _ phone: Phone, _ sensors: Sensors) async throws {
+        if line == "start" {
+            await phone.start()
+        } else if line == "sleep" {
+            await phone.sleep()
+        } else if line == "quit" {
+            await phone.sleep()
+            exit(0)
+        } else if line == "leave" {
+            say(try await phone.leave() ? "left" : "left; Roost is out of reach, and lists this phone until it is revoked")
+            exit(0)
+        } else if line.hasPrefix("work "), let seconds = UInt16(line.dropFirst(5)) {
+            Task { await phone.work(untilIdleFor: .seconds(seconds)) }
+        } else if let reading = try? JSONDecoder().decode(Reading.self, from: Data(line.utf8)) {
+            await sensors.set(reading)
+            await phone.readSensors()
+        } else {
+            throw Misuse(errorDescription: "“\(line)” is not understood. See roost-phone --help.")
+        }
+    }
+
+    /// Lines of standard input, and `quit` for Ctrl-C and SIGTERM.
+    static func input() -> AsyncStream<String> {
+        AsyncStream { lines in
+            Thread.detachNewThread {
+                let sources = [SIGINT, SIGTERM].map { number in
+                    signal(number, SIG_IGN)
+                    let source = DispatchSource.makeSignalSource(signal: number)
+                    source.setEventHandler { lines.yield("quit") }
+                    source.resume()
+                    return source
+                }
+                while let line = readLine() { lines.yield(line) }
+                withExtendedLifetime(sources) { Thread.sleep(until: .distantFuture) }
+            }
+        }
+    }
+
+    static func describe(_ status: Phone.Status) -> String {
+        switch status.phase {
+        case .resting(let reason): "resting \(reason)"
+        case .failed(let reason): "failed \(status.taskID ?? "") \(reason)"
+        case .fetching, .working, .sending, .sent: "\(status.phase) \(status.taskID ?? "")"
+        default: "\(status.phase)"
+        }
+    }
+
+    static func say(_ line: String) {
+        FileHandle.standardOutput.write(Data("\(line)\n".utf8))
+    }
+
+    static func complain(_ error: any Error) {
+        FileHandle.standardError.write(Data("error: \(error.localizedDescription)\n".utf8))
+    }
+}

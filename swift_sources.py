@@ -1,0 +1,64 @@
+"""Write what brings the training guest into the Swift package: `python swift_sources.py [--check]`.
+
+The package compiles client-wasm/guest itself, and needs three things that follow from that folder:
+a file that includes each C file, names for its functions that no app has, and the module's digest.
+"""
+
+import argparse
+import re
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent
+GUEST = ROOT / "client-wasm" / "guest"
+RECORD = ROOT / "client-wasm" / "src" / "roost" / "client_wasm" / "fl-client.wasm.sha256"
+GENERATED = ROOT / "ios-bridge" / "swift" / "Sources" / "CRoostTraining" / "generated"
+
+HEAD = "/* Written by swift_sources.py. */\n"
+DEFINED = re.compile(r"^(?!static|typedef|enum|INLINE)\w[\w *]*?\b(\w+)\(", re.MULTILINE)
+
+
+def wanted() -> dict[str, str]:
+    """Return the text of each file by its name."""
+    sources = sorted(GUEST.glob("*.c"))
+    functions = {name for path in sources for name in DEFINED.findall(path.read_text())} - {"main"}
+    renamed = "".join(f"#define {name} roost_training_{name}\n" for name in sorted(functions))
+    digest = RECORD.read_text().split()[0]
+    files = {
+        "names.h": '#define ROOST_MAIN roost_training_main\n#include "../../CRoost/redirect.h"\n\n'
+        + renamed,
+        "digest.c": '#include "../include/CRoostTraining.h"\n\n'
+        f'const char *roost_training_digest(void) {{\n    return "{digest}";\n}}\n',
+    }
+    for path in sources:
+        # A target with a file called main.c would be taken for a program.
+        files[f"guest_{path.name}"] = (
+            f'#include "names.h"\n#include "../../../../../{path.relative_to(ROOT).as_posix()}"\n'
+        )
+    return {name: HEAD + text for name, text in files.items()}
+
+
+def stale() -> list[str]:
+    """Return the names of files that are missing, outdated, or of no use any more."""
+    present = {path.name: path.read_text() for path in GENERATED.glob("*.[ch]")}
+    return sorted({name for name, _ in present.items() ^ wanted().items()})
+
+
+def main() -> int:
+    """Write or compare the files; return the exit code."""
+    parser = argparse.ArgumentParser(description="Bring the training guest into the Swift package.")
+    parser.add_argument("--check", action="store_true", help="change nothing; fail if stale")
+    is_check, names, files = parser.parse_args().check, stale(), wanted()
+    if is_check and names:
+        sys.stderr.write(f"error: {', '.join(names)} are stale: run `python swift_sources.py`\n")
+        return 1
+    for name in names:
+        if name in files:
+            (GENERATED / name).write_text(files[name])
+        else:
+            (GENERATED / name).unlink()
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
