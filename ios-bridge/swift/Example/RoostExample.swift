@@ -1,0 +1,218 @@
+// An app that takes part in a Roost. It was never compiled for iOS: specs/swift.md says how to try it.
+#if canImport(SwiftUI) && canImport(VisionKit) && os(iOS)
+import Foundation
+import Roost
+import RoostTraining
+import SwiftUI
+import UIKit
+import Vision
+import VisionKit
+
+/// As in Info.plist.
+private let nightWork = "roost.work"
+
+@main
+struct RoostExample: App {
+    private let phone: Result<Phone, any Error>
+
+    init() {
+        // x.npy and y.npy were dragged into the project. An app of your own writes its data with Dataset.
+        let hasData = Bundle.main.url(forResource: "x", withExtension: "npy") != nil
+        let mounts: [String: URL] = hasData ? ["train": Bundle.main.bundleURL] : [:]
+        let phone = Result {
+            try Phone(directory: URL.applicationSupportDirectory, app: "Roost example 1", programs: [.training], mounts: mounts)
+        }
+        if case .success(let opened) = phone { opened.registerBackgroundWork(identifier: nightWork) }
+        self.phone = phone
+    }
+
+    var body: some Scene {
+        WindowGroup {
+            switch phone {
+            case .success(let opened): HomeView(phone: opened)
+            case .failure(let error): Text(error.localizedDescription).padding()
+            }
+        }
+    }
+}
+
+@MainActor
+struct HomeView: View {
+    let phone: Phone
+
+    @Environment(\.scenePhase) private var scenePhase
+    @AppStorage("isOn") private var isOn = false
+    @State private var status = Phone.Status()
+    @State private var invitation: Invitation?
+    @State private var link = ""
+    @State private var problem: String?
+    @State private var isScanning = false
+    @State private var isLeaving = false
+
+    var body: some View {
+        NavigationStack {
+            List {
+                Section { hero }.listRowBackground(Color.clear)
+                Section { controls }
+                leaves
+                if status.device != nil { membership }
+            }
+            .navigationTitle(status.device ?? "Roost")
+        }
+        .tint(Color.roost)
+        .task {
+            if scenePhase == .active { follow(.active) }
+            for await latest in await phone.statuses() { status = latest }
+        }
+        .onChange(of: scenePhase) { phase in follow(phase) }
+        .sheet(isPresented: $isScanning) { CodeScanner { text in read(text) } }
+    }
+
+    private var hero: some View {
+        VStack(spacing: 12) {
+            ZStack {
+                Circle().stroke(Color.gray.opacity(0.2), lineWidth: 8)
+                Circle().trim(from: 0, to: CGFloat(status.share))
+                    .stroke(Color.roost, style: StrokeStyle(lineWidth: 8, lineCap: .round))
+                    .rotationEffect(.degrees(-90))
+                Image(systemName: "bird.fill").font(.system(size: 48)).foregroundColor(Color.roost)
+            }
+            .frame(width: 140, height: 140)
+            .accessibilityHidden(true)
+            Text(words.headline).font(.title2.bold())
+            Text(words.detail).foregroundColor(.secondary)
+            if let problem { Text(problem).foregroundColor(.red) }
+        }
+        .multilineTextAlignment(.center)
+        .frame(maxWidth: .infinity)
+    }
+
+    private var words: (headline: String, detail: String) {
+        guard let invitation else { return status.words }
+        let host = invitation.address.host ?? "Roost"
+        return ("You are invited", "This iPhone can help \(host) to improve a shared model. Your data stays here.")
+    }
+
+    @ViewBuilder private var controls: some View {
+        if let invitation {
+            Button("Start") { attempt { try await accept(invitation) } }
+            Button("Not now") { self.invitation = nil }
+        } else if status.device == nil {
+            if DataScannerViewController.isSupported { Button("Scan the code") { isScanning = true } }
+            TextField("Invitation link", text: $link).keyboardType(.URL).textInputAutocapitalization(.never)
+            Button("Use invitation") { read(link) }
+        } else if isOn && status.phase != .replaced {
+            Button("Pause") { turn(on: false) }
+        } else {
+            Button("Start") { turn(on: true) }
+        }
+    }
+
+    private var leaves: some View {
+        Section("What leaves this iPhone") {
+            Text("What was learned: a model’s new numbers, how many examples there were, how well it went")
+            Text("Progress and error messages; the name of your data; battery, power, heat and local time; processors and memory")
+            Text("The person who invited you can read what leaves, except numbers for a private sum. Without HTTPS anybody in this network can.")
+            Text("What was learned can give away something about the data it was learned from: do not use data that must stay secret.")
+        }
+        .font(.subheadline)
+    }
+
+    @ViewBuilder private var membership: some View {
+        Section("History") {
+            if status.history.isEmpty { Text("Nothing yet. Each finished round appears here.").foregroundColor(.secondary) }
+            ForEach(status.history) { record in
+                VStack(alignment: .leading) {
+                    Text(record.taskID)
+                    Text(record.words).font(.subheadline).foregroundColor(.secondary)
+                }
+            }
+        }
+        Section {
+            Button("Leave", role: .destructive) { isLeaving = true }
+                .confirmationDialog("To come back you need a new invitation.", isPresented: $isLeaving, titleVisibility: .visible) {
+                    Button("Leave and delete", role: .destructive) { attempt { try await leave() } }
+                }
+        }
+    }
+
+    private func read(_ text: String) {
+        isScanning = false
+        attempt { invitation = try Invitation(link: text) }
+    }
+
+    private func accept(_ given: Invitation) async throws {
+        try await phone.pair(with: given)
+        invitation = nil
+        turn(on: true)
+    }
+
+    private func leave() async throws {
+        turn(on: false)
+        let wasHeard = try await phone.leave()
+        if !wasHeard { problem = "Roost is out of reach and was not told: it forgets this iPhone when it is revoked there." }
+    }
+
+    private func turn(on: Bool) {
+        isOn = on
+        if on {
+            Task { await phone.start() }
+            // The simulator has no background tasks, and neither has a phone without Background App Refresh.
+            do { try Phone.scheduleBackgroundWork(identifier: nightWork) } catch { problem = "It works only while the app is open." }
+        } else {
+            Task { await phone.sleep() }
+            Phone.cancelBackgroundWork(identifier: nightWork)
+        }
+    }
+
+    private func follow(_ phase: ScenePhase) {
+        if phase == .active && isOn { turn(on: true) }
+        if phase == .background { Task { await phone.sleepBeforeSuspension() } }
+    }
+
+    private func attempt(_ action: @escaping @MainActor () async throws -> Void) {
+        problem = nil
+        Task {
+            do { try await action() } catch { problem = error.localizedDescription }
+        }
+    }
+}
+
+/// The camera, until it sees a QR code.
+@MainActor
+struct CodeScanner: UIViewControllerRepresentable {
+    let onCode: @MainActor (String) -> Void
+
+    func makeCoordinator() -> Coordinator { Coordinator(onCode: onCode) }
+
+    func makeUIViewController(context: Context) -> DataScannerViewController {
+        let scanner = DataScannerViewController(recognizedDataTypes: [.barcode(symbologies: [.qr])], isHighlightingEnabled: true)
+        scanner.delegate = context.coordinator
+        return scanner
+    }
+
+    func updateUIViewController(_ scanner: DataScannerViewController, context: Context) {
+        try? scanner.startScanning()
+    }
+
+    @MainActor
+    final class Coordinator: NSObject, DataScannerViewControllerDelegate {
+        private let onCode: @MainActor (String) -> Void
+
+        init(onCode: @escaping @MainActor (String) -> Void) { self.onCode = onCode }
+
+        func dataScanner(_ scanner: DataScannerViewController, didAdd added: [RecognizedItem], allItems: [RecognizedItem]) {
+            if case .barcode(let code)? = added.first, let text = code.payloadStringValue { onCode(text) }
+        }
+    }
+}
+
+extension Color {
+    /// The accent of Roost's pages.
+    static let roost = Color(
+        uiColor: UIColor { @Sendable traits in
+            traits.userInterfaceStyle == .dark
+                ? UIColor(red: 0.24, green: 0.80, blue: 0.62, alpha: 1) : UIColor(red: 0.04, green: 0.45, blue: 0.35, alpha: 1)
+        })
+}
+#endif

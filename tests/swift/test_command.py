@@ -1,0 +1,250 @@
+"""The Swift package's command in a Roost that `roost up` started. `make swift` builds it."""
+
+import json
+import re
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from roost.cli.digits_data import deal_digits
+from roost.cli.state import StateDir
+from roost.tables import import_table
+
+import swift_build
+from tests.browser.webdriver import missing, running
+from tests.cli.conftest import GREETER, up, wasm
+from tests.ios_bridge.conftest import DEADLINE_S, Operator
+from tests.ports import free_port
+
+from .world import App, Roost
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.thorough,
+    pytest.mark.skipif(
+        not (swift_build.is_there() and swift_build.COMMAND.exists()),
+        reason="SKIPPED LOUDLY: the Swift package is not built; `make swift` builds and tests it",
+    ),
+]
+LINUX = ("proplet-1", "proplet-2")
+TABLE = "size,colour,kind,price\n" + "".join(
+    f"{n % 7}.5,{('GRÜN', 'ÉCRU', 'rot')[n % 3]},{('pear', 'apple')[n % 2]},{n * 1.37:.2f}\n"
+    for n in range(60)
+)
+
+
+@pytest.fixture(scope="module")
+def roost(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Roost]:
+    """Run a Roost with two proplets, which have digits; a third share is for a phone."""
+    folder = tmp_path_factory.mktemp("swift")
+    state, port, broker = StateDir.at(folder / "state"), free_port(), free_port()
+    deal_digits(state, list(LINUX), 0)
+    settings = {"HOST": "127.0.0.1", "PORT": str(port), "URL": f"http://127.0.0.1:{port}"}
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in settings.items():
+            patch.setenv(f"ROOST_PHONE_{name}", value)
+        with up(state, "--proplets", 2, "--port", broker, "--phones"):
+            made = Roost(state, Operator(f"mqtt://127.0.0.1:{broker}"), port)
+            made.run("model", "init", "--arch", "mlp", "--layers", "64,32,10")
+            yield made
+            made.operator.session.stop()
+
+
+@pytest.fixture
+def app(roost: Roost, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[App]:
+    """Return a phone that was just paired, with digits of its own."""
+    own = StateDir.at(tmp_path / "data")
+    deal_digits(own, ["a", "b", "c"], 1)
+    with roost.app(request.node.name[5:35], tmp_path, train=own.mount("a", "train")) as made:
+        yield made
+
+
+def report(roost: Roost, app: App, round_id: str, wanted: str) -> Any:
+    """Return the next report of the phone's task that has this text."""
+    topic = f"proplets/{app.device}/tasks/{round_id}:{app.device}/report"
+    return roost.operator.wait(topic, lambda said: wanted in json.dumps(said))
+
+
+def test_three_rounds(roost: Roost, app: App, tmp_path: Path) -> None:
+    """Beside proplets and a browser's phone; in between it sleeps, and is killed (PHONE-019)."""
+    if (lacking := missing("chromium")) is not None:
+        pytest.skip(f"SKIPPED LOUDLY: no chromium: {lacking}")
+    with running("chromium", tmp_path) as page:
+        page.open(roost.run("phone", "invite", "page")["link"])
+        page.await_phase("invited")
+        page.click("start")
+        page.await_phase("standby", "waiting")
+        page.click("data-demo")
+        page.run("const p = document.querySelector('[data-testid=power]'); p.checked || p.click()")
+        everyone = (*LINUX, "page", app.device)
+        roost.order("first", *everyone)
+        roost.finish("first")
+
+        app.command.tell("sleep")
+        roost.await_presence(app.device, "asleep")
+        roost.order("second", *everyone)
+        roost.operator.wait_bytes("fl/rounds/second/updates/page")
+        app.command.tell("start")
+        roost.finish("second")
+
+        app.command.expect("sent second")
+        app.command.kill()
+        roost.order("third", *everyone)
+        app.launch()
+        roost.finish("third")
+    app.command.expect("sent third")
+    history = json.loads((app.folder / "phone" / "history.json").read_text())
+    assert [each["taskID"].split(":")[0] for each in history] == ["third", "second", "first"]
+    assert all(each["byteCount"] > 4 * 64 * 32 for each in history)
+
+
+def test_the_same_bytes_as_webassembly(roost: Roost, tmp_path: Path) -> None:
+    """With a proplet's data and seed its update is that proplet's, for each kind of model."""
+    mounts = {"train": roost.state.mount(LINUX[0], "train")}
+    # The model's words are in lower case: the guest must know that of Ü and É.
+    for name, text in (("lower", TABLE.lower()), ("upper", TABLE)):
+        (tmp_path / f"{name}.csv").write_text(text)
+    for label in ("kind", "price"):
+        import_table(tmp_path / "lower.csv", roost.state.mount(LINUX[1], label), label)
+        mounts[label] = roost.state.mount(LINUX[0], label)
+        import_table(tmp_path / "upper.csv", mounts[label], label)
+        roost.run("model", "init", "--data", label, "--name", label, "--participants", LINUX[1])
+    roost.run("model", "init", "--arch", "mlp", "--layers", "64,2048,256,10", "--name", "large")
+    cases: list[tuple[str, str, dict[str, Any]]] = [
+        ("global_model", "F32", {"epochs": 20, "momentum": 0.9, "weight_decay": 1e-3, "lr": 0.02}),
+        ("global_model", "F16", {"proximal_mu": 0.1, "batch_size": 7}),
+        ("global_model", "I8", {}),
+        ("large", "F32", {}),
+        ("kind", "F32", {"dataset": "kind", "epochs": 30}),
+        ("price", "F32", {"dataset": "price", "epochs": 30, "lr": 0.01}),
+    ]
+    with roost.app("twin", tmp_path, **mounts):
+        for number, (model, kind, settings) in enumerate(cases):
+            name, given = f"same-{number}", json.dumps({**settings, "seed": number})
+            options = ("--model", model, "--update-type", kind, "--hyperparams", given)
+            roost.order(name, LINUX[0], "twin", options=options)
+            heard = roost.finish(name)
+            ours, theirs = (
+                heard[f"fl/rounds/{name}/updates/{who}"][0] for who in ("twin", LINUX[0])
+            )
+            if model == "large":  # it travels as a blob
+                ours, theirs = (re.findall(rb"[0-9a-f]{64}", each)[0] for each in (ours, theirs))
+            assert ours == theirs, cases[number]
+
+
+def test_a_private_sum(roost: Roost, app: App) -> None:
+    """It masks, signs and opens; of three devices all must (SUM-040, SUM-043, SUM-044, SUM-046)."""
+    roost.order("masked", *LINUX, app.device, options=("--update-type", "sum"))
+    heard = roost.finish("masked")
+    assert f"fl/rounds/masked/updates/{app.device}" not in heard
+    assert any(b'"shares"' in each for each in heard[f"ios/{app.device}/up/answer"])
+    assert not any(
+        re.search(b"progress|usage", each) for each in heard[f"ios/{app.device}/up/report"]
+    )
+
+
+def test_killed_while_it_hands_in(roost: Roost, app: App) -> None:
+    """The next launch hands in what is finished; it has no data to do it again (PHONE-019)."""
+    app.network.loses = b"PUT "
+    roost.order("killed", app.device)
+    app.command.expect("sending killed")
+    app.command.kill()
+    app.network.loses, app.mounts = None, {}
+    app.launch()
+    roost.finish("killed")
+
+
+def test_cut_off(roost: Roost, app: App) -> None:
+    """It notices a network that falls silent, comes back, and goes on (PHONE-010, PHONE-015)."""
+    app.network.loses = b""
+    app.command.expect("unreachable")
+    app.network.loses = b"GET /images"
+    roost.order("cut", app.device)
+    app.command.expect("fetching cut")
+    app.network.loses = None
+    app.network.cut()
+    roost.finish("cut")
+
+
+def test_it_stays_connected(roost: Roost, app: App) -> None:
+    """It answers the bridge's pings, and says its state every ten seconds (PHONE-011)."""
+    states = [roost.operator.wait(f"ios/{app.device}/up/state") for _ in range(9)]
+    assert len({each["connection_id"] for each in states}) == 1
+
+
+def test_it_rests(roost: Roost, app: App) -> None:
+    """A guest that would run for long is stopped by battery and sleep (PHONE-016, PHONE-019)."""
+    roost.order("long", app.device, options=("--hyperparams", '{"epochs": 100000, "lr": 0.001}'))
+    report(roost, app, "long", '"epoch"')
+    app.command.tell('{"battery": 15}')
+    report(roost, app, "long", '"paused": "low_battery"')
+    app.command.expect("resting low_battery")
+    app.command.tell('{"battery": 80}')
+    report(roost, app, "long", '"epoch"')
+    app.command.process.send_signal(signal.SIGTERM)
+    report(roost, app, "long", '"paused": "asleep"')
+    assert app.command.process.wait(DEADLINE_S) == 0
+    roost.run("round", "cancel", "long")
+
+
+def test_at_night(roost: Roost, app: App) -> None:
+    """Woken as by a background task, it does what the bridge held, and sleeps by itself."""
+    app.command.tell("sleep")
+    app.command.expect("asleep")
+    roost.order("night", app.device)
+    app.command.tell("work 10")
+    roost.finish("night")
+    app.command.expect("asleep")
+
+
+def test_another_program(roost: Roost, app: App, tmp_path: Path) -> None:
+    """What is not built in is refused by name."""
+    image = wasm(tmp_path, GREETER.replace("CODE", "0"))
+    roost.run("task", "run", image, "--on", app.device, "--detach")
+    said = roost.operator.wait(f"ios/{app.device}/up/report")
+    assert (said["status"], said["reason"]) == ("failed", "image_refused")
+    assert re.search(r"no code for .*\([0-9a-f]{64}\).*the training guest", said["message"])
+
+
+def test_replaced_and_revoked(roost: Roost, app: App, tmp_path: Path) -> None:
+    """The older of two connections stays away; a revoked phone forgets (PHONE-053, PHONE-055)."""
+    first = app.command
+    assert "Another phone uses" in app.launch().expect("error")
+    app.folder = Path(shutil.copytree(app.folder, tmp_path / "copy"))
+    app.launch().expect("waiting")
+    first.expect("replaced")
+    roost.run("phone", "revoke", app.device)
+    app.command.expect("removed")
+    assert list((app.folder / "phone").iterdir()) == []
+
+
+def test_leaving(roost: Roost, app: App) -> None:
+    """Nothing is left here or there, and its link is good no more (PHONE-051, PHONE-054)."""
+    link = app.command.process.args[-1]
+    app.command.tell("leave")
+    assert app.command.expect("left") == "left\n"
+    roost.operator.wait("phones/state", lambda said: app.device not in json.dumps(said))
+    assert app.command.process.wait(DEADLINE_S) == 0
+    assert list((app.folder / "phone").iterdir()) == []
+    assert "is not paired" in app.launch().expect("error")
+    assert "was used already" in app.launch(link).expect("error")
+    assert "out of reach" in app.launch(re.sub(r":\d+", f":{free_port()}", link)).expect("error")
+
+
+def test_the_c_reaches_nothing_of_the_app() -> None:
+    """It defines no name that an app may have, and ends, allocates and opens through CRoost."""
+    built = swift_build.COMMAND.parent
+    objects = [*built.glob("CRoostTraining.build/generated/*.o"), built / "CRoost.build/masks.c.o"]
+    listed = subprocess.check_output(swift_build.with_swift("nm", "-gj", *objects), text=True)
+    harmless = re.compile(
+        r"_?(roost_\w+|_\w+|mem\w+|str(?!dup|ndup|tok$)\w+|v?(f|s|sn)printf|atol|qsort|pread|setvbuf"
+        r"|f(error|getc|putc|puts|read|seek|tell|write)|rewind|bcmp"
+        r"|(sqrt|ceil|floor|fabs|fmax|fmin|frexp|ldexp|l?rint)f?|)"
+    )
+    names = {line for line in listed.splitlines() if not line.endswith(":")}
+    assert "roost_exit" in {name.lstrip("_") for name in names}
+    assert sorted(name for name in names if not harmless.fullmatch(name)) == []

@@ -1,0 +1,60 @@
+"""What can be known of the Swift package without Swift."""
+
+import re
+from pathlib import Path
+
+import pytest
+from roost.client_wasm import guest_digest
+
+import swift_sources
+from tests.architecture.task_side import ROOT, WORDS
+
+PACKAGE = ROOT / "ios-bridge" / "swift"
+MASKS = ROOT / "chassis" / "masks" / "masks.c"
+
+
+def text_of(folder: Path, pattern: str = "*.swift") -> str:
+    """Return all that some files say."""
+    return "".join(path.read_text() for path in sorted(folder.rglob(pattern)))
+
+
+def test_it_has_the_guest_of_today() -> None:
+    """Its files, their functions and the digest: run `python swift_sources.py`."""
+    assert swift_sources.stale() == []
+    assert guest_digest() in (swift_sources.GENERATED / "digest.c").read_text()
+
+
+def test_a_guest_that_changed_is_noticed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Another digest would make the app refuse each round, or take one for a guest it has not."""
+    (tmp_path / "record").write_text("0" * 64)
+    monkeypatch.setattr(swift_sources, "RECORD", tmp_path / "record")
+    assert swift_sources.stale() == ["digest.c"]
+
+
+def test_the_c_includes_only_what_is_redirected() -> None:
+    """A header that came after the macros of redirect.h would be changed by them."""
+    included = re.compile(r"^#include <(.+)>", re.MULTILINE)
+    known = set(included.findall((PACKAGE / "Sources" / "CRoost" / "redirect.h").read_text()))
+    used = set(included.findall(text_of(swift_sources.GUEST, "*.[ch]") + MASKS.read_text()))
+    assert used - known == set()
+
+
+def test_every_vector_file_is_run() -> None:
+    """As in Python and JavaScript (PHONE-002)."""
+    vectors, tests = ROOT / "specs" / "vectors", text_of(PACKAGE / "Tests")
+    for path in (*(vectors / "phone").iterdir(), vectors / "sums.json"):
+        assert f'vectors("{path.relative_to(vectors).as_posix()}")' in tests
+
+
+def test_the_phone_knows_no_learning() -> None:
+    """It is on the task side; RoostTraining brings the guest."""
+    for name in ("Roost", "CRoost"):
+        assert WORDS.findall(text_of(PACKAGE / "Sources" / name, "*.*")) == []
+
+
+def test_the_example_is_short_and_may_work_at_night() -> None:
+    """IOS ends an app that registers a background task which its Info.plist does not name."""
+    example = text_of(PACKAGE / "Example")
+    assert example.count("\n") < 300
+    (identifier,) = re.findall(r'let nightWork = "(.+)"', example)
+    assert f"<string>{identifier}</string>" in (PACKAGE / "Example" / "Info.plist").read_text()

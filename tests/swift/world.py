@@ -1,0 +1,176 @@
+"""The Swift command as a process, and a network between it and its bridge that can fail."""
+
+import json
+import queue
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from roost.cli.state import StateDir
+
+import swift_build
+from tests.ios_bridge.conftest import DEADLINE_S, Operator
+
+
+class Network:
+    """Carries connections to a port of this machine.
+
+    Attributes:
+        port: Where it listens.
+        loses: What begins with these bytes is lost, without a word; with b"" everything is.
+    """
+
+    def __init__(self, target: int) -> None:
+        self._target = target
+        self._listener = socket.create_server(("127.0.0.1", 0))
+        self._sockets: list[socket.socket] = []
+        self.port: int = self._listener.getsockname()[1]
+        self.loses: bytes | None = None
+        threading.Thread(target=self._accept, daemon=True).start()
+
+    def _accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                near = self._listener.accept()[0]
+                far = socket.create_connection(("127.0.0.1", self._target))
+                self._sockets += (near, far)
+                for ends in ((near, far), (far, near)):
+                    threading.Thread(target=self._carry, args=ends, daemon=True).start()
+
+    def _carry(self, source: socket.socket, sink: socket.socket) -> None:
+        is_lost = False
+        with suppress(OSError):
+            while data := source.recv(65_536):
+                is_lost = is_lost or (self.loses is not None and data.startswith(self.loses))
+                if not is_lost:
+                    sink.sendall(data)
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+    def cut(self) -> None:
+        """End all connections."""
+        while self._sockets:
+            with self._sockets.pop() as each, suppress(OSError):
+                each.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """End them, and take no more."""
+        with self._listener:
+            self._listener.shutdown(socket.SHUT_RDWR)
+        self.cut()
+
+
+class Command:
+    """A running `roost-phone`."""
+
+    def __init__(self, *words: object) -> None:
+        self.process = subprocess.Popen(
+            swift_build.with_swift(swift_build.COMMAND, *words), text=True, bufsize=1,
+            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+        )  # fmt: skip
+        self._lines: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def _read(self) -> None:
+        assert self.process.stdout is not None
+        for line in self.process.stdout:
+            print("roost-phone:", line, end="")
+            self._lines.put(line)
+        self._lines.put("")
+
+    def tell(self, line: str) -> None:
+        """Play the person, or the system."""
+        print(line, file=self.process.stdin)
+
+    def expect(self, begin: str) -> str:
+        """Return the next line that begins so."""
+        while not (line := self._lines.get(timeout=DEADLINE_S)).startswith(begin):
+            assert line, f"it ended with {self.process.wait()} before it said {begin!r}"
+        return line
+
+    def kill(self) -> None:
+        """End it as iOS does, without warning."""
+        with self.process:
+            self.process.kill()
+            self._reader.join(DEADLINE_S)
+
+
+@dataclass
+class Roost:
+    """A running `roost up --phones`."""
+
+    state: StateDir
+    operator: Operator
+    port: int
+
+    def run(self, *words: object) -> Any:
+        """Run a command, and return the last thing that it said."""
+        options = ("--json", "--state", self.state.root)
+        done = subprocess.run(
+            [sys.executable, "-m", "roost.cli", *map(str, words), *options],
+            capture_output=True, text=True, check=False, timeout=2 * DEADLINE_S,
+        )  # fmt: skip
+        assert done.returncode == 0, done.stdout + done.stderr
+        return json.loads(done.stdout.splitlines()[-1])
+
+    def order(self, round_id: str, *participants: str, options: tuple[object, ...] = ()) -> None:
+        """Start a round, and do not wait for it."""
+        who = ",".join(participants)
+        self.run("round", "start", "--id", round_id, "--participants", who, "--detach", *options)
+
+    def finish(self, round_id: str) -> dict[str, list[bytes]]:
+        """Return what was published until a round ended, which it must do with all updates."""
+        end = f"fl/rounds/{round_id}/complete"
+        heard = self.operator.hear_until(end)
+        outcome = json.loads(heard[end][0])
+        assert outcome["outcome"] == "completed", outcome
+        assert set(outcome["verdicts"].values()) == {"accepted"}, outcome
+        return heard
+
+    def await_presence(self, device: str, status: str) -> None:
+        """Wait until the bridge says this of a phone."""
+        self.operator.wait(f"proplets/{device}/presence", lambda said: said["status"] == status)
+
+    @contextmanager
+    def app(self, device: str, folder: Path, **mounts: Path) -> Iterator["App"]:
+        """Invite a phone, and run the command with the link until it waits for tasks."""
+        app = App(device, folder / device, Network(self.port), mounts)
+        link = self.run("phone", "invite", device)["link"]
+        try:
+            app.launch(link.replace(f":{self.port}/", f":{app.network.port}/")).expect("waiting")
+            yield app
+        finally:
+            for each in app.commands:
+                each.kill()
+            app.network.close()
+
+
+@dataclass
+class App:
+    """A phone with the Swift package."""
+
+    device: str
+    folder: Path
+    network: Network
+    mounts: dict[str, Path]
+    commands: list[Command] = field(default_factory=list)
+
+    @property
+    def command(self) -> Command:
+        """The one that was launched last."""
+        return self.commands[-1]
+
+    def launch(self, *words: object) -> Command:
+        """Run the command."""
+        mounts = [
+            each for name, path in self.mounts.items() for each in ("--mount", f"{name}={path}")
+        ]
+        self.commands.append(Command("--state", self.folder, *mounts, *words))
+        return self.command
