@@ -4,8 +4,8 @@ import time
 
 from roost.cli.errors import WaitedTooLong
 from roost.cli.output import Output
-from roost.cli.views import counted
 from roost.client.connection import Wire, read
+from roost.client.words import counted
 from roost.protocol.task import topics
 from roost.protocol.task.orders import DrainProplet
 from roost.protocol.task.presence import Presence, PresenceStatus

@@ -3,9 +3,10 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
-from roost.cli.views import Row, away_text, image_text, proplet_rows, round_rows, task_rows
+from roost.cli.views import Row, away_text, proplet_rows, rest_text, round_rows, task_rows
 from roost.client.read_model import SOURCES, Kind, Site, topic_of
 from roost.client.table import harmless, table
+from roost.client.words import image_text
 from roost.protocol.round.messages import RoundState
 from roost.protocol.round.topics import ROUND_STATE
 from roost.protocol.task.presence import PresenceStatus, Telemetry
@@ -84,7 +85,7 @@ def _device(row: Row) -> Row:
         "tasks": row["running"],
         "free MB": row["memory_free_mb"],
         "battery": None if row["battery"] is None else f"{row['battery']:.0f} %",
-        "about": row["trouble"] or away_text(row) or row["labels"],
+        "about": row["trouble"] or away_text(row) or rest_text(row) or row["labels"],
     }
 
 

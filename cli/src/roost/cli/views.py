@@ -10,6 +10,8 @@ from roost.cli.tasks.text import reported, update_news
 from roost.client.lines import Name, natural
 from roost.client.moments import unix_seconds
 from roost.client.read_model import Kind, Site
+from roost.client.waits import Wait
+from roost.client.words import image_text
 from roost.protocol.task.health import Health
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -18,8 +20,6 @@ from roost.wire.ids import DERIVED_SEPARATOR
 Row = dict[str, object]
 #: The time in an id that `fresh_id` made.
 _MADE_AT = re.compile(r"(?<=-)[0-9]{4}-[0-9]{6}(?=-)")
-#: A SHA-256 as images' names have it; people tell images apart by its first digits.
-_DIGEST = re.compile(r"([0-9a-f]{8})[0-9a-f]{56}")
 
 #: What rows of rounds have, and how the wire calls it.
 _OF_ROUNDS = {
@@ -57,8 +57,21 @@ def tell_if_cut(call: Call, rows: Sized) -> None:
 
 def proplet_rows(site: Site) -> list[Row]:
     """One row a proplet: pi-10 comes after pi-9."""
-    found = map(site.proplet, site.names(Kind.PROPLET))
-    return [{"proplet": fields.pop("name"), **fields} for fields in found]
+    lines, found = site.lines(Kind.PROPLET), map(site.proplet, site.names(Kind.PROPLET))
+    return [
+        {"proplet": (name := fields.pop("name")), **fields, "waits": _words(lines[name].waits)}
+        for fields in found
+    ]
+
+
+def _words(waits: Wait | None) -> str | None:
+    return None if waits is None else waits.text
+
+
+def rest_text(row: Row) -> str | None:
+    """Why a device that is online begins nothing, unless its row says so anyway."""
+    is_told = row["status"] != PresenceStatus.ONLINE or row["drain"] or row["trouble"]
+    return None if is_told or row["waits"] is None else str(row["waits"])
 
 
 def away_text(row: Row) -> str | None:
@@ -135,16 +148,6 @@ def local_time(moment: str) -> str:
     return f"{datetime.fromisoformat(moment).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
-def counted(number: int, what: str) -> str:
-    """So many things, such as `1 day`."""
-    return f"{number} {what}{'' if number == 1 else 's'}"
-
-
-def image_text(images: str) -> str:
-    """Images for people, with short digests."""
-    return _DIGEST.sub(r"\1…", images)
-
-
 def for_people(rows: Iterable[Row]) -> list[Row]:
     """Return rows as a table shows them: short digests, which nobody copies, and local time.
 
@@ -196,6 +199,10 @@ def task_rows(site: Site, now: float, names: Iterable[str] | None = None) -> lis
             return state.proplet
         return f"{up.get(state.task_id, state.tally.succeeded)} of {state.tally.proplets}"
 
+    def held_up(state: TaskState) -> str | None:
+        waits = None if state.state.final else site.holds_up(state)
+        return None if waits is None else f"{state.proplet} {waits.text}"
+
     return [
         {
             "task": state.task_id,
@@ -209,6 +216,7 @@ def task_rows(site: Site, now: float, names: Iterable[str] | None = None) -> lis
             "away": state.proplet in away and state.state in _AT_DEVICE,
             "reason": state.reason,
             "message": state.message
+            or held_up(state)
             or ill.get(state.task_id)
             or update_news(state)
             or (None if state.state.final else reported(state) or None),

@@ -9,8 +9,8 @@ from roost.cli.credentials import hand_out
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call, broker_folder, broker_hosts, local
 from roost.cli.planning import Wishes, plan_site
-from roost.cli.views import counted
 from roost.cli.workloads import find_workloads
+from roost.client.words import counted
 from roost.site import nearby
 from roost.site.files import locked
 from roost.site.folder import BrokerFolder

@@ -14,7 +14,7 @@ from roost.cli.tasks.follow import follow_to_end, task_text
 from roost.cli.tasks.places import known_devices, left_out, nowhere
 from roost.cli.tasks.request import AFTER, read_request, tell_unread
 from roost.cli.tasks.sums import as_owners_want, demand_enough
-from roost.cli.views import Row, for_people, image_text
+from roost.cli.views import Row, for_people
 from roost.client.orders import decode_order
 from roost.client.schedules import (
     pause_schedule,
@@ -24,6 +24,7 @@ from roost.client.schedules import (
     set_schedule,
 )
 from roost.client.tasks import run_schedule
+from roost.client.words import image_text
 from roost.protocol.task.schedule import MissedRule, ScheduleState, SetSchedule
 
 _ZONES = "zoneinfo/"

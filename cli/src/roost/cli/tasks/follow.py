@@ -6,12 +6,13 @@ from roost.cli import success
 from roost.cli.follow import task_end
 from roost.cli.options import Call
 from roost.cli.tasks.text import reported, update_text
-from roost.cli.views import image_text, local_time
+from roost.cli.views import local_time
 from roost.client.connection import Wire
 from roost.client.follow import group_changes, printed_by, subscribe_group, subscribe_task
 from roost.client.retained import task_states
 from roost.client.table import LONGEST
 from roost.client.tasks import kept_state, update_changes
+from roost.client.words import image_text
 from roost.protocol.task.complaint import complaint
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskState, TaskStatus

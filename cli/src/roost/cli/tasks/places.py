@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Sequence
 
 from roost.cli.errors import UsageProblem
-from roost.cli.views import image_text
 from roost.client.connection import Wire, all_kept
 from roost.client.retained import proplets, takes
 from roost.client.things import Proplet
+from roost.client.words import image_text
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
