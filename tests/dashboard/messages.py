@@ -1,10 +1,18 @@
 """Retained messages of a small Roost, as they arrive."""
 
+from collections.abc import Mapping, Sequence
+from typing import Any
+
 from roost.chassis.received import Received
 from roost.protocol.round import topics as learning
 from roost.protocol.round.messages import (
+    CurvePoint,
+    ExperimentCurve,
     ExperimentState,
     ExperimentStatus,
+    ModelIndex,
+    ModelLine,
+    ModelVersion,
     RoundComplete,
     RoundState,
     RoundStatus,
@@ -12,9 +20,11 @@ from roost.protocol.round.messages import (
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.schedule import MissedRule, ScheduleState
-from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.state import Launch, TaskState, TaskStatus
 from roost.wire.message import Message
 from roost.wire.topic import Topic
+
+from tests.versions import version
 
 BASE = "fl/models/global_model_v1"
 
@@ -49,12 +59,19 @@ def task(name: str, status: str = "running", **more: object) -> Received:
     return told(tasks.STATE, state, task_id=name)
 
 
+def launched(round_id: str, who: str, status: str | None = "running", **more: object) -> Received:
+    """How the task of a device stands in a round; None: it is forgotten."""
+    name = f"{round_id}:{who}"
+    if status is None:
+        return told(tasks.STATE, None, task_id=name)
+    launch = Launch(topic=learning.ROUND_START.template, sha256="a" * 64, key=round_id)
+    return task(name, status, proplet=who, launch=launch, **more)
+
+
 def running(name: str, updates: int = 0, **more: object) -> Received:
     """A round that is open."""
-    state = RoundState(
-        round_id=name, model_uri=BASE, k_of_n=2, participants=3, updates=updates,
-        **{"state": RoundStatus.OPEN, **more},  # type: ignore[arg-type]
-    )  # fmt: skip
+    usual = {"state": RoundStatus.OPEN, "model_uri": BASE, "k_of_n": 2, "participants": 3}
+    state = RoundState(round_id=name, updates=updates, **{**usual, **more})  # type: ignore[arg-type]
     return told(learning.ROUND_STATE, state, round_id=name)
 
 
@@ -68,12 +85,55 @@ def ended(name: str, outcome: str = "completed", **more: object) -> Received:
     return told(learning.ROUND_COMPLETE, said, round_id=name)
 
 
-def experiment(name: str, status: str = "running", done: int = 0) -> Received:
+def experiment(name: str, status: str = "running", done: int = 0, **more: Any) -> Received:
     """How far an experiment is."""
     state = ExperimentState(
-        experiment_id=name, state=ExperimentStatus(status), rounds=10, rounds_completed=done
+        experiment_id=name,
+        state=ExperimentStatus(status),
+        rounds_completed=done,
+        **{"rounds": 10, **more},
     )
     return told(learning.EXPERIMENT_STATE, state, experiment_id=name)
+
+
+def model(number: int) -> str:
+    """The topic of a version of the model `m`."""
+    return f"fl/models/m_v{number}"
+
+
+def listing(*versions: ModelVersion) -> Received:
+    """An index with these versions of `m`."""
+    line = ModelLine(latest=versions[-1].version, versions=versions)
+    return told(learning.MODEL_INDEX, ModelIndex(models={"m": line}))
+
+
+def index(*numbers: int) -> Received:
+    """An index with the versions of these numbers, of which it says nothing else."""
+    return listing(*map(version, numbers))
+
+
+def learned(
+    name: str,
+    measured: Sequence[Mapping[str, float]],
+    status: str = "running",
+    tests: Sequence[Mapping[str, float]] = (),
+    **more: Any,
+) -> list[Received]:
+    """State and curve of an experiment from version 0, whose rounds measured their bases so."""
+    points = [
+        CurvePoint(
+            round=n + 1, outcome=RoundStatus.COMPLETED, base_model=model(n),
+            model_topic=model(n + 1), base_evaluation=dict(numbers), metrics={"accuracy": 0.5},
+            updates=2, duration_s=1.5, traffic=40_000, test=dict(tests[n]) if tests else {},
+        )
+        for n, numbers in enumerate(measured)
+    ]  # fmt: skip
+    found = [experiment(name, status, len(points), **{"rounds": len(points), **more})]
+    for n, first in enumerate(range(0, len(points), learning.CURVE_PART)):
+        part = tuple(points[first : first + learning.CURVE_PART])
+        curve = ExperimentCurve(experiment_id=name, points=part)
+        found.append(told(learning.EXPERIMENT_CURVE, curve, experiment_id=name, n=str(n)))
+    return found
 
 
 def schedule(name: str, *, paused: bool = False, **more: object) -> Received:

@@ -1,9 +1,9 @@
 """Whether a model still improves, as far as the samples that measure it can show.
 
 An accuracy `p` on `n` samples is uncertain by its standard error, the root of `p (1 - p) / n`: 2.3
-points for 92 % on 142 samples. The trend changes only by a difference of twice that, or when for
-long there was no gain of even one standard error. It follows from the numbers alone, so it is the
-same for every reader, and after every restart.
+points for 92 % on 142 samples. The trend changes only when two versions in a row differ by nearly
+three of these, or when for long there was no gain of even one. It follows from the numbers alone,
+so it is the same for every reader, and after every restart.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,16 +15,16 @@ from roost.client.words import counted, percent
 Tone = Literal["early", "better", "same", "worse"]
 Numbers = Mapping[str, float]
 
-_SURE: Final = 2.0
-"""Standard errors that chance seldom explains."""
+SURE: Final = 2 * sqrt(2)
+"""Standard errors between two versions that chance seldom explains: both are uncertain."""
 _ASSUMED: Final = 100
 """Samples, where nobody says how many there were."""
 _LEAST_ACCURACY, _LEAST_LOSS = 0.002, 0.01
 """However many samples there are, training itself trembles: by so much, and by such a share."""
 _PATIENCE, _SLOWER = 5, 3
 """Gains come ever more slowly: so many versions are waited for, and a third of those before."""
-_FALLS: Final = 2
-"""So many versions in a row make it worse: one may be an accident."""
+_IN_A_ROW: Final = 2
+"""So many versions in a row make a turn: one may be an accident."""
 
 
 class Trend(NamedTuple):
@@ -50,22 +50,29 @@ def gain(before: Numbers, after: Numbers, measure: str) -> float:
     was, now = before[measure], after[measure]
     if measure == "loss":  # the mean of n squared errors is uncertain by the root of 2 / n of it
         return (was - now) / (abs(was) * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
-    share = (min(1.0, max(0.0, was)) * samples + 1) / (samples + 2)  # never quite certain
+    share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (
+        samples + 2
+    )  # never quite certain
     return (now - was) / max(_LEAST_ACCURACY, sqrt(share * (1 - share) / samples))
 
 
 def trend(measured: Sequence[Numbers], measure: str) -> Trend:
     """Return where a model is going after these versions, each of which has that measure."""
     tone: Tone = "early"
-    since = falls = 0
+    since, total, count, apart = 0, 0.0, 0, 0
     for place, numbers in enumerate(measured):
-        gained = gain(measured[since], numbers, measure)
-        falls = falls + 1 if gained <= -_SURE else 0
-        if gained >= (1 if tone == "better" else _SURE):
-            tone, since = "better", place
-        elif falls >= _FALLS:
-            tone, since, falls = "worse", place, 0
-        elif place - since >= _PATIENCE + (since + 1) / _SLOWER:
+        # One version may have been lucky: a turn is judged against the mean of all since.
+        level = {**measured[since], measure: total / count} if count else numbers
+        gained = gain(level, numbers, measure)
+        way = 0 if abs(gained) < SURE else 1 if gained > 0 else -1
+        apart = apart + way if apart * way > 0 else way
+        goes_on = tone == "better" and gain(measured[since], numbers, measure) >= 1
+        if goes_on or abs(apart) >= _IN_A_ROW:
+            tone = "better" if goes_on or apart > 0 else "worse"
+            since, total, count, apart = place, numbers[measure], 1, 0
+        elif not apart:
+            total, count = total + numbers[measure], count + 1
+        if place - since >= _PATIENCE + (since + 1) / _SLOWER:
             tone = "same"
     return Trend(tone, since)
 

@@ -1,16 +1,18 @@
 """What stays on a device, what leaves it, and who can read that; in the words of a phone's page."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, Final
 
 from roost.client.lines import Line
-from roost.client.read_model import Site
+from roost.client.read_model import Kind, Site
 from roost.client.words import counted, size
 from roost.dashboard.core.items import Leaves
 from roost.protocol.phone.messages import BridgeCard
 from roost.protocol.phone.topics import CARD
-from roost.protocol.round.messages import UpdateType
+from roost.protocol.round.messages import ExperimentState, UpdateType
 from roost.protocol.task.presence import Presence
+from roost.wire.ids import derive
 from roost.wire.names import some
 
 _NAMED: Final = 5
@@ -36,16 +38,19 @@ _GIVES_AWAY: Final = "What was learned can give away something about the data it
 _MODEL_TELLS: Final = "The model can still give away something about the data of all devices."
 
 
-def of_experiment(order: Mapping[str, Any] | None) -> Leaves | None:
+def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     """Return what leaves each participant of an experiment; None: its order is not known."""
+    order: Mapping[str, Any] | None = state.order
     if order is None:
         return None
     data = (order.get("hyperparams") or {}).get("dataset", "train")
     stays = (f"Each row of its data “{data}”",)
     if order.get("update_type") != UpdateType.SUM:
-        leaves = (_learned(""), _PROGRESS)
+        last = site.parts(Kind.TASK, derive(state.experiment_id, f"{state.rounds_completed:04d}"))
+        most = _most_bytes(site, sorted(last))
+        leaves = (_learned(f" ({size(most)} a round)" if most else ""), _TABLE, _PROGRESS)
         return Leaves(stays=stays, leaves=leaves, readers=_PLAIN, caution=_GIVES_AWAY)
-    leaves = (_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TOOK_PART)
+    leaves = (_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TABLE, _TOOK_PART)
     return Leaves(stays=stays, leaves=leaves, readers=f"{_SUMMED} {_ALSO}", caution=_MODEL_TELLS)
 
 
@@ -92,9 +97,14 @@ def _so_far(site: Site, rounds: Sequence[Line]) -> str:
     """Say how often numbers left that can be read, and how many bytes the most were of late."""
     if not rounds:
         return " (none so far)"
-    usages = (site.task(each.id).usage for each in rounds[:_NAMED])
-    most = max((each.out_bytes or 0 for each in usages if each is not None), default=0)
+    most = _most_bytes(site, (each.id for each in rounds))
     return f" (in {counted(len(rounds), 'round')}{f', lately {size(most)} each' if most else ''})"
+
+
+def _most_bytes(site: Site, task_ids: Iterable[str]) -> int:
+    """Return the largest output of the first few tasks; 0: none tells."""
+    usages = (site.task(each).usage for each in islice(task_ids, _NAMED))
+    return max((each.out_bytes or 0 for each in usages if each is not None), default=0)
 
 
 def _least(site: Site, presence: Presence, summed: Sequence[Line]) -> int:

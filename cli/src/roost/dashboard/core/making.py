@@ -97,7 +97,7 @@ def _experiment(site: Site, line: Line) -> Fields:
         **results.figures(site, state),
         "settings": settings(site, line.id),
         "differs": differs(site, line.id),
-        "leaves": leaving.of_experiment(state.order),
+        "leaves": leaving.of_experiment(site, state),
     }
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from roost.client.read_model import Site, topic_of
-from roost.client.trend import figure, gain, measure_of, said, samples_of, trend
+from roost.client.trend import SURE, figure, gain, measure_of, said, samples_of, trend
 from roost.client.words import about, counted, percent
 from roost.dashboard.core.items import BestVersion, Verdict
 from roost.dashboard.core.steps import Numbers, Step, model_of, of_experiment
@@ -28,7 +28,6 @@ _UNMEASURED: Final = (
     "No device held samples out, so nobody knows how good it is on new data. Unless told "
     "otherwise, a device holds out a tenth of its rows if it has 200 or more."
 )
-_WORSE: Final = -2.0
 
 
 def figures(site: Site, state: ExperimentState) -> dict[str, Any]:
@@ -114,7 +113,7 @@ def result(site: Site, steps: Sequence[Step], thing: str) -> Verdict:
     assert measure is not None
     is_whole = first.result is not None and first.number == 1 and not best.test
     before = first.result.measured if first.result is not None and is_whole else {}
-    has_fallen = measure in before and gain(before, numbers, measure) <= _WORSE
+    has_fallen = measure in before and gain(before, numbers, measure) <= -SURE
     began = f", from {figure(before, measure)}" if measure in before else ""
     return Verdict(
         tone="worse" if has_fallen else "done",

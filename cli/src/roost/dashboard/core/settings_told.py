@@ -19,6 +19,8 @@ _LABELS: Final = {
     "hyperparams.epochs": "Passes over the data",
     "hyperparams.batch_size": "Batch size",
     "hyperparams.dataset": "Data",
+    "hyperparams.holdout": "Share held out",
+    "hyperparams.dp_sgd": "Differential privacy",
     "participants": "Devices",
     "participants_per_round": "Devices in each round",
     "k_of_n": "Updates needed",
@@ -33,46 +35,51 @@ _LABELS: Final = {
     "until.seconds": "Ends after seconds",
     "until.megabytes": "Ends after MB",
 }
-"""In the order in which they are shown; the others follow under the names that orders have."""
+"""In the order in which they are shown; the others follow, called as in orders."""
 _PLACES: Final = {name: place for place, name in enumerate(_LABELS)}
 _GROUPS: Final = ("hyperparams", "strategy_settings", "until")
 _UNTOLD: Final = ("v", "rounds")
-_UNSET: Final = "default"
+_UNSET: Final = "not set"
+_PROGRAM: Final = _LABELS["task_wasm_image"]
+_USUAL_DATA: Final = ("hyperparams.dataset", "train")
 _NAMED, _LONGEST, _REMEMBERED = 3, 120, 4096
 
 _usual: Final[WeakKeyDictionary[Site, tuple[int, Mapping[str, str | None]]]] = WeakKeyDictionary()
 """Of a site, as of which change: lists would count it anew for each row."""
 
 
-def settings(site: Site, experiment_id: str) -> Mapping[str, str]:
-    """Return what an experiment's order set, by label; what has its default is left out."""
-    return _settings(site.kept[topic_of(EXPERIMENT_STATE, experiment_id)].payload)
+def settings(site: Site, experiment_id: str) -> dict[str, str]:
+    """Return what an experiment's order set, by label; what has its default is left out.
+
+    So is the digest of the program that most experiments run: it tells nobody anything.
+    """
+    found = dict(_ordered(site, experiment_id))
+    program = found.get(_PROGRAM, "")
+    if program.startswith("blob:") and program == _usual_of(site)[_PROGRAM]:
+        del found[_PROGRAM]
+    return found
 
 
 def differs(site: Site, experiment_id: str) -> dict[str, str]:
     """Return the settings in which an experiment is not as more than half of all are."""
-    own = settings(site, experiment_id)
+    own = _ordered(site, experiment_id)
     if not own:  # its order was too long to be told
         return {}
     usual = _usual_of(site)
-    told = {label: own.get(label, _UNSET) for label in (*own, *usual)}
-    return {
-        label: text
-        for label, text in told.items()
-        if text != usual[label] and (label in own or usual[label] is not None or _are_few(site))
-    }
+    lacks = (label for label, text in usual.items() if text not in (None, _UNSET))
+    told = {label: own.get(label, _UNSET) for label in (*own, *lacks)}
+    return {label: text for label, text in told.items() if text != usual[label]}
 
 
-def _are_few(site: Site) -> bool:
-    """Tell whether it says something of an experiment that it did not set what another one did."""
-    return len(site.lines(Kind.EXPERIMENT)) <= _NAMED
+def _ordered(site: Site, experiment_id: str) -> Mapping[str, str]:
+    return _settings(site.kept[topic_of(EXPERIMENT_STATE, experiment_id)].payload)
 
 
 def _usual_of(site: Site) -> Mapping[str, str | None]:
     """Return by label what more than half of the experiments have; None: they do not agree."""
     known = _usual.get(site)
     if known is None or known[0] != site.changes[Kind.EXPERIMENT]:
-        orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := settings(site, each))]
+        orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := _ordered(site, each))]
         counts: dict[str, Counter[str]] = {}
         for order in orders:
             for label, text in order.items():
@@ -90,18 +97,23 @@ def _usual_of(site: Site) -> Mapping[str, str | None]:
 def _settings(state: bytes) -> Mapping[str, str]:
     order = ExperimentState.model_validate_json(state).order or {}
     found = sorted(_flat(order), key=lambda each: (_PLACES.get(each[0], len(_PLACES)), each[0]))
-    return {_LABELS.get(name, name.removeprefix("hyperparams.")): text for name, text in found}
+    labelled: dict[str, str] = {}
+    for name, value in found:
+        label = _LABELS.get(name) or name.rpartition(".")[2].replace("_", " ").capitalize()
+        labelled[name if label in labelled else label] = _in_words(name, value, order)
+    return labelled
 
 
-def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, value in order.items():
         field = ExperimentStart.model_fields.get(name)
         if name in _UNTOLD or value is None or (field is not None and value == field.default):
             continue
         if name in _GROUPS and isinstance(value, dict):
-            yield from ((f"{name}.{k}", _text(v)) for k, v in value.items() if v is not None)
+            inner = ((f"{name}.{k}", v) for k, v in value.items() if v is not None)
+            yield from (each for each in inner if each != _USUAL_DATA)
         else:
-            yield name, _in_words(name, value, order)
+            yield name, value
 
 
 def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
@@ -112,13 +124,15 @@ def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
         return "all" if value == invited else _text(value)
     if name == "model_uri":
         return " v".join(value.removeprefix("fl/models/").rsplit("_v", 1))
-    if name == "task_wasm_image":
-        return _text(image_text(value))
+    if name == "until.accuracy":
+        return f"{value * 100:.6g}%"
+    if name == "hyperparams.dp_sgd" and isinstance(value, dict) and "epsilon" in value:
+        return f"epsilon {_text(value['epsilon'])}"
     return "a private sum" if (name, value) == ("update_type", "sum") else _text(value)
 
 
 def _text(value: object) -> str:
     if isinstance(value, float):
         return f"{value:.12g}"
-    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    text = image_text(value) if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
     return text if len(text) <= _LONGEST else f"{text[: _LONGEST - 1]}…"

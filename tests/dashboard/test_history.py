@@ -1,0 +1,157 @@
+"""What is told at the address of one version, and of one device."""
+
+from roost.protocol.phone.messages import BridgeCard, BridgeStatus
+from roost.protocol.phone.topics import CARD
+from roost.protocol.round.topics import MODEL_INDEX
+from roost.protocol.task.report import Usage
+from roost.protocol.task.request import PrivateSum, TaskOutput
+from roost.protocol.task.state import Durations
+from roost.protocol.task.topics import PRESENCE
+
+from tests.versions import version
+
+from .conftest import Desk
+from .messages import (
+    ended,
+    experiment,
+    launched,
+    learned,
+    listing,
+    model,
+    presence,
+    task,
+    telemetry,
+    told,
+)
+
+PLAIN = {"outputs": (TaskOutput(file="update", topic="u"),), "usage": Usage(out_bytes=10_112)}
+MASKED = {"outputs": (TaskOutput(file="total", topic="t", sum=PrivateSum(at_least=5)),)}
+
+
+def test_who_made_a_version_and_what_it_descends_from(desk: Desk) -> None:
+    """Also through versions that are no longer kept."""
+    good = {"accuracy": 0.93, "num_samples": 142}
+    kept = (
+        version(0, "first"),
+        version(3, "e:0003", parent=2),
+        version(5, "rollback:x", parent=3),
+        version(6, "alone", parent=5),
+        version(7, "f:0001", parent=6, evaluation=good),
+        version(9, "lost", parent=8),
+    )
+    verdicts = {"pi-10": "accepted", "pi-9": "accepted", "late": "missing"}
+    made = {"base_model": model(6), "model_topic": model(7), "updates": 2, "samples": 1295}
+    desk.tell(*learned("e", [{}] * 4), listing(*kept), ended("f:0001", verdicts=verdicts, **made))
+    found = desk.get("models/m/versions/7/about")
+    assert found["made"] == "Round 1 of f made it of what 2 devices learned from 1,295 samples."
+    assert found["quality"] == "93.0% right on 142 samples that no device trains on"
+    assert (found["devices"], found["is_best"]) == (["pi-9", "pi-10"], True)
+    assert [each["text"] for each in found["ancestors"]] == [
+        "version 6, by the round alone",
+        "version 5, a return to version 3",
+        "versions 1 to 3, by the experiment e",
+        "version 0, the first one",
+    ]
+    others = {n: desk.get(f"models/m/versions/{n}/about") for n in (0, 5, 9)}
+    assert [each["made"][:24] for each in others.values()] == [
+        "It was published as it i",
+        "It is version 3 again: s",
+        "Round lost made it.",
+    ]
+    assert others[9]["ancestors"][0]["text"] == "version 8, which is forgotten"
+    desk.tell(told(MODEL_INDEX, None))
+    assert desk.call("GET", "/api/v1/models/m/versions/7/about").status_code == 404
+
+
+def test_the_rounds_of_a_device(desk: Desk) -> None:
+    """What came of each, the newest first."""
+    desk.tell(presence("p"), task("other", "succeeded", proplet="p"), launched("now", "p"))
+    assert desk.get("proplets/p/history")["summary"].startswith("No round has invited it")
+    for name, status, verdict, reason in (
+        ("r1", "cancelled", "missing: it still trained", None),
+        ("r2", "succeeded", "wrong_shape", None),
+        ("r3", "failed", "exit_code", "exit_code"),
+        ("r4", "failed", "data_refused", "data_refused"),
+        ("r5", "succeeded", "accepted", None),
+    ):
+        desk.time += 1
+        spent = Durations(dispatched_s=0.2, running_s=1.034)
+        desk.tell(launched(name, "p", status, reason=reason, durations=spent))
+        desk.tell(ended(name, verdicts={"p": verdict}))
+    found = desk.get("proplets/p/history")
+    assert [each["text"] for each in found["rounds"]] == [
+        "took part",
+        "refuses its data to this task",
+        "failed: exit_code",
+        "was refused: wrong_shape",
+        "was not done when the round closed",
+    ]
+    assert found["summary"] == (
+        "Took part in 1 of the last 5 rounds that invited it; usually done after 1.2 s."
+    )
+
+
+def test_what_happened_to_a_device_is_kept_for_a_while(desk: Desk) -> None:
+    """Until it is forgotten itself."""
+    desk.tell(presence("p"))
+    for step in range(500):
+        desk.time += 10
+        desk.tell(telemetry("p", load=float(step)))
+    desk.tell(presence("p", "offline"))
+    found = desk.get("proplets/p/history")
+    assert found["events"] == [
+        {"at": 6000.0, "text": "is offline"},
+        {"at": 1000.0, "text": "is ready for work"},
+    ]
+    assert (len(found["load"]), found["load"][-1]) == (60, [5990.0, 498.0])
+    desk.tell(told(PRESENCE, None, proplet_id="p"))
+    assert desk.call("GET", "/api/v1/proplets/p/history").status_code == 404
+
+
+def test_what_leaves_a_device_follows_what_it_has_sent(desk: Desk) -> None:
+    """A private sum takes nothing back that has left without one."""
+
+    def said() -> str:
+        return str(desk.get("proplets/p/history")["leaves"])
+
+    desk.tell(presence("p"))
+    assert "It has no data" in said()
+    desk.tell(presence("p", mounts=("train", "wards"), guarded=("wards",)))
+    assert "numbers (none so far)" in said()
+    assert "Any program that is started here may read “train”, and pass it on, unless" in said()
+    desk.tell(launched("r1", "p", "succeeded", **MASKED))
+    assert "private sum of at least 5 devices" in said()
+    assert "What was learned" not in said()
+    desk.tell(launched("r0", "p", "succeeded", **PLAIN))
+    desk.tell(task("t", "succeeded", proplet="p", stdout_tail="7"))
+    for words in ("(in 1 round, lately 10 KB each)", "What 1 other task put out", "all else"):
+        assert words in said()
+
+
+def test_what_an_owner_insists_on_and_what_a_phone_lacks(desk: Desk) -> None:
+    """Nothing but sums; and encryption."""
+    desk.tell(presence("p", mounts=("wards",), guarded=("wards",), sums_of={"wards": 7}))
+    found = desk.get("proplets/p/history")["leaves"]
+    assert found["leaves"][:2] == [
+        "Masked numbers for a private sum of at least 7 devices",
+        "That it took part, and when",
+    ]
+    assert "table" not in str(found)
+    desk.tell(presence("anna", labels={"kind": "phone"}, mounts=("train",)))
+    for url, is_open in (("http://192.0.2.1:8443", True), ("https://192.0.2.1:8443", False)):
+        desk.tell(told(CARD, BridgeCard(status=BridgeStatus.ONLINE, boot_id="b", url=url)))
+        found = desk.get("proplets/anna/history")["leaves"]
+        assert ("anybody in its network" in found["readers"]) == is_open
+
+
+def test_what_leaves_the_participants_of_an_experiment(desk: Desk) -> None:
+    """As its order says."""
+    desk.tell(experiment("e", done=1, order={}), launched("e:0001", "p", "succeeded", **PLAIN))
+    found = desk.get("experiments/e")["leaves"]
+    assert found["stays"] == ["Each row of its data “train”"]
+    assert "new numbers (10 KB a round)" in found["leaves"][0]
+    assert found["readers"].startswith("Whoever runs this Roost")
+    desk.tell(experiment("e", order={"update_type": "sum"}))
+    found = desk.get("experiments/e")["leaves"]
+    assert found["leaves"][0] == "Masked numbers for a private sum of at least 3 devices"
+    assert "nobody can read more than the total" in found["readers"]

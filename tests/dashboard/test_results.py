@@ -1,0 +1,233 @@
+"""What is told of experiments: the headline, the result, the cost, and what was set differently."""
+
+import random
+from collections.abc import Mapping, Sequence
+from itertools import groupby
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from roost.client.trend import trend
+from roost.client.words import about, size
+from roost.protocol.task.report import Usage
+
+from .conftest import Desk
+from .messages import ended, experiment, index, launched, learned, model, running
+
+#: Of 142 held-out digits, how many a real experiment got right after each of its first 39 rounds.
+RIGHT = (
+    32, 64, 83, 97, 104, 101, 114, 121, 120, 123, 120, 124, 124, 125, 127, 130, 127, 128, 127, 128,
+    128, 129, 128, 131, 130, 131, 128, 129, 130, 131, 131, 130, 131, 132, 132, 132, 131, 130, 132,
+)  # fmt: skip
+DIGITS = [{"accuracy": count / 142, "num_samples": 142} for count in (13, *RIGHT)]
+
+
+def tones(accuracies: Sequence[float], samples: int) -> list[str]:
+    """The tones that follow each other while these are measured."""
+    measured = [{"accuracy": each, "num_samples": samples} for each in accuracies]
+    found = (trend(measured[: n + 1], "accuracy").tone for n in range(len(measured)))
+    return [tone for tone, _ in groupby(found)]
+
+
+def test_the_headline_says_once_that_the_model_no_longer_improves(desk: Desk) -> None:
+    """Regression: it said so in rounds 7, 11, 13 and 23, and "still improves" from 24 to 40."""
+    said = {}
+    for done in range(41):
+        desk.tell(*learned("e", DIGITS[:done], rounds=41))
+        said[done] = desk.get("experiments/e")["verdict"]
+    assert desk.get("experiments/e/curve")["verdict"] == said[40]
+    changes = [(next(ns), text) for text, ns in groupby(said, lambda n: said[n]["headline"])]
+    assert changes == [
+        (0, "Not measured yet"),
+        (2, "Too early to say"),
+        (4, "The model still improves"),
+        (38, "The model no longer improves"),
+    ]
+    on = "right on 142 samples that no device trains on, after round"
+    assert said[8]["detail"] == f"80.2% {on} 7. That is its best so far."
+    assert said[39]["detail"] == (
+        f"91.5% {on} 38. They show no gain on what it was after round 24. Its best was 92.9% "
+        "right, after round 36."
+    )
+
+
+def test_chance_seldom_changes_the_headline() -> None:
+    """Even where other samples measure each version: a model that stays at 90 % for 100 rounds."""
+    for seed in range(10):
+        rng = random.Random(seed)
+        flat = [sum(rng.random() < 0.9 for _ in range(142)) / 142 for _ in range(100)]
+        assert tones([0.3, 0.6, *flat], 142) == ["early", "better", "same"]
+
+
+def test_more_samples_show_more() -> None:
+    """A point a round is a gain on 10,000 samples, and none that 20 could show."""
+    slow = [0.5 + n / 100 for n in range(12)]
+    assert tones(slow, 10_000) == ["early", "better"]
+    assert tones(slow, 20) == ["early", "same"]
+
+
+def test_one_bad_version_is_an_accident_and_two_are_a_fall() -> None:
+    """And it may recover."""
+    good, bad = [0.9, 0.9], [0.5, 0.5]
+    assert tones([*bad, *good, 0.5, *good], 142) == ["early", "better"]
+    assert tones([*bad, *good, *bad, *good], 142) == ["early", "better", "worse", "better"]
+
+
+def test_it_ends_with_a_result(desk: Desk) -> None:
+    """The best version that can be had is the one to take."""
+    desk.tell(*learned("e", DIGITS, "completed"), index(*range(41)))
+    found = desk.get("experiments/e")
+    assert found["verdict"] == {
+        "tone": "done",
+        "headline": "92.9% right, from 9.1%",
+        "detail": "Best: version 39, after round 39. Measured on 142 samples that no device trains "
+        "on.",
+    }
+    assert (found["far"], found["best"]["topic"]) == ("40 rounds", model(39))
+    desk.tell(index(0, 38, 40))
+    found = desk.get("experiments/e")
+    assert found["verdict"]["detail"].endswith("no longer kept; version 38 is, with 91.5% right.")
+    assert (found["best"]["version"], found["best_accuracy"]) == (38, 132 / 142)
+    desk.tell(index(0))
+    assert desk.get("experiments/e")["best"] is None
+
+
+@pytest.mark.parametrize(
+    ("measured", "status", "more", "tone", "headline"),
+    [
+        ([{"accuracy": 0.9}, {"accuracy": 0.1}], "stopped", {}, "worse", "10.0% right, from 90.0%"),
+        ([{"loss": 2346}, {"loss": 0.271}], "stopped", {}, "done", "A loss of 0.271, from 2,350"),
+        ([{"loss": n} for n in (0, 0, 9, 9)], "running", {}, "worse", "The model gets worse"),
+        ([{}, {}], "completed", {}, "done", "50.0% right while it trained"),
+        ([{}, {}], "completed", {"measuring": True}, "early", "Not measured yet"),
+        ([], "stopped", {}, "done", "No new version"),
+        ([], "failed", {}, "failed", "It failed in round 1"),
+        (DIGITS[:3], "failed", {"message": "too few"}, "failed", "It failed in round 4"),
+    ],
+)  # fmt: skip
+def test_other_ends(
+    desk: Desk, measured: Any, status: str, more: Any, tone: str, headline: str
+) -> None:
+    """Models that predict numbers, that nobody measured, and experiments that went wrong."""
+    desk.tell(*learned("e", measured, status, **more), index(0, 1, 2))
+    found = desk.get("experiments/e")["verdict"]
+    assert (found["tone"], found["headline"]) == (tone, headline)
+
+
+def test_a_test_set_judges_where_there_is_one(desk: Desk) -> None:
+    """As it does in the index."""
+    tests = [{"accuracy": each, "num_samples": 500} for each in (0.5, 0.8, 0.7)]
+    desk.tell(*learned("e", DIGITS[:3], tests=tests, rounds=9))
+    detail = desk.get("experiments/e")["verdict"]["detail"]
+    assert detail.startswith("70.0% right on 500 samples of the test set, after round 3. Its best")
+    desk.tell(*learned("e", DIGITS[:3], "completed", tests=tests))
+    assert desk.get("experiments/e")["verdict"]["headline"] == "80.0% right"
+
+
+def test_how_far_it_is_counts_down_within_a_round(desk: Desk) -> None:
+    """But a round that is late takes nothing from those after it."""
+    order = {"until": {"accuracy": 0.9, "seconds": 600.0, "loss": None}}
+    desk.tell(experiment("e", done=6, rounds=40, time_left_s=68.0, order=order))
+    found = desk.get("experiments/e")
+    assert (found["goal"], found["goal_accuracy"]) == ("90% right or 600 s", 0.9)
+    for passed, left in ((1.5, 66.5), (100.0, 66.0)):
+        desk.time += passed
+        desk.watch.sweep()
+        found = desk.get("experiments/e")
+        assert (found["time_left_s"], found["far"]) == (left, "round 7 of 40, about a minute left")
+    for status, message, far in (
+        ("running", "waits: all are hot", "round 7 of 10: waits: all are hot"),
+        ("stopping", "stopped", "stops after round 7 of 10"),
+        ("stopped", "stopped", "stopped after 6 of 10 rounds"),
+        ("completed", "its 5 s have passed", "completed after 6 of 10 rounds: its 5 s have passed"),
+    ):
+        desk.tell(experiment("e", status, 6, message=message))
+        assert desk.get("experiments/e")["far"] == far
+
+
+@given(st.floats(4, 1e7))
+def test_words_for_a_time_are_within_a_sixth(seconds: float) -> None:
+    """They must not use up the quarter by which an estimate may be wrong."""
+    _, count, unit = about(seconds).split()
+    length = {"second": 1, "minute": 60, "hour": 3600, "day": 86_400}[unit.removesuffix("s")]
+    assert abs((1 if count == "a" else int(count)) * length - seconds) <= seconds / 6
+
+
+def test_bytes_in_words() -> None:
+    """With two digits at least."""
+    sizes = [size(each) for each in (999, 1000, 10_112, 3_279_360, 5 * 10**15)]
+    assert sizes == ["999 bytes", "1.0 KB", "10 KB", "3.3 MB", "5000 TB"]
+
+
+def test_what_it_took_is_added_up(desk: Desk) -> None:
+    """Tasks that are forgotten count as the others, so that the sum does not shrink."""
+    desk.tell(*learned("e", DIGITS[:3]))
+    tasks = [(f"e:{number:04d}", who) for number in (1, 2, 3) for who in "ab"]
+    for round_id, who in tasks:
+        desk.tell(launched(round_id, who, "succeeded", usage=Usage(cpu_s=0.25)))
+    desk.tell(launched("e2:0001", "a", "succeeded", usage=Usage(cpu_s=9.0)))
+    for round_id, who in tasks[:3]:
+        (found,) = desk.get("experiments")["items"]
+        assert (found["duration_s"], found["traffic"], found["cpu_s"]) == (4.5, 120_000, 1.5)
+        desk.tell(launched(round_id, who, None))
+
+
+def test_the_list_says_what_was_set_differently(desk: Desk) -> None:
+    """From most of the others; what all have in common stands in `settings` alone."""
+    usual = {
+        "rounds": 10, "participants": ["pi-10", "pi-9"], "k_of_n": 2, "timeout_s": 300.0,
+        "model_uri": model(0), "task_wasm_image": f"blob:operator/{'a' * 64}",
+        "hyperparams": {"lr": 0.1, "dataset": "train"}, "strategy": None,
+    }  # fmt: skip
+
+    def differing(**orders: Mapping[str, Any]) -> dict[str, Any]:
+        for name, more in orders.items():
+            desk.tell(experiment(name, order={**usual, **more}))
+        return {each["experiment_id"]: each["differs"] for each in desk.get("experiments")["items"]}
+
+    assert differing(a={}) == {"a": {}}
+    assert desk.get("experiments/a")["settings"] == {
+        "Learning rate": "0.1",
+        "Devices": "pi-9, pi-10",
+        "Updates needed": "all",
+        "Began with": "m v0",
+    }
+    assert differing(b={"hyperparams": {"lr": 0.01}}) == {
+        "a": {"Learning rate": "0.1"},
+        "b": {"Learning rate": "0.01"},
+    }
+    odd = {
+        "hyperparams": {"weight_decay": [1] * 99, "devices": 1, "dp_sgd": {"epsilon": 3}},
+        "k_of_n": 1, "update_type": "sum", "until": {"accuracy": 0.99},
+        "task_wasm_image": f"blob:operator/{'b' * 64}",
+    }  # fmt: skip
+    desk.tell(experiment("too-long"))
+    found = differing(c={}, d={}, odd=odd)
+    assert found["a"] == found["too-long"] == {}
+    assert len(found["odd"].pop("Weight decay")) == 120
+    assert found["odd"] == {
+        "Differential privacy": "epsilon 3",
+        "Updates needed": "1",
+        "Program": "blob:operator/bbbbbbbb…",
+        "Updates travel as": "a private sum",
+        "Ends at accuracy": "99%",
+        "hyperparams.devices": "1",
+        "Learning rate": "not set",
+    }
+
+
+def test_a_curve_breaks_where_a_trial_began_anew(desk: Desk) -> None:
+    """Regression: a line fell from 93 % to 10 % between versions that are no kin."""
+    desk.tell(index(0, 1))
+    bases = {1: 0, 2: 1, 3: 2, 4: 0, 5: 4, 6: 5}
+    for made, base in bases.items():
+        numbers = {"accuracy": {1: 0.5, 2: 0.93}.get(base, 0.1), "num_samples": 142}
+        fields = {"base_model": model(base), "base_evaluation": numbers}
+        desk.tell(ended(f"r{made}", model_topic=model(made), **fields))
+    found = desk.get("models/m/curve")
+    assert (found["rounds"], found["breaks"]) == ([1, 2, 3, 4, 5, 6], [3])
+    assert found["verdict"]["headline"] == "93.0% right, from 10.0%"
+    assert desk.get("models/m/curve", points=3)["breaks"] == [2]
+    desk.tell(running("r7", model_uri=model(6)))
+    assert desk.get("models/m/curve")["verdict"]["headline"] == "Too early to say"

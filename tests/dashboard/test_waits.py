@@ -1,0 +1,179 @@
+"""The real reason wherever something waits, and how far each device is."""
+
+from typing import Any
+
+import pytest
+from roost.chassis.received import Received
+from roost.client.read_model import Change, Kind, Site
+from roost.dashboard.core.now import SHOWN, look
+from roost.dashboard.core.progress import SHOWN as BARS
+from roost.protocol.phone.messages import PhoneLine, PhonesState, Wakefulness
+from roost.protocol.phone.topics import PHONES
+from roost.protocol.round.messages import MeasureOn
+from roost.protocol.task import versions
+from roost.protocol.task.health import ServiceStatus
+from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
+from roost.protocol.task.proplet_state import PropletState
+from roost.protocol.task.state import Durations
+from roost.protocol.task.topics import PROPLET_STATE
+
+from .conftest import Desk
+from .messages import launched, presence, running, task, telemetry, told
+
+THEN, THEN_S = "1970-01-01T00:01:40+00:00", 100.0
+LEFT = "epoch 1,000 of 4,000, about 30 seconds left"
+FULL = "cannot write to /var (database or disk is full; 0 MB are free): make room there"
+
+
+def phone(why: str) -> Received:
+    """What the bridge says of the phone `p`."""
+    line = PhoneLine(device="p", presence=Wakefulness.AWAKE, readiness="paused", why=why)
+    return told(PHONES, PhonesState(phones=(line,)))
+
+
+def known(status: str, **more: Any) -> Received:
+    """What the manager knows of `p`."""
+    card = Presence(proplet_id="p", status=PresenceStatus(status), boot_id="b")
+    state = PropletState(proplet_id="p", status=card.status, card=card, since=THEN, **more)
+    return told(PROPLET_STATE, state, proplet_id="p")
+
+
+def holding(*names: str) -> tuple[RunningTask, ...]:
+    """The tasks in a presence."""
+    return tuple(RunningTask(task_id=name, attempt=1) for name in names)
+
+
+def of_round(who: str, status: str, **more: object) -> Received:
+    """The task of a device in the round `r`."""
+    return launched("r", who, status, **more)
+
+
+@pytest.mark.parametrize(
+    ("messages", "text", "since"),
+    [
+        ([presence("p"), phone("not_charging")], "waits for its charger", None),
+        ([presence("p"), phone("heat")], "is too warm, and rests", None),
+        ([presence("p"), phone("low_battery")], "has a low battery, and rests", None),
+        ([presence("p"), phone("low_power")], "is in Low Power Mode, and rests", None),
+        ([presence("p", "asleep"), phone("heat"), known("asleep")], "is asleep", THEN_S),
+        ([presence("p", "offline"), known("offline", why="it was stopped")], "is offline", THEN_S),
+        ([presence("p", "offline"), known("online", trouble=FULL)], "is offline", None),
+        ([presence("p", draining=True), known("online", drained_since=THEN)], "is drained", THEN_S),
+        ([presence("p"), telemetry("p", trouble=FULL)], "has a full disk", None),
+        ([presence("p"), telemetry("p", trouble="mounts.toml is broken")], "takes no tasks", None),
+        ([presence("p", protocols={"task": 1})], "has a version of Roost that is too old", None),
+        ([presence("p", protocols={"task": 5})], "has a version of Roost that is too new", None),
+    ],
+)
+def test_the_reason_is_the_same_everywhere(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, messages: list[Received], text: str, since: Any
+) -> None:
+    """On the device, its task, its bar, its lane, and under what needs a hand."""
+    monkeypatch.setattr(versions, "VERSION", 3 if "version" in text else 1)
+    desk.tell(presence("q", protocols=versions.spoken()), of_round("q", "running"), *messages)
+    desk.tell(running("r", k_of_n=2, participants=2), of_round("p", "queued"))
+    waits, now = desk.get("proplets/p")["waits"], desk.get("now")
+    assert (waits["text"], waits["since"]) == (text, since)
+    assert desk.get("tasks/r:p")["waits"] == waits
+    for bars in (now["at_work"]["r"]["devices"], desk.get("rounds/r/timeline")["devices"]):
+        assert [(each["text"], each["waits"]) for each in bars] == [(text, waits), ("trains", None)]
+    (hand,) = now["needs_a_hand"]
+    assert (hand["what"], hand["id"], hand["since"]) == (f"p {text}", "p", since)
+
+
+def test_nobody_is_called_for_a_device_that_a_round_can_do_without(desk: Desk) -> None:
+    """Until too few of the others are left; a task of its own cannot do without it."""
+    desk.tell(presence("p", "asleep"), presence("q"), running("r"), of_round("p", "queued"))
+    desk.tell(task("up", proplet="p", service=ServiceStatus()))
+    assert desk.get("now")["needs_a_hand"] == []
+    desk.tell(of_round("q", "failed", reason="trap"))
+    (hand,) = desk.get("now")["needs_a_hand"]
+    assert hand["why"] == "Round r needs more updates than the others can give."
+    assert desk.get("tasks/r:q")["waits"] is None
+    desk.tell(of_round("q", "running"), task("t", "queued", proplet="p"))
+    (hand,) = desk.get("now")["needs_a_hand"]
+    assert hand["why"] == "Task t waits for it."
+
+
+def test_of_many_devices_that_are_waited_for_the_first_are_named(desk: Desk) -> None:
+    """And their bars come before those of devices that work."""
+    names = [f"p{number}" for number in range(SHOWN + 3)]
+    desk.tell(presence("a"), of_round("a", "running"), running("r", k_of_n=3))
+    for name in names:
+        desk.tell(presence(name, "offline"), of_round(name, "queued"))
+    now = desk.get("now")
+    assert [each["id"] for each in now["needs_a_hand"]] == [*names[:SHOWN], None]
+    assert now["needs_a_hand"][-1]["what"] == "Work waits for 3 more devices"
+    bars = now["at_work"]["r"]
+    assert [each["proplet"] for each in bars["devices"]] == names[:BARS]
+    assert bars["more"] == len(names) + 1 - BARS
+
+
+def test_what_has_begun_goes_on_without_charger_or_while_draining(desk: Desk) -> None:
+    """But not in the heat."""
+    desk.tell(presence("p"), task("t", proplet="p"), phone("not_charging"))
+    assert desk.get("tasks/t")["waits"] is None
+    desk.tell(telemetry("p", running=1))
+    assert desk.get("proplets/p")["waits"] is None
+    desk.tell(phone("heat"))
+    assert desk.get("tasks/t")["waits"]["reason"] == "heat"
+    desk.tell(presence("p", draining=True, running=holding("t")))
+    assert desk.get("proplets/p")["waits"]["text"] == "is being drained"
+    desk.tell(task("t", "dispatched", proplet="p"))
+    assert desk.get("tasks/t")["waits"] is None
+
+
+def test_a_task_waits_for_its_turn_only_where_all_slots_are_taken(desk: Desk) -> None:
+    """Else it fetches; nobody is called for either."""
+    desk.tell(task("long", proplet="p"), running("r"), of_round("p", "dispatched"))
+    for slots, text in ((1, "is busy with 1 other task"), (2, "fetches model and program")):
+        desk.tell(presence("p", slots=slots, running=holding("long", "r:p")))
+        now = desk.get("now")
+        assert (now["at_work"]["r"]["devices"][0]["text"], now["needs_a_hand"]) == (text, [])
+
+
+def test_refused_data_is_told_in_the_words_of_its_device(desk: Desk) -> None:
+    """They name the cure."""
+    desk.tell(presence("p"), running("r", k_of_n=3))
+    desk.tell(of_round("p", "failed", reason="data_refused", message="ask its owner"))
+    (hand,) = desk.get("now")["needs_a_hand"]
+    assert (hand["what"], hand["cure"]) == ("p refuses its data to this task", "ask its owner")
+    assert desk.get("tasks/r:p")["waits"]["reason"] == "data_refused"
+
+
+def test_readers_hear_when_a_reason_comes_or_goes() -> None:
+    """Regression: the list of phones was no news of any device, nor a device's of its tasks."""
+    site = Site()
+    for each in (presence("p"), task("t", "dispatched", proplet="p")):
+        site.apply(each, 1.0)
+    both = (Change(Kind.PROPLET, "p"), Change(Kind.TASK, "t"))
+    assert site.apply(phone("heat"), 2.0) == both
+    assert site.apply(telemetry("p", load=1.0), 3.0) == both[:1]
+    assert site.apply(told(PHONES, None), 4.0) == both
+    assert look(site, connected=True).needs_a_hand == ()
+
+
+@pytest.mark.parametrize(
+    ("status", "progress", "done", "text"),
+    [
+        ("running", {"epoch": 1000, "epochs": 4000}, 0.25, LEFT),
+        ("running", {"step": 12, "steps": 12}, 1.0, "step 12 of 12"),
+        ("running", {"epoch": 5, "epochs": 4, "step": "x", "of": 0}, None, "measures"),
+        ("running", {"epoch": 1, "epochs": 10**300}, None, "measures"),
+        ("queued", None, 0.0, "waits: never seen"),
+        ("succeeded", None, 1.0, "sent"),
+        ("cancelled", None, 0.0, "was stopped"),
+    ],
+)  # fmt: skip
+def test_a_bar_for_each_device(
+    desk: Desk, status: str, progress: Any, done: Any, text: str
+) -> None:
+    """A program may say anything, or nothing."""
+    said = {"progress": progress, "durations": Durations(running_s=10.0), "message": "never seen"}
+    desk.tell(running("r", measure_on=MeasureOn.ALL), of_round("p", status, **said))
+    assert desk.get("now")["at_work"]["r"] == {
+        "done": (done or 0.0) / 2,
+        "text": "0 of 2 updates are in",
+        "devices": [{"proplet": "p", "done": done, "text": text, "waits": None}],
+        "more": 0,
+    }
