@@ -33,6 +33,8 @@ from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.refusals import DUPLICATE
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.state import Tally, TaskStatus
+from roost.sum_server.core import handle as sum_server
+from roost.sums.masks import Mask
 
 from .session import SimSession
 
@@ -182,6 +184,14 @@ def _ignore_resend() -> list[Change]:
     return _table_without((Phase.ENDED, Trigger.RESEND), (Phase.RECORDED, Trigger.RESEND))
 
 
+def _ask_once() -> list[Change]:
+    return [(sum_server, "again_at", lambda _sum, at: at + 86_400)]
+
+
+def _no_masks() -> list[Change]:
+    return [(Mask, "step", "@0")]
+
+
 def _leave_put_off() -> list[Change]:
     return _table_without((Phase.QUEUED, Trigger.RETRY))
 
@@ -252,6 +262,8 @@ BUGS: Final[Mapping[str, Bug]] = {
         ("after", "who waits for a task is not told of its end", _tell_no_follower, 9),
         ("update", "a version that failed stays where it is", _leave_the_new_version, 5),
         ("schedule", "a run does not move its schedule on", _stand_still, 4),
+        ("ask", "the sum server asks a device once", _ask_once, 42),
+        ("masks", "numbers leave a device without masks", _no_masks, 2),
     )
 }
 """Every bug by its name."""

@@ -11,12 +11,14 @@ from roost.chassis.errors import ChassisError, FetchTimeout
 from roost.chassis.transfer import Fetcher, send_all
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import PreparationEnded
+from roost.proplet.errors import DataRefused, NotSummed
 from roost.protocol.task.outcome import Outcome
 from roost.protocol.task.report import FailureReason
 
 from .disk import Disk
 from .process import Process
 from .scenario import BAD
+from .sums import READINGS, Member
 
 Guest = Callable[[str, str, bytes], bytes]
 """What a proplet's guest makes of a round's id, its base's topic, and the model."""
@@ -40,7 +42,7 @@ class SimExecutor:
     ) -> None:
         self._hub, self._disk, self._clock = process.hub, process.disk, process.clock
         self._fetcher, self._post, self._guest = fetcher, post, guest
-        self._run_s, self._begins = run_s, begins
+        self._run_s, self._begins, self._name = run_s, begins, process.name
         self._stopped: set[tuple[str, int]] = set()
         self._preparing: set[tuple[str, int]] = set()
         self._put_off: set[tuple[str, int]] = set()
@@ -100,7 +102,9 @@ class SimExecutor:
             return Outcome(FailureReason.TIME_LIMIT, "the deadline passed")
         try:
             for output in spec.outputs:
-                made = self._guest(spec.env["ROUND_ID"], spec.env["MODEL_URI"], model)
+                made = READINGS[self._name]
+                if output.sum is None:
+                    made = self._guest(spec.env["ROUND_ID"], spec.env["MODEL_URI"], model)
                 self._disk.write(f"{folder}/{output.file}", made)
         except OSError as error:
             return Outcome(FailureReason.INTERNAL, str(error))
@@ -118,8 +122,10 @@ class SimExecutor:
 class SimOutputs:
     """Publishes what guests left, and removes it."""
 
-    def __init__(self, disk: Disk, session: Any, clock: Callable[[], float]) -> None:
-        self._disk, self._session, self._clock = disk, session, clock
+    def __init__(
+        self, disk: Disk, session: Any, clock: Callable[[], float], member: Member | None
+    ) -> None:
+        self._disk, self._session, self._clock, self._member = disk, session, clock, member
         self._found = disk.names("tasks/")
 
     def send(self, effect: SendOutputs) -> Iterable[Any]:
@@ -128,18 +134,19 @@ class SimOutputs:
         try:
             if not self._session.wait_connected(30.0):
                 raise FetchTimeout("no broker within 30 s")
-            messages = [
-                Publish(
-                    output.topic,
-                    self._disk.path(f"{folder}/{output.file}").read_bytes(),
-                    durable=False,
-                )
-                for output in effect.spec.outputs
-            ]
+            messages = []
+            for output in effect.spec.outputs:
+                made = self._disk.path(f"{folder}/{output.file}").read_bytes()
+                if self._member is None or output.sum is None:
+                    messages.append(Publish(output.topic, made, durable=False))
+                else:
+                    messages.append(self._member.hand_in(output, made, effect.attempt))
             send_all(self._session, messages, 30.0)
         except FileNotFoundError as error:
             gone = Outcome(FailureReason.INTERNAL, f"{error.filename} is gone from this device")
             return (OutputsSent(self._clock(), *who, refused=gone),)
+        except (DataRefused, NotSummed) as error:
+            return (OutputsSent(self._clock(), *who, refused=Outcome(error.reason, str(error))),)
         except ChassisError:
             return (OutputsDelayed(self._clock(), *who),)
         return (OutputsSent(self._clock(), *who),)

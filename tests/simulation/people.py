@@ -104,6 +104,11 @@ class Operator:
         if self._scenario.version is not None:
             self._hub.after(2.0, self._serve)
 
+    def insist(self, task_id: str, order: bytes, after_s: float) -> None:
+        """Launch a task, and again until its state is seen."""
+        message = Publish(LAUNCH.template, order, expiry_s=REPEAT_S)
+        self._hub.after(after_s, lambda: self._until(lambda: task_id in self.seen, message))
+
     def _take(self, received: Received, token: Token) -> None:
         self.session.ack(token)
         if (ids := STATE.match(received.topic)) is not None:

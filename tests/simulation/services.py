@@ -1,4 +1,4 @@
-"""The four services as they really are put together, with stand-ins for what touches the world."""
+"""The services as they really are put together, with stand-ins for what touches the world."""
 
 import itertools
 import queue
@@ -34,12 +34,14 @@ from roost.proplet.core.events import MountsFound
 from roost.proplet.core.handle import PropletCore
 from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.runtimes import SUMS
 
 from .adapters import MemoryFiles, MemoryModels, MemorySpool
 from .devices import Guest, SimExecutor, SimOutputs
 from .hub import Hub, SimQueue
 from .process import Process
 from .session import SimSession
+from .sums import Member
 
 WORKLOADS = Path(__file__).parents[2] / "workloads"
 BINDINGS = load(WORKLOADS)
@@ -153,9 +155,13 @@ _SAMPLE = Telemetry(load=0.5, memory_free_mb=100).encode()
 
 
 def proplet(
-    proplet_id: str, guest: Guest, run_s: Callable[[], float], begins: Callable[[str, int], None]
+    proplet_id: str,
+    guest: Guest,
+    run_s: Callable[[], float],
+    begins: Callable[[str, int], None],
+    sums: Path | None,
 ) -> Callable[[Process], Wiring]:
-    """Return what puts a proplet together."""
+    """Return what puts a proplet together; with a folder for them it has private sums."""
     boots = itertools.count(1)
 
     def build(process: Process) -> Wiring:
@@ -164,16 +170,18 @@ def proplet(
             status=PresenceStatus.ONLINE,
             boot_id=f"{proplet_id}-boot-{next(boots)}",
             protocols={"task": 1},
-            runtimes=("wasm", "services"),
+            runtimes=("wasm", "services", *(() if sums is None else (SUMS,))),
             slots=2,
         )
         process.boot_id = card.boot_id
         context = context_of(process, proplet_id, will=goodbye(card))
         session = context.session
         executor = SimExecutor(process, context.fetcher, context.post, guest, run_s, begins)
-        outputs = SimOutputs(process.disk, session, process.clock)
+        member = None if sums is None else Member(process, context, sums)
+        outputs = SimOutputs(process.disk, session, process.clock, member)
+        sampler = Sampler(process.hub, process, proplet_id, session)
         return Wiring(
-            core=PropletCore(card, slots=2, max_preparing=1),
+            core=PropletCore(card, slots=2, max_preparing=1, keys=member and member.told),
             decode=decode,
             subscriptions=subscriptions(proplet_id),
             orders=subscriptions(proplet_id),
@@ -185,7 +193,7 @@ def proplet(
                 Discard: outputs.discard,
                 Sweep: outputs.sweep,
             },
-            background=(Sampler(process.hub, process, proplet_id, session),),
+            background=(sampler,) if member is None else (sampler, member.requests),
         )
 
     return build

@@ -1,7 +1,10 @@
 """One run: the services, their proplets, an operator, a broker, and what a seed does to them."""
 
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
+from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from roost.chassis.effects import Publish
@@ -9,7 +12,7 @@ from roost.protocol.round.topics import MODEL_INDEX, ROUND_COMPLETE, ROUND_UPDAT
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 
-from . import faults, scenario, services
+from . import faults, scenario, services, sums
 from .broker import SimBroker
 from .disk import rows
 from .faults import Fate
@@ -22,7 +25,8 @@ from .scenario import BEAT, PROPLETS, TIMEOUT_S
 SETTLE_S = 240.0
 DRAIN_S = 3600.0 + 2 * TIMEOUT_S
 _LOOK_S = 2.0
-_PERPETUAL = frozenset({"prune"})
+_LASTING = frozenset({"prune", f"until {sums.SUM}"})
+"""Timers that never end, or after a week."""
 
 
 class World:
@@ -46,6 +50,8 @@ class World:
         )
         self.liar = Liar(self.hub, self.broker, people, self.faults, self.scenario)
         self.broker.watchers += [self._routed, self.liar.heard]
+        self.sum = sums.Watch() if seed % sums.ONE_SEED_OF == 2 else None
+        self._folder = None if self.sum is None else TemporaryDirectory(prefix="simulation-")
         self.processes = self._make_processes(Random(rng.getrandbits(64)))
         self.fate = Fate(self.faults, self.hub, self.broker, self.processes, self.say)
 
@@ -66,8 +72,14 @@ class World:
         }
         for name in PROPLETS:
             guest, begins = self._guest_of(name), self._begins(name)
-            builds[name] = services.proplet(name, guest, self._run_s, begins)
+            builds[name] = services.proplet(name, guest, self._run_s, begins, self._place(name))
+        if (folder := self._place("sum-server")) is not None:
+            builds["sum-server"] = sums.server(folder, lambda p: services.context_of(p, p.name))
         return {name: Process(machine, name, build) for name, build in builds.items()}
+
+    def _place(self, name: str) -> Path | None:
+        """Return where a process has its files of private sums; None: this run has none."""
+        return None if self._folder is None else Path(self._folder.name, name)
 
     def _point(self, process: Process, kind: str, what: str) -> None:
         self.fate.point(process, kind, what)
@@ -104,6 +116,8 @@ class World:
         if ids is not None and not self.broker.payload(MODEL_INDEX.template):
             self.oracle.unindexed.add(ids["round_id"])
         self.oracle.routed(client, message)
+        if self.sum is not None:
+            self.sum.routed(client, message)
 
     def _committed(self, name: str, changes: list[Any], kept: list[Publish]) -> None:
         if self._tell is not None and (changes or kept):
@@ -125,10 +139,12 @@ class World:
             Broken: one does not hold.
         """
         SimQueue.hub = self.hub
-        with services.in_memory():
+        with services.in_memory(), self._folder or nullcontext():
             for process in self.processes.values():
                 self.hub.after(self._rng.uniform(0.0, 0.5), process.start)
             self.operator.start()
+            if self.sum is not None:
+                self.operator.insist(sums.SUM, sums.order(), self._rng.uniform(0.5, 10.0))
             self.liar.start()
             self.fate.prepare()
             self.fate.weather()
@@ -152,6 +168,8 @@ class World:
         """Yield what is not as it shall be in the end."""
         if not self.operator.content:
             yield f"rounds {self.operator.ordered} ended {sorted(self.operator.outcomes)}"
+        if self.sum is not None:
+            yield from self.sum.unsettled()
         for task_id, state in self.oracle.tasks.items():
             if not state.state.final:
                 yield f"task {task_id} is {state.state}"
@@ -192,6 +210,8 @@ class World:
             own = topic in owned or topic.startswith(("proplets/", "fl/models/"))
             if not own:
                 raise Broken(f"nobody owns what the broker holds on {topic}")
+        if self.sum is not None:
+            self.sum.judge([each for each in self.oracle.tasks.values() if each.group == sums.SUM])
         beats = [each for each in self.oracle.tasks if each.startswith(BEAT)]
         if self.scenario.scheduled and not beats:
             raise Broken("the schedule launched nothing")
@@ -206,7 +226,7 @@ class World:
             process.quiet = True
         self.hub.run(self.hub.now + DRAIN_S + self.faults.backwards_s)
         for name, process in self.processes.items():
-            timers = [key for key, _ in rows(process.disk, "timers") if key not in _PERPETUAL]
+            timers = [key for key, _ in rows(process.disk, "timers") if key not in _LASTING]
             if timers:
                 raise Broken(f"{name} still has timers: {timers}")
             aside = list(rows(process.disk, "set_aside"))

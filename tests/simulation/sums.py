@@ -1,0 +1,156 @@
+"""A private sum beside all else: the real sum server, keys, plans and masks, in real folders."""
+
+import json
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+from unittest.mock import patch
+
+from roost.chassis.effects import Publish
+from roost.chassis.ports import Token
+from roost.chassis.received import Received
+from roost.chassis.service import Context, Wiring
+from roost.chassis.transport import MqttTransport
+from roost.proplet.adapters.once import Once
+from roost.proplet.adapters.private_sums import PrivateSums
+from roost.proplet.adapters.sum_keys import SumKeys
+from roost.proplet.adapters.sum_plans import SumPlans
+from roost.proplet.adapters.sum_requests import SumRequests
+from roost.protocol.task.request import TaskOutput
+from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.sums import SumState, SumStatus
+from roost.protocol.task.topics import SUM_PART, SUM_STATE
+from roost.sum_server import __main__ as sum_server
+from roost.sum_server.adapters.adding import Totals
+from roost.sum_server.settings import SumServerSettings
+from roost.sums.numbers import read_text
+
+from .oracle import Broken
+from .process import Process
+from .scenario import IMAGE, PROPLETS, TIMEOUT_S
+
+SUM: Final = "warm"
+TOTAL: Final = "totals/warm"
+ONE_SEED_OF: Final = 5
+READINGS: Final = {name: b"%d.25\n" % (731_003 + 1_000 * n) for n, name in enumerate(PROPLETS)}
+_PROGRAM: Final = Totals(Path())._program
+"""Compiled once for all processes of all runs."""
+
+
+def order() -> bytes:
+    """Return the launch."""
+    output = {"file": "reading", "topic": TOTAL, "sum": {"at_least": len(PROPLETS)}}
+    task = {"task_id": SUM, "image": IMAGE, "proplets": PROPLETS, "deadline_s": TIMEOUT_S}
+    return json.dumps({**task, "outputs": [output]}).encode()
+
+
+class _Totals(Totals):
+    _program = _PROGRAM
+
+
+def server(folder: Path, context_of: Callable[[Process], Context]) -> Callable[[Process], Wiring]:
+    """Return what puts the sum server together."""
+    settings = SumServerSettings(state_dir=folder)
+
+    def build(process: Process) -> Wiring:
+        with patch.object(sum_server, "Totals", _Totals):
+            return sum_server.build(settings, context_of(process))
+
+    return build
+
+
+class _Masking(PrivateSums):
+    """Runs the program of masks in this process."""
+
+    def _run(self, folder: Path, count: int, todo: list[str]) -> None:
+        (folder / "out").mkdir(exist_ok=True)
+        steps = [each.replace(":/in/", ":/parts/") for each in todo]
+        _Totals(folder)._run(folder / "out", ["/out/masked", str(count), *steps])
+
+
+class _Requests(SumRequests):
+    """Answers in a lane of its process, where that may be killed, instead of a thread."""
+
+    process: Process
+
+    def start(self) -> None:
+        with patch("roost.proplet.adapters.sum_requests.threading"):
+            super().start()
+
+    def _hear(self, received: Received, token: Token) -> None:
+        def answer() -> None:
+            self._asked.put(received)
+            self._asked.put(None)
+            self._answer()
+
+        self.session.ack(token)
+        self.process.lanes.submit("sum-requests", answer)
+
+
+class Member:
+    """What one process of a proplet has for private sums."""
+
+    def __init__(self, process: Process, context: Context, folder: Path) -> None:
+        name, self._folder = process.name, folder
+        self.keys, once = SumKeys(folder / "keys"), Once(folder / "used")
+        self.told = self.keys.public
+        transport = MqttTransport(context.session, context.fetcher)
+        plans = SumPlans(name, self.keys, transport, folder, process.clock)
+        self._sums = _Masking(name, self.keys, once, None, plans)  # type: ignore[arg-type]
+        self.requests = _Requests(context.session, name, self.keys, once, plans)
+        self.requests.process = process
+
+    def hand_in(self, output: TaskOutput, reading: bytes, attempt: int) -> Publish:
+        """Return the message with a part, as the proplet makes it."""
+        assert output.sum is not None
+        folder = self._folder / str(attempt)
+        folder.mkdir(exist_ok=True)
+        (folder / output.file).write_bytes(reading)
+        part = self._sums.part(output, output.sum, folder / output.file, folder)
+        return Publish(self._sums.topic(output.sum), part.read_bytes(), durable=False)
+
+
+@dataclass
+class Watch:
+    """What must hold of the sum.
+
+    Attributes:
+        parts: What each device has handed in.
+        state: What the sum server said last.
+        is_told: Whether the total was published.
+    """
+
+    parts: dict[str, bytes] = field(default_factory=dict)
+    state: SumState | None = None
+    is_told: bool = False
+
+    def routed(self, client: str, message: Publish) -> None:
+        """No reading travels, no device masks twice, and the total is that of all."""
+        for name, reading in READINGS.items():
+            if reading.strip() in message.payload or read_text(reading) in message.payload:
+                raise Broken(f"{client} sent {name}'s reading to {message.topic}")
+        if SUM_PART.match(message.topic) is not None:
+            if self.parts.setdefault(client, message.payload) != message.payload:
+                raise Broken(f"{client} handed in two different parts")
+        elif message.topic == TOTAL:
+            self.is_told = True
+            if float(message.payload) != sum(map(float, READINGS.values())):
+                raise Broken(f"the total is {message.payload!r}")
+        elif SUM_STATE.match(message.topic) is not None and message.payload:
+            self.state = SumState.decode(message.payload)
+
+    def unsettled(self) -> Iterator[str]:
+        """Yield what is not as it shall be in the end."""
+        if self.state is None or not self.state.state.final:
+            yield f"the sum is {self.state and self.state.state}"
+
+    def judge(self, tasks: list[TaskState]) -> None:
+        """The sum is opened if its tasks succeeded; else it says who is missing."""
+        assert self.state is not None
+        failed = [each.proplet or "" for each in tasks if each.state is not TaskStatus.SUCCEEDED]
+        if self.state.state is SumStatus.ADDED:
+            if not self.is_told:
+                raise Broken("the sum was added, and nobody got its total")
+        elif not any(name in (self.state.message or "") for name in failed):
+            raise Broken(f"the sum failed, its tasks but on {failed} did not: {self.state.message}")
