@@ -97,6 +97,7 @@ def test_a_budget_tells_what_still_fits() -> None:
 
     assert budget.after(each) == pytest.approx(counted([(1.5, 0.1, 50)], 1e-5))
     assert budget.allows(each)
+    assert Budget(epsilon=3, delta=1e-5, spent=2.401).in_words() == "epsilon 2.41 of 3 is spent"
     assert not budget.allows(total([each] * 3))
 
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.core.data_grants import Limit
-from roost.proplet.core.ledger import Entry, Ledger, shown
+from roost.proplet.core.ledger import Entry, Ledger
 from roost.proplet.errors import NotCounted
 from roost.protocol.task.accounting import epsilon, gaussian
-from roost.protocol.task.budgets import Cost, Gaussian
+from roost.protocol.task.budgets import Cost, Gaussian, shown
 
 THREE = {"m": Limit(3, 1e-5)}
 NOISE = 2.905

@@ -7,7 +7,7 @@ from types import MappingProxyType
 from roost.chassis.received import Received
 from roost.client.connection import Wire, all_kept, kept, read
 from roost.client.read_model import SOURCES, Kind, Site
-from roost.client.things import Proplet, Round
+from roost.client.things import Proplet, Round, budgets_of
 from roost.protocol.round import topics as rounds
 from roost.protocol.round.messages import ExperimentState, ModelIndex
 from roost.protocol.task import topics as tasks
@@ -30,7 +30,10 @@ def look(wire: Wire, *kinds: Kind) -> Site:
 def proplets(wire: Wire) -> list[Proplet]:
     """Every proplet that the broker has heard of, by name."""
     site = look(wire, Kind.PROPLET)
-    return [Proplet(**site.proplet(name)) for name in site.names(Kind.PROPLET)]
+    return [
+        Proplet(**site.proplet(name), budgets=budgets_of(site.presence(name)))
+        for name in site.names(Kind.PROPLET)
+    ]
 
 
 def online_proplets(

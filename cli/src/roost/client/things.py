@@ -1,10 +1,11 @@
 """Devices and rounds as typed values, put together from all that is retained about each."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from roost.protocol.round.messages import RoundComplete, RoundState, RoundStatus
+from roost.protocol.task.budgets import Budget
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.versions import version_of
@@ -50,6 +51,7 @@ class Proplet:
         trouble_since: when it told of that first.
         drained_since: since when it takes no new tasks; None: it takes them, or nobody knows.
         rivals_at: when two devices were last seen to use this name, if that was within an hour.
+        budgets: the privacy budgets of its mounts, with what is spent; none while it is away.
     """
 
     name: str
@@ -81,6 +83,7 @@ class Proplet:
     trouble_since: str | None = None
     drained_since: str | None = None
     rivals_at: str | None = None
+    budgets: Mapping[str, Budget] = field(default_factory=dict)
 
     @property
     def online(self) -> bool:
@@ -119,6 +122,11 @@ def proplet_fields(
         "drained_since": None if state is None else state.drained_since,
         "rivals_at": None if state is None else state.rivals_at,
     }
+
+
+def budgets_of(presence: Presence | None) -> Mapping[str, Budget]:
+    """Return the privacy budgets of a device's mounts, by their names."""
+    return {} if presence is None else presence.budgets
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ from roost.proplet.core.data_grants import (
     limits_of,
     sums_by_program,
 )
-from roost.proplet.core.ledger import shown
+from roost.protocol.task.budgets import shown
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.sums import LEAST, MOST
 

@@ -15,7 +15,8 @@ from roost.client.ids import require_id
 from roost.proplet.adapters.data_rules import NAME
 from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.core.data_grants import Limit, limits_of
-from roost.proplet.core.ledger import Entry, Ledger, shown
+from roost.proplet.core.ledger import Entry, Ledger
+from roost.protocol.task.budgets import shown
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 

@@ -4,7 +4,6 @@ A line is the CRC-32 of a JSON object, a space, and that object. Of lines with o
 counts: first what a task may cost at most, then what it did, if that was less.
 """
 
-import math
 import zlib
 from collections import Counter
 from collections.abc import Iterable
@@ -15,7 +14,7 @@ from pydantic import BaseModel, ConfigDict
 from roost.proplet.core.data_grants import Limit
 from roost.proplet.errors import NotCounted
 from roost.protocol.task import accounting
-from roost.protocol.task.budgets import Budget, Cost
+from roost.protocol.task.budgets import Budget, Cost, shown
 
 _BEFORE_JSON: Final = len("00000000 ")
 
@@ -141,8 +140,3 @@ def demand_room(mount: str, budget: Budget, cost: Cost) -> None:
             f"{shown(budget.after(renyi))}",
             "Order it with more noise, or ask the device's owner for a larger budget.",
         )
-
-
-def shown(epsilon: float) -> str:
-    """Return an epsilon for people, rounded up: a smaller one would not hold."""
-    return f"{math.ceil(epsilon * 100) / 100:.12g}"

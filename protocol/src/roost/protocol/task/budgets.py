@@ -1,5 +1,6 @@
 """What a program says that it costs, and what is left of a mount's budget."""
 
+import math
 from typing import Final, Self
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -96,3 +97,12 @@ class Budget(Part):
     def allows(self, cost: Renyi) -> bool:
         """Tell whether so much is left."""
         return self.problem is None and self.after(cost) <= self.epsilon
+
+    def in_words(self) -> str:
+        """Say how much is spent."""
+        return f"epsilon {shown(self.spent)} of {self.epsilon:g} is spent"
+
+
+def shown(epsilon: float) -> str:
+    """Return an epsilon for people, rounded up: a smaller one would not hold."""
+    return f"{math.ceil(epsilon * 100) / 100:.12g}"

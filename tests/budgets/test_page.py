@@ -1,0 +1,119 @@
+"""specs/budgets.md as printed, with a real broker and a real proplet."""
+
+import os
+import re
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from roost.cli.state import StateDir, holder
+from roost.proplet.adapters.ledgers import Ledgers
+
+from tests.cli.conftest import kill_outright, up
+from tests.ports import free_port
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+
+PAGE = (Path(__file__).parents[2] / "specs/budgets.md").read_text(encoding="utf-8")
+COUNT, LEFT = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+REFUSAL, SPENT = re.findall(r"\n\n```\n(.*?)\n```", PAGE, re.DOTALL)
+SHELL = dict(re.findall(r"<!-- run: (.+?) -->\n```sh\n(.*?)```", PAGE, re.DOTALL))
+DEADLINE_S = 300
+
+
+@dataclass
+class Owner:
+    """Somebody at a machine with one proplet."""
+
+    home: Path
+
+    @property
+    def state(self) -> Path:
+        """The proplet's."""
+        return self.home / ".roost/proplets/proplet-1/state"
+
+    def types(self, code: str, shell: tuple[str, ...] = ("bash", "-e")) -> tuple[int, str]:
+        """Return how it ended, and what it printed."""
+        if os.geteuid() == 0:  # nobody else may read pytest's folders
+            code = code.replace("program allow count", "program allow count --user root")
+        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        ended = subprocess.run(
+            [*shell, "-c", code], cwd=self.home, env={**os.environ, "PATH": path}, text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=DEADLINE_S, check=False,
+        )  # fmt: skip
+        return ended.returncode, ended.stdout
+
+    def does(self, code: str) -> str:
+        """Return what something printed that went well."""
+        ended, printed = self.types(code)
+        assert ended == 0, printed
+        return printed
+
+    def kill(self) -> None:
+        """Kill the proplet outright; `roost up` starts another."""
+        pid = holder(self.state)
+        assert pid is not None
+        kill_outright(pid)
+
+
+def until(is_so: Callable[[], object]) -> None:
+    """Wait for what other processes do."""
+    deadline, pause = time.monotonic() + DEADLINE_S, threading.Event()
+    while not is_so():
+        assert time.monotonic() < deadline
+        pause.wait(0.05)
+
+
+@pytest.fixture
+def owner(tmp_path: Path) -> Owner:
+    """Return one who has saved the page's program, and set the budget."""
+    (tmp_path / "count.py").write_text(COUNT)
+    found = Owner(tmp_path)
+    found.does(SHELL["budget"])
+    return found
+
+
+@pytest.fixture
+def site(owner: Owner) -> Iterator[None]:
+    """Let Roost run there."""
+    with up(StateDir.at(owner.home / ".roost"), "--proplets", 1, "--port", free_port()):
+        yield
+
+
+@pytest.mark.usefixtures("site")
+def test_the_page_with_a_proplet_that_is_killed(owner: Owner) -> None:
+    """What was spent outlives kill -9, and the third task is refused (BUDGET-012, BUDGET-023)."""
+    owner.does(SHELL["spend"])
+    owner.kill()
+    owner.does(SHELL["spend"])
+    code, printed = owner.types(SHELL["spend"])
+    assert (code, REFUSAL in printed) == (1, True), printed
+    task = re.compile(r"t-[\w-]+")
+    assert task.sub("", owner.does(SHELL["spent"])) == task.sub("", SPENT) + "\n"
+    assert re.fullmatch(r"2\.48\d+ False\n", owner.types(LEFT, (sys.executable,))[1])
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("site")
+def test_a_proplet_that_is_killed_while_a_program_reads(owner: Owner) -> None:
+    """Each run that has read is counted, until the budget ends the retries (BUDGET-013)."""
+    reads = "    os.system('printf x >> ~/reads; sleep 600')\n"
+    (owner.home / "count.py").write_text(COUNT + reads)
+    ended: list[tuple[int, str]] = []
+    order = threading.Thread(target=lambda: ended.append(owner.types(SHELL["spend"])))
+    order.start()
+
+    def read() -> int:
+        return sum(each.stat().st_size for each in owner.state.glob("programs/homes/*/*/reads"))
+
+    for runs in (1, 2):
+        until(lambda: read() == runs)  # noqa: B023 - used at once
+        owner.kill()
+        assert len(Ledgers(owner.state).look("patients").entries) == runs
+    order.join()
+    assert (read(), REFUSAL in ended[0][1]) == (2, True), ended
