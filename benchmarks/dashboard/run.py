@@ -47,8 +47,7 @@ REPEATS: Final = 50
 PAGES: Final = 7
 DEADLINE_S: Final = 120.0
 SHOWN: Final = """
-document.querySelector("#devices li") && document.querySelector("[data-testid=trend][data-tone]")
-  && performance.now()
+document.querySelector("#devices li") && document.querySelector(".chart path") && performance.now()
 """
 
 
@@ -63,8 +62,11 @@ FEW: Final = Size(24, 500)
 MANY: Final = Size(1_000, 10_000)
 ASKED: Final = (
     ("a page of devices", "proplets?limit=24", 3.0),
-    ("a page of rounds", "rounds?limit=30", 3.0),
+    ("a page of rounds", "rounds?limit=25", 3.0),
     ("a curve of 500 points", f"experiments/{EXPERIMENT}/curve?points=500", 20.0),
+    ("the table of experiments", "experiments?limit=50", 20.0),
+    ("a search", "search?q=board-7&limit=50", 40.0),
+    ("a device's history", "proplets/board-7/history", 20.0),
     ("what runs now", "now", 20.0),
 )
 """What the page asks for, and how many times longer that may take with many."""

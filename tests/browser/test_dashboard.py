@@ -9,7 +9,7 @@ from roost.client.connection import Wire
 from roost.client_wasm import guest_path
 from roost.tables import import_table
 
-from .dashboards import FITS, SAID, shown
+from .dashboards import FITS, SAID, fill, shown, visit
 from .site import LINUX, Site, running_service
 from .webdriver import Browser
 
@@ -19,17 +19,8 @@ CONNECTIONS = 6
 SLOWER = 200
 """So many times as much data as the others has a device that is killed while it trains."""
 COUNTER = Path(__file__).parents[2] / "examples" / "word-count" / "word-count.wasm"
-_CHOOSE = """
-const field = document.querySelector("dialog select");
-field.value = arguments[0];
-field.dispatchEvent(new Event("change", { bubbles: true }));
-"""
 _TAKE = """
 window.taken = Array.from({ length: arguments[0] }, () => new EventSource("api/v1/events"));
-"""
-_OFFERS = """
-return [...document.querySelectorAll("button")].map((each) => each.innerText)
-  .filter((text) => text.startsWith("Start"));
 """
 _DEVICES = "[...document.querySelectorAll('[data-testid=devices] b')].map(each => each.innerText)"
 _ONLINE = "document.querySelectorAll('.device[data-status=online]').length === args[0]"
@@ -46,7 +37,8 @@ def window(site: Site) -> Iterator[tuple[Browser, str]]:
 
 @pytest.fixture
 def page(window: tuple[Browser, str]) -> Browser:
-    """Return the first window."""
+    """Return the first window, at the overview."""
+    visit(window[0], "")
     return window[0]
 
 
@@ -54,20 +46,18 @@ def start_round(page: Browser, **fields: str) -> None:
     """Start a round in the form; fields are found by their names."""
     page.click("start")
     page.click("kind-round")
-    for name, text in fields.items():
-        page.fill(name, text)
+    fill(page, **fields)
     page.click("start-go")
     page.when("document.querySelector('dialog') === null")
 
 
 def test_a_round_from_its_start_to_its_end(page: Browser) -> None:
-    """The form knows devices and model; the page says by itself who was the slowest."""
+    """The form knows devices and model; the page says by itself what came of it."""
     page.when(SAID, "[data-testid=devices]", "proplet-2")
-    page.when(SAID, "#learning", "No experiment yet")
-    assert page.run(_OFFERS) == ["Start", "Start an experiment"]
+    page.when(SAID, "#begin", "No experiment yet")
     start_round(page)
-    page.when(SAID, "[data-testid=slowest]", "was the slowest")
-    page.when(SAID, "#round", "made global_model v1")
+    page.when(SAID, "#round", "2 of 2 devices made global_model v1")
+    page.click("to-models")
     page.when(SAID, "#models", "Version 1")
     assert page.run(FITS)
 
@@ -75,31 +65,28 @@ def test_a_round_from_its_start_to_its_end(page: Browser) -> None:
 def test_an_experiment_with_a_strategy_and_a_goal(page: Browser) -> None:
     """What is folded away in the form reaches the coordinator, which refuses what is wrong."""
     page.click("start")
-    fields = {"rounds": "3", "strategy": "medium", "accuracy": "0.05", "test-on": "proplet-2"}
-    for name, text in fields.items():
-        page.fill(name, text)
+    fill(page, rounds="3", strategy="medium", accuracy="0.05", testOn="proplet-2")
     page.click("start-go")
     page.when(SAID, "dialog", "there is no strategy 'medium'")
     page.fill("strategy", "median")
     page.click("start-go")
     page.when("document.querySelector('dialog') === null")
-    page.when(SAID, "#learning", "0.05 was the goal")
+    page.when(SAID, "[data-testid=far]", "0.05 was the goal")
 
 
 def test_a_program_on_every_device(page: Browser, site: Site) -> None:
     """It is one task in the list, and what it printed on each device is below it."""
     with Wire.connect(site.broker.url) as wire:
         image = f"blob:operator/{wire.offer(COUNTER).sha256}"
+    page.click("to-tasks")
     page.click("run")
-    for name, text in {"image": image, "input": "to be"}.items():
-        page.fill(name, text)
-    page.run(_CHOOSE, "every device")
-    page.run("document.querySelector('dialog form').requestSubmit()")
+    fill(page, program="by address", image=image, input="to be", where="every device")
+    page.click("run-go")
+    page.when(SAID, "dialog", f"Succeeded on {len(LINUX)} devices")
+    page.when(f"document.querySelectorAll('[data-testid=parts] pre').length === {len(LINUX)}")
+    page.when(SAID, "[data-testid=parts]", '{"words":2}')
+    page.run("document.querySelector('dialog').close()")
     page.when(SAID, "#tasks", f"Succeeded on {len(LINUX)} devices")
-    page.run("document.querySelector('[data-testid=tasks] summary').click()")
-    page.when(f"[...document.querySelectorAll('.parts b')].length === {len(LINUX)}")
-    page.run("document.querySelector('.parts summary').click()")
-    page.when(SAID, ".parts", '{"words":2}')
     assert page.run(FITS)
 
 
@@ -115,12 +102,13 @@ def test_an_invitation_to_scan(page: Browser) -> None:
 def test_windows_share_a_stream(window: tuple[Browser, str]) -> None:
     """With two connections left for both, each shows what is started in the other."""
     page, address = window
+    visit(page, "rounds")
     with page.new_tab("window"):
         page.open(address)
         page.run(_TAKE, CONNECTIONS - 2)
         start_round(page, name="from-the-second")
-        page.when(SAID, "#round", "from-the-second")
-    page.when(SAID, "#round", "from-the-second")
+        page.when(SAID, "#round", "devices made")
+    page.when(SAID, "#rounds", "from-the-second")
 
 
 def test_a_device_is_killed_while_it_trains(page: Browser, site: Site) -> None:
@@ -138,10 +126,13 @@ def test_a_device_is_killed_while_it_trains(page: Browser, site: Site) -> None:
     with running_service(site.folder, "proplet", settings) as attic:
         page.when(_ONLINE, len(LINUX) + 1)
         start_round(page, epochs="200", name="with-attic")
-        page.when(SAID, "#now", "2 of 3 updates are in, waiting for attic")
+        visit(page, "")
+        page.when(SAID, "#now", "2 of 3 updates are in")
         attic.kill()
-        page.when(SAID, "#now", "waiting for attic (offline)")
-        page.when(SAID, "#devices", "Offline")
+        page.when(SAID, "#now", "is offline since")
+        page.when(SAID, "#hands", "attic is offline since")
+        page.when(SAID, "#devices", "Offline since")
+    visit(page, "rounds/with-attic")
     shutil.rmtree(data)
     import_table(site.csv, data / "train", "side")
     with running_service(site.folder, "proplet", settings):
@@ -150,13 +141,17 @@ def test_a_device_is_killed_while_it_trains(page: Browser, site: Site) -> None:
 
 def test_the_broker_restarts(page: Browser, site: Site) -> None:
     """The page says so, and goes on without being loaded again; nothing is there twice."""
+    page.when(SAID, "#devices", "proplet-2")
     before = page.run(f"window.isSame = true; return {_DEVICES}")
     site.broker.kill()
     page.when(SAID, "main", "The connection to the broker is lost")
     site.broker.start()
-    page.when(SAID, "#now", "Nothing runs now")
+    page.when("document.querySelector('main').dataset.away === 'false'")
+    page.when(_ONLINE, len(LINUX))
     start_round(page, name="after")
     page.when(SAID, "#round", "made global_model")
+    visit(page, "")
+    page.when(SAID, "#devices", "proplet-2")
     is_same, *after = page.run(f"return [window.isSame, ...{_DEVICES}]")
     # This broker has forgotten the device that is off, and a minute later the page does, too.
     assert (is_same, set(LINUX) <= set(after) <= set(before)) == (True, True)

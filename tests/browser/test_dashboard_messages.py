@@ -2,18 +2,25 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from urllib.parse import quote
 
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.received import Received
 from roost.protocol.round import topics as learning
-from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
+from roost.protocol.round.messages import (
+    ExperimentState,
+    ExperimentStatus,
+    ModelIndex,
+    ModelLine,
+    ModelVersion,
+)
 
 from tests.conftest import Mosquitto, mosquitto_path
 from tests.dashboard.messages import ended, experiment, presence, running, task, telemetry, told
 from tests.ios_bridge.conftest import Operator
 
-from .dashboards import FITS, SAID, shown
+from .dashboards import FITS, SAID, fill, shown, visit
 from .webdriver import Browser
 
 pytestmark = pytest.mark.system
@@ -25,17 +32,17 @@ LONG = "W" * 64
 """As long as an id may be, without a place to break it."""
 BUILT_IN = "constructor"
 """An id that every object of a browser has by itself."""
-_FOREIGN = "return [document.title, document.querySelectorAll('img, iframe, main script').length]"
+_FOREIGN = "return document.querySelectorAll('img, iframe, main script').length"
 _LARGEST = """
 return Math.max(...performance.getEntriesByType("resource").map((each) => each.transferSize));
 """
-_PICK = """
-const field = document.querySelector("#round select");
-field.value = arguments[0];
-field.dispatchEvent(new Event("change", { bubbles: true }));
+_ASKED = """
+return performance.getEntriesByType("resource").map((each) => each.name)
+  .filter((name) => name.includes("/api/"));
 """
-_OPENED = f"""
-document.querySelectorAll("main details:not([open])").forEach((each) => each.open = true), {SAID}
+_ROWS = """
+[...document.querySelectorAll("tbody a")].map((each) => each.innerText)
+  .filter((id) => id !== args[1]).join() === args[0]
 """
 
 
@@ -72,6 +79,21 @@ def index() -> Received:
     )
 
 
+def trial(name: str, rate: float, accuracy: float) -> list[Received]:
+    """An experiment of one round, and the round that measured what it made."""
+    made = f"fl/models/{name}_v1"
+    state = ExperimentState(
+        experiment_id=name, state=ExperimentStatus.COMPLETED, rounds=1, rounds_completed=1,
+        model_topic=made, order={"hyperparams": {"lr": rate}},
+    )  # fmt: skip
+    measured = {"accuracy": accuracy, "num_samples": 100}
+    return [
+        ended(f"{name}:0001", model_topic=made),
+        ended(f"{name}:0001.evaluation", base_model=made, base_evaluation=measured),
+        told(learning.EXPERIMENT_STATE, state, experiment_id=name),
+    ]
+
+
 def test_names_stay_texts(both: tuple[Browser, Operator]) -> None:
     """What looks like HTML is shown as it was written, wherever somebody can write."""
     page, operator = both
@@ -86,43 +108,105 @@ def test_names_stay_texts(both: tuple[Browser, Operator]) -> None:
         task(BUILT_IN, "failed", message=EVIL, stderr_tail=EVIL, reason=EVIL),
         index(),
     )
-    page.when(SAID, "#devices", EVIL)
-    page.when(SAID, "#learning", BUILT_IN)
-    page.when("document.querySelector(`#round option[value=${args[0]}]`)", LONG)
-    page.run(_PICK, LONG)  # by itself the page turns to the one that runs, after a while
-    for place in ("#now", "#hands", "#round", "#models", "#tasks"):
-        page.when(_OPENED, place, EVIL)
+    model = quote(EVIL, safe="")
+    for address, place in (
+        ("", "#devices"),
+        ("", "#hands"),
+        (f"devices/{LONG}", "#state"),
+        (f"experiments/{BUILT_IN}", "#round"),
+        (f"rounds/{LONG}", "#round"),
+        ("rounds", "#rounds"),
+        ("models", "#models"),
+        (f"models/{model}/1", "h1"),
+        (f"tasks/{BUILT_IN}", "#task"),
+        ("search?q=img", "#found"),
+        (f"devices/{model}", "h1"),
+    ):
+        visit(page, address)
+        page.when(SAID, place, EVIL)
+        assert (page.run(_FOREIGN), page.run(FITS)) == (0, True), address
+    page.when(SAID, "main", "Roost knows nothing of this name")
     page.click("start")
     page.when(SAID, "[name=model]", EVIL)
-    assert page.run(_FOREIGN) == ["1 running · Roost", 0]
-    assert page.run(FITS)
+    assert (page.run(_FOREIGN), page.run(FITS)) == (0, True)
     page.run("document.querySelector('dialog').close()")
 
 
-def test_how_far_a_round_is_stands_once(both: tuple[Browser, Operator]) -> None:
-    """Above the page's curves; the round's own picture shows who is waited for."""
+def test_everything_is_asked_for_once(both: tuple[Browser, Operator]) -> None:
+    """However many parts of the page show it."""
+    page, _ = both
+    visit(page, "")
+    page.call("POST", "/refresh")
+    page.when("document.querySelector('.chart svg') && document.querySelector('.device')")
+    asked = page.run(_ASKED)
+    assert len(asked) == len(set(asked)) > 0, asked
+
+
+def test_the_real_reason(both: tuple[Browser, Operator]) -> None:
+    """It stands in the round, on the device's card, and among what needs attention."""
     page, operator = both
-    tell(operator, running("alone", 1, missing=("a",)), task("alone:a"))
-    page.when(SAID, "#now", "1 of 2 updates are in, waiting for a")
-    page.when("document.querySelector('#round option[value=alone]')")
-    page.run(_PICK, "alone")
-    page.when(SAID, "#round", "Waiting for a")
-    assert "updates are in" not in page.run("return document.querySelector('#round').innerText")
+    tell(
+        operator,
+        presence("bert", "asleep"),
+        running("alone", 1, missing=("bert",)),
+        task("alone:bert", "dispatched", proplet="bert"),
+    )
+    for address, place in (
+        ("", "#now"),
+        ("", "#hands"),
+        ("", "#devices"),
+        ("rounds/alone", "#round"),
+    ):
+        visit(page, address)
+        page.when(SAID, place, "sleep")
+    tell(operator, presence("bert"))
+    page.when(f"!{SAID}", "#round", "sleep")
+
+
+def test_experiments_are_sorted_and_compared(both: tuple[Browser, Operator]) -> None:
+    """The table says what was set differently; two that are ticked stand side by side."""
+    page, operator = both
+    tell(operator, *trial("brisk", 0.1, 0.9), *trial("timid", 0.01, 0.3))
+    visit(page, "experiments")
+    page.when(SAID, "#experiments", "Learning rate: 0.01")
+    page.click("sort-Best")
+    page.when(_ROWS, "brisk,timid", BUILT_IN)
+    page.click("sort-Best")
+    page.when(_ROWS, "timid,brisk", BUILT_IN)
+    for test_id in ("tick-brisk", "tick-timid", "compare"):
+        page.click(test_id)
+    page.call("POST", "/refresh")  # the address says it all
+    page.when(SAID, "#results", "90.0%\t30.0%")
+    page.when(SAID, ".differs", "0.1\t0.01")
+    page.when("document.querySelectorAll('.chart circle').length === 2")
+    assert page.run(FITS)
 
 
 def test_a_thousand_devices(both: tuple[Browser, Operator]) -> None:
     """The page shows a part of them, and reads a part when one changes."""
     page, operator = both
-    page.run("performance.clearResourceTimings()")
-    names = [f"board-{n}" for n in range(DEVICES)]
-    tell(operator, *map(presence, names), *(telemetry(name, trouble=EVIL) for name in names))
-    page.when(SAID, "header", f"{DEVICES + 1:,} of {DEVICES + 1:,}")
-    page.when(SAID, "#devices", f"1 to 8 of {DEVICES + 1:,}")
+    visit(page, "devices?q=board")
+    rooms = {f"board-{n}": {"room": "attic" if n % 100 == 7 else "hall"} for n in range(DEVICES)}
+    tell(
+        operator,
+        *(presence(name, labels=labels) for name, labels in rooms.items()),
+        *(telemetry(name, trouble=EVIL) for name in rooms),
+    )
+    page.when(SAID, "#devices", f"1 to 24 of {DEVICES:,}")
     page.run("performance.clearResourceTimings()")
     tell(operator, presence("board-0", "offline"))
-    page.when(SAID, "#devices", "Offline")
+    page.when(SAID, "#devices ul", "Offline")
     assert page.run(_LARGEST) <= MOST_BYTES
     assert page.run("return document.querySelectorAll('*').length") <= MOST_ELEMENTS
+    page.type("search", "attic")
+    page.when(SAID, "main", "10 found")
+    page.run("document.querySelector('.title .small').click()")
+    page.when("document.querySelectorAll('.device').length === 10")
+    page.click("start")
+    page.click("these")
+    page.click("label-room=attic")
+    page.when(SAID, "dialog", "Start with 10 devices")
+    page.run("document.querySelector('dialog').close()")
 
 
 def test_what_is_odd_about_a_round_that_completed(both: tuple[Browser, Operator]) -> None:
@@ -130,7 +214,9 @@ def test_what_is_odd_about_a_round_that_completed(both: tuple[Browser, Operator]
     page, operator = both
     said = "this round taught the model nothing"
     tell(operator, ended("idle", message=said, model_topic="fl/models/m_v1"))
-    page.when("document.querySelector('#round option[value=idle]')")
-    page.run(_PICK, "idle")
+    visit(page, "rounds")
+    fill(page, round="idl")
+    page.when("document.querySelectorAll('tbody tr').length === 1")
+    page.run("document.querySelector('tbody a').click()")
     page.when(SAID, "#round", "made m v1")
     page.when(SAID, "#round", said.capitalize())

@@ -14,11 +14,14 @@ from .conftest import Desk
 
 WEB = ROOT / "web" / "dashboard"
 MAX_BYTES = 200_000
+MAX_SCRIPT_BYTES = 150_000
 
 
 def test_the_page_is_whole_and_small() -> None:
     """All that it refers to is there; it has no inline script or style."""
-    assert 0 < sum(map(len, whole(PAGE).values())) < MAX_BYTES
+    built = whole(PAGE)
+    assert sum(map(len, built.values())) < MAX_BYTES
+    assert 0 < sum(len(built[name]) for name in built if name.endswith(".js")) < MAX_SCRIPT_BYTES
 
 
 def test_the_policy(desk: Desk) -> None:
@@ -45,6 +48,6 @@ def test_what_the_page_says() -> None:
 
 def test_the_form_offers_all_strategies() -> None:
     """Those that Roost has; others can be typed in."""
-    form = (WEB / "src" / "start.jsx").read_text()
+    form = (WEB / "src" / "learning" / "start.jsx").read_text()
     line = next(each for each in form.splitlines() if each.startswith("const STRATEGIES = "))
     assert json.loads(line.partition(" = ")[2].rstrip(";")) == names()

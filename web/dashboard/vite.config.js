@@ -9,7 +9,7 @@ const POLICY = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 // The service's policy allows no inline script, no inline style and nothing of other hosts.
 export default defineConfig({
   base: "./",
-  plugins: [licensesPlugin(["preact", "uplot"])],
+  plugins: [licensesPlugin(["preact"])],
   build: {
     outDir: "../../cli/src/roost/dashboard/page",
     emptyOutDir: true,

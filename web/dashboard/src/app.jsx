@@ -1,24 +1,76 @@
-// The page: what matters most comes first.
+// The frame of the page, and which view each address shows.
 
-import { useCallback, useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 
-import { ask, part } from "./api.js";
-import { Devices } from "./devices.jsx";
-import { Invite } from "./invite.jsx";
-import { Learning } from "./learning.jsx";
+import { Device } from "./fleet/device.jsx";
+import { Devices } from "./fleet/devices.jsx";
+import { Begin } from "./learning/begin.jsx";
+import { Compare } from "./learning/compare.jsx";
+import { ExperimentView } from "./learning/experiment.jsx";
+import { Experiments } from "./learning/experiments.jsx";
+import { ModelView, Models } from "./learning/models.jsx";
+import { RoundView, Rounds } from "./learning/rounds.jsx";
+import { StartButton } from "./learning/start.jsx";
+import { VersionView } from "./learning/version.jsx";
+import { useData, useLive, useNow } from "./live/use.js";
 import { Login } from "./login.jsx";
-import { Models } from "./models.jsx";
-import { NowSection, apart } from "./now.jsx";
-import { Problem } from "./parts.jsx";
-import { Start } from "./start.jsx";
-import { Schedules } from "./schedules.jsx";
-import { Tasks } from "./tasks.jsx";
-import { RoundSection } from "./timeline.jsx";
-import { useData, useLive } from "./use.js";
+import { Overview, apart } from "./overview.jsx";
+import { Empty, Problem, View } from "./parts.jsx";
+import { routeOf } from "./route.js";
+import { Search, SearchField } from "./search.jsx";
+import { ScheduleView } from "./work/schedules.jsx";
+import { TaskView, Work } from "./work/tasks.jsx";
 
-/** @import { Experiment, Now } from "./types.js" */
+/** @import { Now } from "./types.js" */
+/** @typedef {ReturnType<typeof routeOf>} Route */
 
 const NO_BROKER = "The connection to the broker is lost. This page goes on by itself once it is back; `roost doctor` says what is wrong.";
+
+/** Each tab, and the places that belong to it; it leads to the first. */
+const TABS = Object.entries({
+  Overview: [""], Experiments: ["experiments", "compare", "rounds"], Models: ["models", "begin"], Devices: ["devices"], Tasks: ["tasks", "schedules"],
+});
+
+/** @param {Route} route */
+function viewOf({ place, ids, query }) {
+  const [id, version] = ids;
+  switch (id === undefined ? place : `${place}/`) {
+    case "": return <Overview />;
+    case "begin": return <View title="A new model"><Begin /></View>;
+    case "experiments": return <Experiments query={query} />;
+    case "experiments/": return <ExperimentView id={id} />;
+    case "compare/": return <Compare ids={ids} />;
+    case "rounds": return <Rounds query={query} />;
+    case "rounds/": return <RoundView id={id} />;
+    case "models": return <Models />;
+    case "models/": return version === undefined ? <ModelView name={id} /> : <VersionView name={id} version={version} />;
+    case "devices": return <Devices query={query} />;
+    case "devices/": return <Device name={id} />;
+    case "tasks": case "schedules": return <Work query={query} />;
+    case "tasks/": return <TaskView id={id} />;
+    case "schedules/": return <ScheduleView name={id} />;
+    case "search": return <Search text={query.get("q") ?? ""} />;
+    default: return <View title="Nothing has this address"><Empty><a href="#/">Go to the overview</a></Empty></View>;
+  }
+}
+
+/** The address; a new one begins at its top, where a screen reader begins as well. */
+function useRoute() {
+  const [route, setRoute] = useState(() => routeOf(location.hash));
+  const shown = useRef(route.path);
+  useEffect(() => {
+    const follow = () => setRoute(routeOf(location.hash));
+    addEventListener("hashchange", follow);
+    return () => removeEventListener("hashchange", follow);
+  }, []);
+  useEffect(() => {
+    if (shown.current === route.path) return;
+    shown.current = route.path;
+    if (route.place !== "search") document.querySelector("main")?.focus();
+    scrollTo(0, 0);
+  }, [route.path]);
+  return route;
+}
 
 const Bird = () => (
   <svg class="bird" viewBox="0 0 64 64" aria-hidden="true">
@@ -27,66 +79,42 @@ const Bird = () => (
   </svg>
 );
 
-/** @param {{ now: Now | null, running: number, isAway: boolean, onStart: () => void }} props */
-function Head({ now, running, isAway, onStart }) {
-  const { proplets_online: online, proplets } = now?.counts ?? { proplets_online: 0, proplets: 0 };
+/** @param {{ now: Now | null, route: Route }} props */
+function Head({ now, route }) {
+  const running = apart(now?.running ?? []).length;
+  const hands = now?.needs_a_hand.filter(({ kind, id }) => kind !== "model" || id !== null).length ?? 0;
+  const isViewer = useData("session").data?.may_order === false;
   return (
     <header class="top">
-      <h1><Bird />Roost</h1>
-      <p class="quiet" data-live={!isAway}>
-        {isAway ? "Not connected" : now && <>{`${online.toLocaleString("en")} of ${proplets.toLocaleString("en")} `}<span>devices </span>online</>}
-      </p>
+      <a class="brand" href="#/"><Bird /><span>Roost</span></a>
+      <nav aria-label="Parts of Roost">
+        {TABS.map(([name, places]) => (
+          <a key={name} href={`#/${places[0]}`} aria-current={places.includes(route.place) ? "page" : undefined} data-testid={`to-${name.toLowerCase()}`}>
+            {name}
+            {places[0] === "" && hands > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
+          </a>
+        ))}
+      </nav>
+      <SearchField text={route.place === "search" ? route.query.get("q") ?? "" : null} />
       <p class="unseen" role="status">{now && (running > 0 ? `${running} running` : "Nothing runs now")}</p>
-      <button type="button" class="go" onClick={onStart} data-testid="start">Start<span> an experiment</span></button>
+      {isViewer ? <p class="quiet">You may look</p> : <StartButton class="go" id="start">Start<span> an experiment</span></StartButton>}
     </header>
   );
 }
 
-/** Why nothing new arrives; empty: it does. @param {Now | null} now @param {string} problem of the service */
-const awayText = (now, problem) => problem || (now?.broker.connected === false ? NO_BROKER : "");
-
 export function App() {
-  const { data: now, problem, status } = /** @type {{ data: Now | null, problem: string, status: number }} */ (useData("now", () => true));
+  const { data: now, problem, status } = useNow();
   const isLive = useLive();
-  const [like, setLike] = useState(/** @type {Record<string, any> | null | undefined} */ (undefined));
-  const [round, setRound] = useState(/** @type {string | null} */ (null));
-  const [isInviting, setInviting] = useState(false);
-  const start = useCallback(() => setLike(null), []);
-  const again = useCallback(async (/** @type {Experiment} */ { experiment_id: id }) => {
-    const found = await ask(`experiments/${part(id)}`).catch(() => null);
-    setLike(found?.order ?? null);
-  }, []);
-  const show = useCallback((/** @type {string | null} */ id) => {
-    setRound(id);
-    if (id !== null) document.getElementById("round")?.scrollIntoView({ block: "nearest" });
-  }, []);
-  const running = apart(now?.running ?? []).length;
-  useEffect(() => {
-    document.title = running > 0 ? `${running} running · Roost` : "Roost";
-  }, [running]);
+  const route = useRoute();
   if (status === 401) return <main><Login /></main>;
-  const away = awayText(now, isLive ? "" : problem);
+  const away = (isLive ? "" : problem) || (now?.broker.connected === false ? NO_BROKER : "");
   return (
     <>
-      <Head now={now} running={running} isAway={away !== ""} onStart={start} />
-      <main>
+      <Head now={now} route={route} />
+      <main tabIndex={-1} data-away={away !== ""}>
         {away !== "" && <div class="card away"><div class="row"><Problem text={`${away}${now ? " What you see is how it was." : ""}`} /></div></div>}
-        {away === "" && <NowSection now={now} onShowRound={show} />}
-        <div class="both wide">
-          <Learning onAgain={again} onStart={start} onPickRound={show} />
-          <RoundSection chosen={round} onChoose={show} />
-        </div>
-        <Devices onInvite={() => setInviting(true)} />
-        <div class="both">
-          <Models />
-          <div>
-            <Schedules />
-            <Tasks />
-          </div>
-        </div>
+        <div key={route.path}>{viewOf(route)}</div>
       </main>
-      {isInviting && <Invite onClose={() => setInviting(false)} />}
-      {like !== undefined && <Start like={like} onClose={() => setLike(undefined)} onStarted={() => setLike(undefined)} />}
     </>
   );
 }

@@ -2,9 +2,9 @@
 
 import { useState } from "preact/hooks";
 
-import { order } from "./api.js";
+import { order } from "./live/api.js";
 import { Problem } from "./parts.jsx";
-import { changes, useOrder } from "./use.js";
+import { changes, useOrder } from "./live/use.js";
 
 export function Login() {
   const [token, setToken] = useState("");
@@ -15,8 +15,8 @@ export function Login() {
   };
   return (
     <form class="card login" onSubmit={enter}>
-      <h2>This dashboard needs a token</h2>
-      <p class="quiet">Its state folder has two: operator-token, and viewer-token, which lets you look and start nothing.</p>
+      <h1>This dashboard needs a token</h1>
+      <p class="quiet">Whoever runs this Roost has two, in the folder .roost/dashboard: operator-token, and viewer-token, which lets you look and start nothing.</p>
       <label>
         Token
         <input type="password" name="token" autocomplete="current-password" required autofocus value={token} onInput={({ currentTarget }) => setToken(currentTarget.value)} />

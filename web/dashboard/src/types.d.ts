@@ -1,6 +1,7 @@
 // What the API answers, as far as the page reads it.
 
 export interface Proplet {
+  waits: Wait | null;
   proplet: string;
   status: string;
   since: number | null;
@@ -25,6 +26,7 @@ export interface Proplet {
 }
 
 export interface Task {
+  waits: Wait | null;
   task_id: string;
   state: string;
   proplet: string | null;
@@ -58,6 +60,7 @@ export interface Schedule {
 }
 
 export interface Round {
+  traffic: number | null;
   round_id: string;
   state: string;
   experiment_id: string | null;
@@ -81,13 +84,29 @@ export interface Round {
 }
 
 export interface Experiment {
+  far: string;
+  verdict: Verdict | null;
+  accuracy: number | null;
+  loss: number | null;
+  best_accuracy: number | null;
+  best_loss: number | null;
+  goal: string | null;
+  goal_accuracy: number | null;
+  best: { model: string; version: number; topic: string; round: number | null; accuracy: number | null; loss: number | null } | null;
+  duration_s: number | null;
+  traffic: number | null;
+  cpu_s: number | null;
+  epsilon?: number | null;
+  settings: Record<string, string>;
+  differs: Record<string, string>;
+  leaves: Leaves | null;
+  measuring: boolean;
   experiment_id: string;
   state: string;
   rounds: number;
   rounds_completed: number;
   current_round: string | null;
   model_topic: string | null;
-  time_left_s?: number | null;
   message: string | null;
   order: Record<string, any> | null;
   ended_at: number | null;
@@ -113,6 +132,7 @@ export interface Model {
 }
 
 export interface Trouble {
+  since: number | null;
   what: string;
   why: string;
   cure: string;
@@ -121,6 +141,7 @@ export interface Trouble {
 }
 
 export interface Now {
+  at_work: Record<string, AtWork>;
   running: (Experiment | Round | Task)[];
   needs_a_hand: Trouble[];
   counts: { proplets_online: number; proplets: number; tasks_running: number; rounds: number };
@@ -130,6 +151,9 @@ export interface Now {
 type Column = (number | null)[];
 
 export interface Curve {
+  verdict: Verdict | null;
+  breaks: number[];
+  epsilon?: Column;
   rounds: number[];
   round_ids: (string | null)[];
   accuracy: Column;
@@ -146,6 +170,9 @@ export interface Bar {
 }
 
 export interface Lane {
+  done: number | null;
+  text: string | null;
+  waits: Wait | null;
   proplet: string;
   verdict: string | null;
   rounds_late?: number;
@@ -170,4 +197,112 @@ export interface Change {
   kind: string;
   id: string;
   item: any;
+}
+
+/** What was read of an address; the status is that of a refusal, or 200. */
+export interface Read<T> {
+  path: string | null;
+  data: T | null;
+  problem: string;
+  status: number;
+}
+
+export interface Wait {
+  reason: string;
+  text: string;
+  cure: string;
+  since: number | null;
+}
+
+export interface Verdict {
+  tone: string;
+  headline: string;
+  detail: string;
+}
+
+export interface Leaves {
+  stays: string[];
+  leaves: string[];
+  readers: string;
+  caution: string | null;
+}
+
+export interface AtWork {
+  done: number;
+  text: string;
+  more: number;
+  devices: { proplet: string; done: number | null; text: string; waits: Wait | null }[];
+}
+
+export interface History {
+  leaves: Leaves;
+  summary: string;
+  rounds: { round_id: string; at: number | null; text: string; counted: boolean; took_s: number | null; cpu_s: number | null; sent: number | null }[];
+  events: { at: number; text: string }[];
+  load: [number, number][];
+}
+
+export interface About {
+  version: number;
+  is_best: boolean;
+  size: number;
+  quality: string | null;
+  made: string;
+  round_id: string | null;
+  experiment_id: string | null;
+  devices: string[];
+  ancestors: { text: string; version: number | null; experiment_id: string | null }[];
+}
+
+export interface Shape {
+  takes: "digit" | "row" | "numbers" | null;
+  parameters: number;
+  layers: number[] | null;
+  tensors: { name: string; shape: number[] }[];
+  inputs: { name: string; kind: string; unit: string; words: string[]; example: string }[];
+  label: string | null;
+}
+
+export interface Prediction {
+  value: string | number;
+  certainty: number | null;
+  probabilities: Record<string, number>;
+  unit: string;
+  notes: string[];
+}
+
+export interface Data {
+  local: string[];
+  items: { name: string; proplets: string[] }[];
+  table_bytes: number;
+  command: string;
+}
+
+export interface Table {
+  name: string;
+  rows: number | null;
+  columns: { name: string; kind: string; unit: string; values: string; left_out: string | null; can_be_label: boolean }[];
+  label: string | null;
+  predict: "classes" | "number" | null;
+  questions: { text: string; answers: { text: string; query: string }[] }[];
+  notes: string[];
+  command: string;
+}
+
+export interface Program {
+  name: string;
+  image: string;
+}
+
+export interface Label {
+  label: string;
+  proplets: number;
+  online: number;
+}
+
+export interface Hit {
+  kind: string;
+  id: string;
+  status: string | null;
+  label: string | null;
 }

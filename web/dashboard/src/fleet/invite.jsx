@@ -1,0 +1,73 @@
+// Invites a phone or a board, with a code to scan where there is one.
+
+import { useState } from "preact/hooks";
+
+import { order } from "../live/api.js";
+import { useMayOrder, useOrder } from "../live/use.js";
+import { Command, Dialog, Problem } from "../parts.jsx";
+
+/** @typedef {{ name: string, link: string | null, trust_url: string | null, command: string | null, minutes: number, qr: string[] }} Invitation */
+
+const KINDS = /** @type {const} */ ([
+  { kind: "phone", title: "A phone or tablet" },
+  { kind: "proplet", title: "A board or computer" },
+]);
+
+/** A QR code; its rows have a 1 for each dark module. @param {{ rows: string[] }} props */
+function Code({ rows }) {
+  const edge = 4; // modules of quiet around it, which readers need
+  const size = rows.length + 2 * edge;
+  const path = rows.flatMap((row, y) => [...row.matchAll(/1+/g)].map((run) => `M${run.index + edge} ${y + edge}h${run[0].length}v1h-${run[0].length}z`)).join("");
+  return (
+    <svg class="code" viewBox={`0 0 ${size} ${size}`} role="img" aria-label="QR code of the invitation" shape-rendering="crispEdges">
+      <rect width={size} height={size} fill="#fff" />
+      <path d={path} fill="#000" />
+    </svg>
+  );
+}
+
+/** What to do on the device. @param {{ invitation: Invitation }} props */
+function Steps({ invitation: { name, link, trust_url: trust, command, minutes, qr } }) {
+  return (
+    <>
+      {trust && <p>First, once for each phone, open <Command text={trust} /> there and do what that page says.</p>}
+      {link && <p>{`${trust ? "Then scan" : "Scan"} this with the phone’s camera, or open the address below. The phone must be in the same network.`}</p>}
+      {link && <Code rows={qr} />}
+      {command && <p>Run this on it, where Roost is installed:</p>}
+      <Command text={link ?? command ?? ""} />
+      <p class="quiet">{`Good once, for ${minutes} minutes. It appears here by itself, as ${name}.`}</p>
+    </>
+  );
+}
+
+/** @param {{ onClose: () => void }} props */
+function Invite({ onClose }) {
+  const [chosen, setChosen] = useState(/** @type {typeof KINDS[number] | null} */ (null));
+  const [found, setFound] = useState(/** @type {Invitation | null} */ (null));
+  const { isBusy, problem, run } = useOrder();
+  const invite = (/** @type {typeof KINDS[number]} */ each) => {
+    setChosen(each);
+    run(async () => setFound(await order("invitations", { kind: each.kind })));
+  };
+  return (
+    <Dialog title="Invite a device" onClose={onClose} isWide>
+      {found === null && KINDS.map((each) => (
+        <button key={each.kind} type="button" class="main soft" disabled={isBusy} data-testid={`invite-${each.kind}`} onClick={() => invite(each)}>{isBusy && chosen === each ? "One moment…" : each.title}</button>
+      ))}
+      <Problem text={problem} />
+      {found && <Steps invitation={found} />}
+      <button type="button" class="main soft" onClick={onClose}>Close</button>
+    </Dialog>
+  );
+}
+
+export function InviteButton() {
+  const [isOpen, setOpen] = useState(false);
+  if (!useMayOrder()) return null;
+  return (
+    <>
+      <button type="button" class="small" data-testid="invite" onClick={() => setOpen(true)}>Invite a device</button>
+      {isOpen && <Invite onClose={() => setOpen(false)} />}
+    </>
+  );
+}

@@ -1,0 +1,17 @@
+// What leaves a device, what stays, and who can read it.
+
+import { Prose } from "../parts.jsx";
+
+/** @import { Leaves } from "../types.js" */
+
+/** @param {{ name: string, items: string[], look: string }} props */
+const Listed = ({ name, items, look }) => items.length > 0 && <div class={look}><dt>{name}</dt><dd><ul>{items.map((each) => <li key={each}>{each}</li>)}</ul></dd></div>;
+
+/** @param {{ of: Leaves, isPast?: boolean }} props */
+export const LeavesList = ({ of: { stays, leaves, readers, caution }, isPast }) => (
+  <dl class="leaves" data-testid="leaves">
+    <Listed name={isPast ? "Stayed" : "Stays"} items={stays} look="stay" />
+    <Listed name={isPast ? "Left" : "Leaves"} items={leaves} look="leave" />
+    <div><dt>Who can read it</dt><dd><Prose text={readers} /><p class="quiet"><Prose text={caution ?? ""} /></p></dd></div>
+  </dl>
+);

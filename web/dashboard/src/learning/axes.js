@@ -1,0 +1,41 @@
+// Where the points of curves lie, and what the axes say. No clock, no document.
+
+/** @import { Curve } from "../types.js" */
+
+/** What to draw unless a person chose: models that predict numbers have no accuracy. @param {Curve[]} curves */
+export function usualMeasure(curves) {
+  const has = (/** @type {"accuracy" | "loss"} */ name) =>
+    curves.some((curve) => [...curve[name], ...(curve[`training_${name}`] ?? [])].some((value) => value !== null));
+  return has("loss") && !has("accuracy") ? "loss" : "accuracy";
+}
+
+/**
+ * Round numbers that hold all from low to high, in about so many steps.
+ * @param {number} low @param {number} high @param {number} steps @param {number} [finest] the least step
+ */
+export function ticks(low, high, steps, finest = 0) {
+  const rough = Math.max(finest, (high - low || Math.abs(high) / 10 || 1) / steps);
+  const power = 10 ** Math.floor(Math.log10(rough));
+  const step = power * ([1, 2, 5].find((each) => each * power >= rough * 0.999) ?? 10);
+  const last = Math.ceil(high / step - 1e-9);
+  const first = Math.min(Math.floor(low / step + 1e-9), last > 0 || low < 0 ? last - 1 : 0);
+  return Array.from({ length: Math.max(2, last - first + 1) }, (_, n) => (first + n) * step);
+}
+
+/**
+ * A line through the points that have a value, as SVG writes it.
+ * @param {number[]} xs @param {(number | null)[]} ys
+ * @param {number[]} breaks indexes of points that do not follow from the one before
+ * @param {(x: number, y: number) => string} at
+ */
+export function pathOf(xs, ys, breaks, at) {
+  let isUp = true;
+  return xs.map((x, n) => {
+    isUp ||= breaks.includes(n);
+    const y = ys[n];
+    if (typeof y !== "number") return "";
+    const said = isUp ? `M${at(x, y)}h0` : `L${at(x, y)}`;
+    isUp = false;
+    return said;
+  }).join("");
+}

@@ -1,0 +1,116 @@
+// One experiment at a glance: how far it is and what each device does, or what came of it.
+
+import { LeavesList } from "../fleet/leaves.jsx";
+import { order, part } from "../live/api.js";
+import { useData, useNow } from "../live/use.js";
+import { Ago, Facts, Link, Meter, OrderButton, Problem, waitText } from "../parts.jsx";
+import { address } from "../route.js";
+import { bytes, capital, epsilonText, lasting, qualityText, several } from "../words.js";
+import { Chart } from "./chart.jsx";
+import { StartButton } from "./start.jsx";
+import { Downloads } from "./version.jsx";
+
+/** @import { AtWork, Curve, Experiment, Read } from "../types.js" */
+
+/** While so few rounds are planned, the chart has room for all of them. */
+const PLANNED = 100;
+
+/** @param {string} id of an experiment @returns {Read<Curve>} */
+export const useCurve = (id) =>
+  useData(`experiments/${part(id)}/curve?points=500`, (change) => change.kind === "model" || (change.kind === "experiment" && change.id === id));
+
+/** A moving bar for each device of a round. @param {{ work: AtWork | undefined }} props */
+export function AtWorkList({ work }) {
+  if (work === undefined) return <p class="quiet">The next round begins.</p>;
+  return (
+    <>
+      <p class="quiet">{capital(work.text)}</p>
+      <ul class="at-work" data-testid="at-work">
+        {work.devices.map(({ proplet, done, text, waits }) => (
+          <li key={proplet}>
+            <Link to={["devices", proplet]} />
+            <small class={waits && waits.reason !== "busy" ? "warning" : ""}>{waits ? waitText(waits) : text}</small>
+            <Meter value={done} max={1} label={`Work of ${proplet}`} />
+          </li>
+        ))}
+      </ul>
+      {work.more > 0 && <p class="quiet">{`and ${several(work.more, "more device")}`}</p>}
+    </>
+  );
+}
+
+/** What an experiment has reached and cost. @param {Experiment} experiment @returns {[string, string | false][]} */
+export const costs = ({ duration_s: time, traffic, cpu_s: cpu, epsilon }) => [
+  ["Time", !!time && lasting(time)],
+  ["Traffic", !!traffic && bytes(traffic)],
+  ["Processor time", !!cpu && lasting(cpu)],
+  ["Privacy spent", typeof epsilon === "number" && epsilonText(epsilon)],
+];
+
+/** What to do with the best version. @param {{ experiment: Experiment }} props */
+function Result({ experiment: { best, order: like, state } }) {
+  if (best === null) return state === "failed" ? <div class="acts result"><StartButton like={like}>Try again…</StartButton></div> : null;
+  return (
+    <div class="acts result">
+      <a class="small go" data-testid="try" href={address("models", best.model, best.version)}>Try it</a>
+      <Downloads name={best.model} version={best.version} />
+      <StartButton id="go-on" like={like} from={best.topic}>Go on from here…</StartButton>
+    </div>
+  );
+}
+
+/** @param {{ experiment: Experiment, isNamed: boolean, work: AtWork | undefined }} props */
+function Progress({ experiment, isNamed, work }) {
+  const { experiment_id: id, state, far, rounds, rounds_completed: done, ended_at: ended } = experiment;
+  return (
+    <div class="row progress">
+      <div>
+        {isNamed && <h2><Link to={["experiments", id]} /></h2>}
+        <p data-testid="far">
+          {ended !== null && done === rounds ? `Finished: ${far}` : capital(far)}
+          {ended !== null && <span class="quiet"> · <Ago at={ended} /></span>}
+        </p>
+        {ended === null && <Meter value={done + (work?.done ?? 0)} max={rounds} label={`Rounds of ${id}`} />}
+      </div>
+      {state === "running" && <OrderButton label={`Stop ${id}`} act={() => order(`experiments/${part(id)}/stop`)}>Stop</OrderButton>}
+    </div>
+  );
+}
+
+/** What devices do for an experiment, or gave for it. @param {{ experiment: Experiment, work: AtWork | undefined, Heading: "h2" | "h3" }} props */
+function Devices({ experiment, work, Heading }) {
+  const { accuracy, goal, leaves, rounds_completed: done, ended_at: ended } = experiment;
+  return (
+    <div>
+      <Facts class="figures" of={[[accuracy === null ? "Now" : "Accuracy", ended === null && qualityText(experiment)], ["Goal", goal], ...costs(experiment)]} />
+      {ended === null && <><Heading class="minor">Devices in this round</Heading><AtWorkList work={work} /></>}
+      {ended !== null && leaves && done > 0 && <><Heading class="minor">What left each device</Heading><LeavesList of={leaves} isPast /></>}
+    </div>
+  );
+}
+
+/** @param {{ experiment: Experiment, isNamed?: boolean }} props isNamed: no title above it says its name */
+export function ExperimentCard({ experiment, isNamed = false }) {
+  const { experiment_id: id, verdict, rounds, ended_at: ended, current_round: round } = experiment;
+  const { data: curve, problem, status } = useCurve(id);
+  const work = useNow().data?.at_work[round ?? ""];
+  const isOver = ended !== null;
+  const Heading = isNamed ? "h3" : "h2";
+  return (
+    <article class="card experiment" data-testid="experiment" data-state={experiment.state} aria-label={`Experiment ${id}`}>
+      <Progress experiment={experiment} isNamed={isNamed} work={work} />
+      <div class="halves">
+        <div>
+          <div class="headline" data-testid="trend" data-tone={verdict?.tone}>
+            <Heading>{verdict?.headline ?? "Not measured yet"}</Heading>
+            <p class="quiet">{verdict?.detail}{experiment.measuring && " The last version is still being measured."}</p>
+          </div>
+          {isOver && <Result experiment={experiment} />}
+          {curve && (curve.rounds.length > 0 || !isOver) && <Chart drawn={[{ id, curve }]} goal={experiment.goal_accuracy} upTo={isOver || rounds > PLANNED ? 0 : rounds} />}
+          <Problem text={status === 0 ? "" : problem} />
+        </div>
+        <Devices experiment={experiment} work={work} Heading={Heading} />
+      </div>
+    </article>
+  );
+}

@@ -1,0 +1,41 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { pathOf, ticks, usualMeasure } from "./axes.js";
+import { family } from "./family.js";
+
+const curve = (accuracy, loss = []) => ({ rounds: accuracy.map((_, n) => n + 1), accuracy, loss, training_loss: [] });
+
+test("a model that predicts numbers shows its loss", () => {
+  const [numbers, classes] = [curve([null, null], [2, 1]), curve([0.5, null], [2, 1])];
+  assert.deepEqual([[], [numbers], [classes], [numbers, classes]].map(usualMeasure), ["accuracy", "loss", "accuracy", "accuracy"]);
+});
+
+test("a version that went back begins a branch of the family tree", () => {
+  const versions = [[0, null], [1, 0], [2, 1], [3, 1], [4, 3]].map(([version, parent]) => ({ version, parent }));
+  const found = family(versions).map(({ version, lane: own, above, past, hasParent }) => [version.version, own, above, past, hasParent]);
+  assert.deepEqual(found, [
+    [4, 0, [], [], true],
+    [3, 0, [0], [], true],
+    [2, 1, [], [0], true],
+    [1, 0, [0, 1], [], true],
+    [0, 0, [0], [], false],
+  ]);
+});
+
+test("an axis holds all values in a few steps, and no accuracy above 100 %", () => {
+  for (let low = 0; low <= 100; low++) {
+    for (let high = low; high <= 100; high++) {
+      const steps = ticks(low / 100, high / 100, 5);
+      const [first, last] = [steps[0], steps.at(-1)];
+      assert.ok(first >= 0 && first <= low / 100 + 1e-9 && last >= high / 100 - 1e-9 && last <= 1 + 1e-9 && first < last && steps.length <= 8, `${low} ${high}: ${steps}`);
+    }
+  }
+  assert.deepEqual(ticks(1, 3, 10, 1), [1, 2, 3]);
+});
+
+test("a line passes what was not measured, and breaks where another trial began", () => {
+  const at = (x, y) => `${x} ${y}`;
+  assert.equal(pathOf([1, 2, 3, 4, 5], [7, null, 9, 1, 2], [3], at), "M1 7h0L3 9M4 1h0L5 2");
+  assert.equal(pathOf([1, 2, 3], [7, null, 9], [1], at), "M1 7h0M3 9h0");
+});

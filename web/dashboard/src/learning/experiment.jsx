@@ -1,0 +1,37 @@
+// All about one experiment.
+
+import { LeavesList } from "../fleet/leaves.jsx";
+import { part } from "../live/api.js";
+import { useData } from "../live/use.js";
+import { Facts, Section, Unread, View } from "../parts.jsx";
+import { ExperimentCard } from "./card.jsx";
+import { LastRound } from "./rounds.jsx";
+import { StartButton } from "./start.jsx";
+
+/** @import { Experiment, Read } from "../types.js" */
+
+/** @param {string} id @returns {Read<Experiment>} */
+export const useExperiment = (id) =>
+  useData(`experiments/${part(id)}`, (change) => change.kind === "model" || change.id === id || change.id.startsWith(`${id}:`));
+
+/** @param {{ id: string }} props */
+export function ExperimentView({ id }) {
+  const read = useExperiment(id);
+  const { data: experiment } = read;
+  return (
+    <View title={id} above={["Experiments", "#/experiments"]} aside={experiment && <StartButton id="again" like={experiment.order}>Run again with other settings…</StartButton>}>
+      {experiment === null ? <Unread read={read} /> : (
+        <>
+          <ExperimentCard experiment={experiment} />
+          <div class="both">
+            <LastRound experiment={id} />
+            <div>
+              {experiment.ended_at === null && experiment.leaves && <Section id="leaves" title="What leaves each device"><div class="card padded"><LeavesList of={experiment.leaves} /></div></Section>}
+              {Object.keys(experiment.settings).length > 0 && <Section id="settings" title="Settings"><div class="card"><Facts of={Object.entries(experiment.settings)} /></div></Section>}
+            </div>
+          </div>
+        </>
+      )}
+    </View>
+  );
+}

@@ -1,0 +1,13 @@
+// Starts an experiment under a name that a person can say, and shows it.
+
+import { order, part, read } from "../live/api.js";
+import { address, go } from "../route.js";
+import { nextName } from "./order.js";
+
+/** @param {string} path that starts one @param {Record<string, any>} fields @param {string} about what its name begins with, unless it has one */
+export async function launch(path, fields, about) {
+  /** @type {import("../types.js").Experiment[]} */
+  const known = JSON.parse(await read(`experiments?q=${part(nextName(about, []).slice(0, -1))}&limit=50`)).items;
+  const started = await order(path, { experiment_id: nextName(about, known.map(({ experiment_id: id }) => id)), ...fields });
+  go(address("experiments", started.experiment_id));
+}

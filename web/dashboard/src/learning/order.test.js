@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { filled, firstWish, inherited, nextName, strategyText, versionTopic, whoReads } from "./order.js";
+
+test("an order like another one", () => {
+  const like = { v: 1, experiment_id: "a", rounds: 3, model_uri: "m0", participants: ["x"], k_of_n: 1, hyperparams: { lr: 1, momentum: 0.9 }, on_worse: "keep" };
+  const wish = { ...firstWish(null), isExperiment: true, name: "b", model: "m1", rounds: "5", chosen: null, updates: "", epochs: "2", lr: "", batch: "", timeout: "", strategy: "", perRound: "", accuracy: "", patience: "", testOn: "", goesBack: false, isSummed: false };
+  assert.deepEqual(filled(wish, like), { experiment_id: "b", rounds: 5, model_uri: "m1", hyperparams: { momentum: 0.9, epochs: 2 }, on_worse: "keep" });
+  assert.deepEqual(filled({ ...wish, isExperiment: false, chosen: ["y"], updates: "1" }, null).participants, ["y"]);
+});
+
+test("an order with a strategy and goals", () => {
+  const wish = { ...firstWish(null), isExperiment: true, name: "", model: "", rounds: "5", chosen: null, updates: "", epochs: "", lr: "", batch: "", timeout: "", strategy: "fedadam:lr=0.02,tau=1e-3", perRound: "3", accuracy: "0.9", patience: "", testOn: "a", goesBack: true, isSummed: false };
+  const order = filled(wish, { until: { patience: 4, seconds: 60 }, strategy: "median" });
+  assert.deepEqual(order, { rounds: 5, participants_per_round: 3, hyperparams: {}, strategy: "fedadam", strategy_settings: { lr: 0.02, tau: 0.001 }, on_worse: "rollback", until: { accuracy: 0.9, seconds: 60 }, test_on: "a" });
+  assert.equal(strategyText(order), "fedadam:lr=0.02,tau=0.001");
+  assert.equal(strategyText({ strategy: "median" }), "median");
+  const round = filled({ ...wish, isExperiment: false, strategy: "", goesBack: false, isSummed: false }, order);
+  assert.deepEqual(round, { hyperparams: {} });
+});
+
+test("who reads what a device has learned", () => {
+  const wish = { ...firstWish(null), isExperiment: false, name: "", model: "", rounds: "", chosen: null, updates: "", epochs: "", lr: "", batch: "", timeout: "", strategy: "", perRound: "", accuracy: "", patience: "", testOn: "", goesBack: false, isSummed: true };
+  assert.equal(filled(wish, { update_type: "I8" }).update_type, "sum");
+  assert.equal(filled({ ...wish, isSummed: false }, { update_type: "sum" }).update_type, undefined);
+  assert.equal(filled({ ...wish, isSummed: false }, { update_type: "I8" }).update_type, "I8");
+  assert.match(whoReads(wish), /^Data stay on each device\. Nobody can read/);
+});
+
+test("an order in which devices fetch short copies", () => {
+  const wish = { ...firstWish(null), isExperiment: true, name: "", model: "fl/models/m_v4", rounds: "", chosen: null, updates: "", epochs: "", lr: "", batch: "", timeout: "", strategy: "", perRound: "", accuracy: "", patience: "", testOn: "", goesBack: false, isSummed: false };
+  const like = { model_uri: "fl/models/I8/m_v0", update_type: "I8" };
+  assert.equal(versionTopic(like.model_uri), "fl/models/m_v0");
+  assert.equal(filled(wish, like).model_uri, "fl/models/I8/m_v4");
+  assert.equal(filled(wish, { model_uri: "fl/models/m_v0" }).model_uri, "fl/models/m_v4");
+});
+
+test("who trains a version further keeps its data, its program and its privacy", () => {
+  const made = { rounds: 3, until: { accuracy: 0.9 }, update_type: "sum", task_wasm_image: "program:net", hyperparams: { dataset: "fruit", lr: 4, dp_sgd: { noise: 1.3, epsilon: 3 } } };
+  const like = inherited(made);
+  assert.deepEqual(filled(firstWish(like), like), { rounds: 10, update_type: "sum", task_wasm_image: "program:net", epsilon: 3, hyperparams: { dataset: "fruit" } });
+});
+
+test("experiments are numbered on", () => {
+  assert.deepEqual([nextName("fruit", []), nextName("fruit", ["fruit-9", "fruit-2", "fruit-x", "dry-fruit-20"]), nextName("global_model", ["run-1"])], ["fruit-1", "fruit-10", "run-2"]);
+});

@@ -1,0 +1,183 @@
+// The form that starts an experiment or a round; it knows the devices, data and models there are.
+
+import { useState } from "preact/hooks";
+
+import { Check, Field, NAME, Segments, Select, useForm } from "../fields.jsx";
+import { Picker } from "../fleet/picker.jsx";
+import { order, part } from "../live/api.js";
+import { of, useData, useMayOrder, useOrder } from "../live/use.js";
+import { Dialog, Problem } from "../parts.jsx";
+import { address, go } from "../route.js";
+import { qualityText, several, versionOf } from "../words.js";
+import { launch } from "./launch.js";
+import { filled, firstWish, inherited, whoReads } from "./order.js";
+
+/** @import { ComponentChildren } from "preact" */
+/** @import { Options } from "../fields.jsx" */
+/** @import { Listed, Model, Proplet, Read } from "../types.js" */
+/** @import { Wish } from "./order.js" */
+/** @typedef {{ wish: Wish, set: (change: Partial<Wish>) => void, bind: (name: keyof Wish) => { name: string, value: string, onChange: (value: string) => void } }} Form */
+
+const STRATEGIES = ["fedadagrad", "fedadam", "fedavg", "fedavgm", "fednova", "fedyogi", "median", "multikrum", "normclip", "trimmedmean"];
+
+/** @param {Model} model @returns {Options} */
+const bases = ({ name, latest, best, versions }) => versions.toReversed().map(({ version, topic, parent, evaluation }) => [
+  topic, [`${name} v${version}`, qualityText(evaluation), version === best ? "best" : version === latest && "newest", parent === null && "untrained"].filter(Boolean).join(", "),
+]);
+
+/** The best version of the model that was trained last, or of the first. @param {Model[]} models @param {string | null} last a version's topic */
+function bestOf(models, last) {
+  const model = models.find(({ name }) => name === versionOf(last)[0]) ?? models[0];
+  return model?.versions.find(({ version }) => version === (model.best ?? model.latest))?.topic ?? "";
+}
+
+/** @param {Form} props */
+const Privacy = ({ wish, set }) => (
+  <fieldset>
+    <legend>Privacy</legend>
+    <Check name="summed" checked={wish.isSummed} onChange={(isSummed) => set({ isSummed })}>Read only the sum of what at least three devices have learned (private sum)</Check>
+    <p class="quiet" data-testid="readable">{whoReads(wish)}</p>
+  </fieldset>
+);
+
+/** @param {Form} props */
+const Training = ({ bind }) => (
+  <details class="more">
+    <summary>How devices train</summary>
+    <div class="fields">
+      <Field label="Passes over the data (epochs)" type="number" min="1" placeholder="1" {...bind("epochs")} />
+      <Field label="Size of each step (learning rate)" type="number" min="0" step="any" placeholder="0.1" {...bind("lr")} />
+      <Field label="Samples at once (batch size)" type="number" min="1" placeholder="32" {...bind("batch")} />
+    </div>
+  </details>
+);
+
+/** @param {Form & { devices: Proplet[], invited: number }} props */
+const Ending = ({ wish, set, bind, devices, invited }) => (
+  <details class="more">
+    <summary>{`Who is waited for, how they are averaged${wish.isExperiment ? ", when it ends" : ""}`}</summary>
+    <div class="fields">
+      <Field label="Devices that must answer (quorum)" type="number" min="1" max={Math.max(1, invited)} placeholder={`all ${invited}`} {...bind("updates")} />
+      <Field label="Longest wait for them, in seconds" type="number" min="1" step="any" placeholder="300" {...bind("timeout")} />
+      <Field label="Average by (strategy)" list="strategies" placeholder="fedavg, the mean" pattern="\s*\w+(:\w+=[\-+.\deE]+(,\w+=[\-+.\deE]+)*)?\s*" title="A strategy, such as median, or with settings: fedadam:lr=0.02" {...bind("strategy")} />
+      <datalist id="strategies">{STRATEGIES.map((name) => <option key={name} value={name} />)}</datalist>
+      <Select label="If a version is much worse" name="worse" value={wish.goesBack ? "back" : "keep"} options={[["keep", "say so, and keep it"], ["back", "go back to the one before"]]} onChange={(value) => set({ goesBack: value === "back" })} />
+      {wish.isExperiment && (
+        <>
+          <Field label="Devices in each round" type="number" min="1" max={Math.max(1, invited)} placeholder={`all ${invited}`} {...bind("perRound")} />
+          <Select label="Device with a test set" options={[["", "none"], ...devices.map(({ proplet }) => /** @type {[string, string]} */ ([proplet, proplet]))]} {...bind("testOn")} />
+          <Field label="Goal: end at this accuracy (0 to 1)" type="number" min="0" max="1" step="any" placeholder="none" {...bind("accuracy")} />
+          <Field label="End after rounds without progress" type="number" min="1" placeholder="never" {...bind("patience")} />
+        </>
+      )}
+    </div>
+  </details>
+);
+
+/**
+ * What the form says: what a person changed, and else what an order said, or the one that made the version.
+ * @param {Model[]} models @param {Record<string, any> | null} like @param {string} from
+ */
+function useWish(models, like, from) {
+  const { form: changed, set } = useForm(/** @type {Partial<Wish>} */ ({}));
+  const { data: last } = useData("experiments?limit=5");
+  const [usual, setUsual] = useState(""); // what runs meanwhile does not change the choice
+  if (usual === "" && last !== null && models.length > 0) setUsual(bestOf(models, last.items[0]?.model_topic ?? null));
+  const model = changed.model || from || firstWish(like).model || usual;
+  const [name] = versionOf(model);
+  const versions = models.find((each) => each.name === name)?.versions ?? [];
+  const makers = [...versions.filter(({ topic }) => topic === model), ...versions.toReversed()].map(({ publish_id: id }) => /^(.+):\d+$/.exec(id)?.[1]);
+  const maker = like ? undefined : makers.find(Boolean);
+  const made = useData(maker ? `experiments/${part(maker)}` : null).data;
+  const base = like ?? (made?.order && made.experiment_id === maker ? inherited(made.order) : null);
+  const wish = { ...firstWish(base), ...changed, model };
+  /** @type {Form["bind"]} */
+  const bind = (field) => ({ name: field, value: String(wish[field]), onChange: (value) => set({ [field]: value }) });
+  return { form: { wish, set, bind }, base };
+}
+
+/** Who is invited unless somebody chooses: all that have the data, or all, if a program brings its own. @param {Listed<Proplet> | null} online @param {Wish} wish */
+function invitedOf(online, { data, testOn, isExperiment }) {
+  const devices = (online?.items ?? []).filter(({ drain }) => !drain);
+  const trainers = devices.filter(({ proplet }) => !isExperiment || proplet !== testOn); // who has the test set trains only if it is chosen by name
+  const able = trainers.filter(({ mounts }) => mounts.includes(data)).map(({ proplet }) => proplet);
+  const isAll = online?.next !== null || able.length === 0 || able.length === trainers.length;
+  const count = online?.next ? online.total : isAll ? trainers.length : able.length;
+  return { devices, count, names: isAll ? null : able, lacksData: online?.next === null && devices.length > 0 && able.length === 0 };
+}
+
+/** @param {{ like: Record<string, any> | null, from: string, models: Model[], onClose: () => void }} props */
+function Start({ like, from, models, onClose }) {
+  /** @type {Read<Listed<Proplet>>} */
+  const { data: online } = useData("proplets?status=online&limit=1000");
+  const { form, base } = useWish(models, like, from);
+  const { wish, set, bind } = form;
+  const { isBusy, problem, run } = useOrder();
+  const { devices, count, names, lacksData } = invitedOf(online, wish);
+  const invited = wish.chosen?.length ?? count;
+  const start = (/** @type {Event} */ event) => {
+    event.preventDefault();
+    run(async () => {
+      const fields = filled({ ...wish, chosen: wish.chosen ?? names }, base);
+      if (wish.isExperiment) await launch("experiments", fields, versionOf(wish.model)[0] ?? "run");
+      else go(address("rounds", (await order("rounds", fields)).round_id));
+      onClose();
+    });
+  };
+  const data = [...new Set(devices.flatMap(({ mounts }) => mounts))].sort();
+  return (
+    <form onSubmit={start} data-testid="start-form">
+      <Segments label="What to start" name="kind" value={wish.isExperiment ? "experiment" : "round"} options={[["experiment", "Experiment"], ["round", "One round"]]} onChange={(kind) => set({ isExperiment: kind === "experiment" })} />
+      <p class="quiet">
+        {`In a round each device trains the model on its own data, and their average becomes the next version.${wish.isExperiment ? " An experiment is many rounds in a row." : ""} `}
+        {!like && <a href="#/begin" onClick={onClose}>Or make a new model.</a>}
+      </p>
+      <div class="fields">
+        <Select label="Begin with the model" required options={models.flatMap(bases)} {...bind("model")} />
+        <Select label="Learn from the data" options={data.map((each) => [each, each])} {...bind("data")} />
+        {wish.isExperiment && <Field label="Rounds" type="number" min="1" max="100000" required {...bind("rounds")} />}
+        <Field label="Name" placeholder="chosen for you" {...NAME} {...bind("name")} />
+      </div>
+      {lacksData && <p class="warning">{`No device that is online has data named “${wish.data}”.`}</p>}
+      <Picker devices={devices} all={`All that are online${names ? " and have this data" : ""} (${count.toLocaleString("en")})`} chosen={wish.chosen} onChange={(chosen) => set({ chosen })} />
+      <Privacy {...form} />
+      <Training {...form} />
+      <Ending {...form} devices={devices} invited={invited} />
+      <Problem text={problem} />
+      <button class="main" type="submit" disabled={isBusy || invited === 0 || wish.model === ""} data-testid="start-go">
+        {isBusy || online === null ? "One moment…" : invited > 0 ? `Start with ${several(invited, "device")}` : wish.chosen ? "Choose a device" : "No device is online"}
+      </button>
+    </form>
+  );
+}
+
+/** @param {{ like: Record<string, any> | null, from: string, onClose: () => void }} props */
+function StartDialog({ like, from, onClose }) {
+  /** @type {Read<Listed<Model>>} */
+  const { data: models } = useData("models?limit=100", of("model"));
+  if (models?.total === 0) {
+    onClose();
+    go("#/begin");
+  }
+  return models?.total ? (
+    <Dialog title={from ? "Go on from here" : like ? "Run it again" : "Start"} onClose={onClose} isWide>
+      <Start like={like} from={from} models={models.items} onClose={onClose} />
+      <button class="main soft" type="button" onClick={onClose}>Cancel</button>
+    </Dialog>
+  ) : null;
+}
+
+/**
+ * @param {{ like?: Record<string, any> | null, from?: string, id?: string, class?: string, children: ComponentChildren }} props
+ *   like: an order whose fields are taken over; from: the version to begin with instead of that order's
+ */
+export function StartButton({ like = null, from = "", id, class: look = "small", children }) {
+  const [isOpen, setOpen] = useState(false);
+  if (!useMayOrder()) return null;
+  return (
+    <>
+      <button type="button" class={look} data-testid={id} onClick={() => setOpen(true)}>{children}</button>
+      {isOpen && <StartDialog like={like} from={from} onClose={() => setOpen(false)} />}
+    </>
+  );
+}

@@ -1,0 +1,100 @@
+// One round as a time line: what each device did, and who was slow.
+
+import { useState } from "preact/hooks";
+
+import { useClock } from "../live/use.js";
+import { Ago, Link, More, VersionLink, waitText } from "../parts.jsx";
+import { bytes, capital, lasting, several } from "../words.js";
+import { beginOf, bySlowness, doneAt, findsText, latenessText, slowness, timeTaken, verdictText } from "./slowness.js";
+
+/** @import { Lane, Round, Timeline } from "../types.js" */
+
+const SHOWN = 10;
+const PHASES = /** @type {Record<string, string>} */ ({ preparing: "Getting ready", aggregating: "Averaging the updates", publishing: "Storing the new model" });
+const DOES = /** @type {Record<string, string>} */ ({
+  waiting: "Waits for its turn",
+  fetching: "Fetches model and program",
+  training: "Trains",
+  sent: "Sent its update",
+  refused: "Its update was refused",
+  late: "Too late",
+});
+
+/**
+ * @param {{ lane: Lane, from: number, to: number, kth: number | null, isSlowest: boolean }} props
+ */
+function Device({ lane, from, to, kth, isSlowest }) {
+  const at = (/** @type {number} */ time) => `${Math.max(0, Math.min(100, (100 * (time - from)) / Math.max(0.001, to - from)))}%`;
+  const last = lane.bars[lane.bars.length - 1];
+  const said = doneAt(lane) === null ? capital(lane.waits ? waitText(lane.waits) : lane.text ?? DOES[last?.state] ?? "nothing yet") : lasting(timeTaken(lane, from));
+  const finds = findsText(lane);
+  const verdict = latenessText(lane) || verdictText(lane.verdict);
+  return (
+    <li class={isSlowest ? "lane slowest" : "lane"}>
+      <span class="name"><Link to={["devices", lane.proplet]} /></span>
+      <span class={lane.waits ? "took warning" : "took"}>{said}</span>
+      <span class="track" aria-hidden="true">
+        {lane.bars.map(({ state, from: begin, to: end }) => (
+          <i key={state} data-state={state} title={`${DOES[state] ?? state}: ${lasting((end ?? to) - begin)}`} style={{ left: at(begin), right: `calc(100% - ${at(end ?? to)})` }} />
+        ))}
+        {kth !== null && <i class="kth" style={{ left: at(kth) }} />}
+      </span>
+      {verdict ? <small>{verdict}</small> : finds && <small class="quiet">{finds}</small>}
+    </li>
+  );
+}
+
+/** @param {{ timeline: Timeline, isLive: boolean }} props */
+function Lanes({ timeline, isLive }) {
+  const [most, setMost] = useState(SHOWN);
+  const time = useClock(isLive ? 500 : 0);
+  const lanes = bySlowness(timeline);
+  const from = beginOf(timeline);
+  const ends = lanes.flatMap(({ bars }) => bars.map((bar) => bar.to ?? (isLive ? time : bar.from)));
+  const to = Math.max(from + 0.1, timeline.to ?? time, ...ends);
+  const { slowest } = slowness(timeline);
+  const { kth } = timeline;
+  return (
+    <>
+      <ol class="lanes" aria-label="Devices, the slowest first">
+        {lanes.slice(0, most).map((lane) => <Device key={lane.proplet} lane={lane} from={from} to={to} kth={kth?.at ?? null} isSlowest={lane.proplet === slowest} />)}
+      </ol>
+      <More shown={most} total={lanes.length} thing="device" onMore={() => setMost(most + 100)} />
+      <p class="row text hint">
+        {["waiting", "fetching", "training"].map((each) => <span key={each}><i data-state={each} /> {each}</span>)}
+        {kth && <span><i class="kth" /> {`enough updates were in after ${lasting(kth.at - from)}`}</span>}
+      </p>
+    </>
+  );
+}
+
+/** What came of a round, or what the coordinator does with it. @param {{ round: Round }} props */
+function Outcome({ round }) {
+  const { state, message, reason, updates, participants, traffic, ended_at: ended, model_topic: made } = round;
+  if (state === "open") return null;
+  if (state === "failed") return <p class="row text problem">{`Failed: ${message ?? reason?.replaceAll("_", " ") ?? "no reason is known"}`}</p>;
+  if (state !== "completed") return <p class="row text">{PHASES[state] ?? capital(state)}</p>;
+  return (
+    <>
+      <p class="row text">
+        {`${updates.toLocaleString("en")} of ${several(participants ?? updates, "device")} ${made ? "made" : "measured"} `}
+        <VersionLink topic={made ?? round.model_uri} />
+        {ended !== null && <>, <Ago at={ended} /></>}
+        {!!traffic && `. ${bytes(traffic)} travelled.`}
+      </p>
+      {message !== null && <p class="row text">{capital(message)}</p>}
+    </>
+  );
+}
+
+/** @param {{ round: Round, timeline: Timeline }} props */
+export function RoundCard({ round, timeline }) {
+  const { headline, detail } = slowness(timeline);
+  return (
+    <div class="card">
+      <div class="row headline" data-testid="slowest"><div><h3>{headline}</h3><p class="quiet">{detail}</p></div></div>
+      <Lanes key={round.round_id} timeline={timeline} isLive={timeline.to === null} />
+      <Outcome round={round} />
+    </div>
+  );
+}

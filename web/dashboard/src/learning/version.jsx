@@ -1,0 +1,110 @@
+// One version of a model: to try, to take home, and where it comes from.
+
+import { download, order, part } from "../live/api.js";
+import { useData, useOrder } from "../live/use.js";
+import { Empty, Facts, Link, OrderButton, Problem, Section, Unread, View } from "../parts.jsx";
+import { address, go } from "../route.js";
+import { bytes, capital, roundName, several } from "../words.js";
+import { ofModel } from "./models.jsx";
+import { StartButton } from "./start.jsx";
+import { Trial } from "./trial.jsx";
+
+/** @import { About, Model, Read, Shape } from "../types.js" */
+
+const TENSORS = 20;
+
+/** @param {string} name @param {number} version */
+const pathOf = (name, version) => `models/${part(name)}/versions/${version}`;
+
+/** @param {{ name: string, version: number }} props */
+export function Downloads({ name, version }) {
+  const path = pathOf(name, version);
+  const { isBusy, problem, run } = useOrder();
+  /** @type {Read<Shape>} */
+  const { data: shape } = useData(`${path}/shape`);
+  return (
+    <>
+      <a class="small" href={`api/v1/${path}/file`} download data-testid="download">Download</a>
+      {shape?.takes && <button type="button" class="small" disabled={isBusy} data-testid="onnx" title="A form that most other programs can run" onClick={() => run(() => download(`${path}/file?format=onnx`, `${name}_v${version}.onnx`))}>Download as ONNX</button>}
+      <Problem text={problem} />
+    </>
+  );
+}
+
+/** @param {{ name: string, about: About }} props */
+function Origin({ name, about: { made, round_id: round, experiment_id: experiment, devices, ancestors } }) {
+  const list = (/** @type {import("preact").JSX.Element[]} */ links) => links.length > 0 && <ul class="inline">{links.map((each, n) => <li key={n}>{each}</li>)}</ul>;
+  return (
+    <div class="card">
+      <p class="row">{made}</p>
+      <Facts
+        of={[
+          ["Experiment", experiment && <Link to={["experiments", experiment]} />],
+          ["Round", round && <Link to={["rounds", round]}>{capital(roundName(round))}</Link>],
+          ["Devices", list(devices.map((each) => <Link to={["devices", each]} />))],
+          ["Ancestors", ancestors.length > 0 && <ul>{ancestors.map(({ text, version }) => <li key={text}>{version === null ? capital(text) : <Link to={["models", name, version]}>{capital(text)}</Link>}</li>)}</ul>],
+        ]}
+      />
+    </div>
+  );
+}
+
+/** @param {{ shape: Shape, size: number }} props */
+function Layers({ shape: { layers, tensors, parameters }, size }) {
+  /** @type {[string, string][]} */
+  const rows = layers?.map((width, n) => (n === 0 ? ["Takes", several(width, "number")] : n === layers.length - 1 ? ["Gives", several(width, "number")] : [`Hidden layer ${n}`, several(width, "neuron")]))
+    ?? tensors.slice(0, TENSORS).map(({ name, shape }) => [name, shape.join(" × ") || "1"]);
+  const more = !layers && tensors.length > TENSORS && several(tensors.length - TENSORS, "more tensor");
+  return <div class="card"><Facts of={[...rows, ["And", more], ["In all", `${several(parameters, "parameter")}, ${bytes(size)}`]]} /></div>;
+}
+
+/** @param {{ model: Model, kept: Model["versions"][number] }} props */
+function Version({ model: { name, latest, best }, kept: { version, topic, size } }) {
+  const path = pathOf(name, version);
+  /** @type {Read<About>} */
+  const read = useData(`${path}/about`, ofModel(name));
+  /** @type {Read<Shape>} */
+  const shape = useData(`${path}/shape`);
+  const { data: about } = read;
+  const { data: experiment } = useData(about?.experiment_id ? `experiments/${part(about.experiment_id)}` : null);
+  const goBack = async () => go(address("models", name, (await order(`models/${part(name)}/rollback`, { version })).version));
+  return (
+    <>
+      <p class="lead" data-testid="quality">
+        {about && (about.quality ?? "Not measured yet")}
+        {version === best && <span class="tag">best</span>}
+        {version === latest && <span class="tag">newest</span>}
+      </p>
+      <div class="acts result">
+        <Downloads name={name} version={version} />
+        <StartButton like={experiment?.order} from={topic}>Go on from here…</StartButton>
+        {version !== latest && (
+          <OrderButton sure={`The next rounds begin with what version ${version} of ${name} holds. Nothing is deleted: it becomes a new version, ${latest + 1}.`} act={goBack}>Make it the newest</OrderButton>
+        )}
+      </div>
+      <div class="both">
+        <Section id="trial" title="Try it">
+          {shape.data === null ? <Unread read={shape} /> : shape.data.takes ? <Trial path={path} shape={shape.data} /> : <Empty>A script made this model, and only that script can run it.</Empty>}
+        </Section>
+        <div>
+          <Section id="origin" title="Who made it">{about ? <Origin name={name} about={about} /> : <Unread read={read} />}</Section>
+          {shape.data && <Section id="layers" title="Layers"><Layers shape={shape.data} size={size} /></Section>}
+        </div>
+      </div>
+    </>
+  );
+}
+
+/** @param {{ name: string, version: string }} props the version is a number, `best` or `latest` */
+export function VersionView({ name, version: said }) {
+  /** @type {Read<Model>} */
+  const read = useData(`models/${part(name)}`, ofModel(name));
+  const { data: model } = read;
+  const wanted = said === "best" || said === "latest" ? model?.[said] ?? model?.latest : Number(said);
+  const found = model?.versions.find(({ version }) => version === wanted);
+  return (
+    <View title={`${name}, version ${found?.version ?? said}`} above={[`All versions of ${name}`, address("models", name)]}>
+      {model && found ? <Version key={found.version} model={model} kept={found} /> : model ? <Empty>This version is not kept, or has not been made yet.</Empty> : <Unread read={read} />}
+    </View>
+  );
+}
