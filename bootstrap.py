@@ -317,6 +317,7 @@ def guest(args: "list[str]") -> None:
     developer_tools()
     for folder in ("client-wasm", "chassis", "examples"):
         run(BIN / "python", ROOT / folder / "build.py", *args)
+    run(BIN / "python", ROOT / "swift_sources.py", *args)
 
 
 def swift(args: "list[str]") -> None:
