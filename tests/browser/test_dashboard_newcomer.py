@@ -74,6 +74,7 @@ def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
     for place, said in (
         (".stay", "Each row of its data “fruit”"),
         (".leave", "new numbers"),
+        (".leave", "the names of its columns"),
         (".leaves", "Whoever runs this Roost"),
     ):
         page.when(SAID, f"{CARD} {place}", said)
@@ -89,7 +90,6 @@ def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
 
     visit(page, "devices/proplet-2")
     page.when(SAID, "#leaves .stay", "“fruit”")
-    page.when(SAID, "#leaves .leave", "the names of its columns")
     page.when(SAID, "#rounds", "of fruit-1")
     visit(page, "devices/proplet-3")
     page.when(SAID, "#state", "Data\nnone")

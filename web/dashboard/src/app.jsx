@@ -14,7 +14,7 @@ import { StartButton } from "./learning/start.jsx";
 import { VersionView } from "./learning/version.jsx";
 import { useData, useLive, useNow } from "./live/use.js";
 import { Login } from "./login.jsx";
-import { Overview, apart } from "./overview.jsx";
+import { Overview, apart, troubles } from "./overview.jsx";
 import { Empty, Problem, View } from "./parts.jsx";
 import { routeOf } from "./route.js";
 import { Search, SearchField } from "./search.jsx";
@@ -82,7 +82,6 @@ const Bird = () => (
 /** @param {{ now: Now | null, route: Route }} props */
 function Head({ now, route }) {
   const running = apart(now?.running ?? []).length;
-  const hands = now?.needs_a_hand.filter(({ kind, id }) => kind !== "model" || id !== null).length ?? 0;
   const isViewer = useData("session").data?.may_order === false;
   return (
     <header class="top">
@@ -91,7 +90,7 @@ function Head({ now, route }) {
         {TABS.map(([name, places]) => (
           <a key={name} href={`#/${places[0]}`} aria-current={places.includes(route.place) ? "page" : undefined} data-testid={`to-${name.toLowerCase()}`}>
             {name}
-            {places[0] === "" && hands > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
+            {places[0] === "" && troubles(now).length > 0 && <i class="alarm" role="img" aria-label="needs attention" />}
           </a>
         ))}
       </nav>

@@ -23,6 +23,9 @@ const FIRST = 3;
 /** What runs, each once: a round of an experiment that runs is a part of it. @param {Now["running"]} running */
 export const apart = (running) => running.filter((each) => !("k_of_n" in each) || !running.some((other) => "rounds_completed" in other && other.experiment_id === each.experiment_id));
 
+/** What needs attention; that there is no model, or no broker, is said elsewhere. @param {Now | null} now */
+export const troubles = (now) => (now?.broker.connected ? now.needs_a_hand.filter(({ kind, id }) => kind !== "model" || id !== null) : []);
+
 /** @param {{ hands: Trouble[] }} props */
 function Hands({ hands }) {
   const [most, setMost] = useState(FIRST);
@@ -74,8 +77,8 @@ function Running({ things, now }) {
   );
 }
 
-/** @param {{ now: Now, experiments: Listed<Experiment>, hasModel: boolean }} props */
-function Learning({ now, experiments, hasModel }) {
+/** @param {{ now: Now, experiments: Listed<Experiment> }} props */
+function Learning({ now, experiments }) {
   const running = /** @type {Experiment[]} */ (now.running.filter((each) => "rounds_completed" in each));
   const cards = running.length > 0 ? running.slice(0, 2) : experiments.items.slice(0, 1);
   const hasCard = (/** @type {Now["running"][number]} */ thing) => !("task_id" in thing) && cards.some(({ experiment_id: id }) => id === thing.experiment_id);
@@ -86,7 +89,7 @@ function Learning({ now, experiments, hasModel }) {
       {cards.map((each) => <ExperimentCard key={each.experiment_id} experiment={each} isNamed />)}
       {others.length > 0 && <Running things={others} now={now} />}
       {experiments.total === 0 && now.counts.rounds > 0 && <LastRound />}
-      {experiments.total === 0 && now.counts.rounds === 0 && <Section id="begin" title={hasModel ? "No experiment yet. Start one with a model that is there, or begin anew" : "Let your devices learn something"}><Begin /></Section>}
+      {experiments.total === 0 && now.counts.rounds === 0 && <Section id="begin" title="No experiment yet. Let your devices learn something"><Begin /></Section>}
       {earlier.length > 0 && (
         <Section id="earlier" title="Earlier experiments" aside={<a href="#/experiments">{`Compare all ${experiments.total.toLocaleString("en")}`}</a>}>
           <div class="card"><ExperimentTable experiments={earlier.slice(0, FIRST)} /></div>
@@ -102,13 +105,12 @@ export function Overview() {
   const { data: experiments } = useData("experiments?limit=5", of("experiment", "model"));
   const { data: now } = read;
   if (now === null || experiments === null) return <View title="Overview"><Unread read={read} /></View>;
-  const isFirst = (/** @type {Trouble} */ { kind, id }) => kind === "model" && id === null; // the card to begin with says it
-  const hands = now.broker.connected ? now.needs_a_hand.filter((each) => !isFirst(each)) : [];
+  const hands = troubles(now);
   const { proplets_online: online, proplets } = now.counts;
   return (
     <View title="Overview" aside={hands.length === 0 && <p class="quiet well" data-well={online === proplets}>{wellText(now.counts)}</p>}>
       {hands.length > 0 && <Hands hands={hands} />}
-      <Learning now={now} experiments={experiments} hasModel={!now.needs_a_hand.some(isFirst)} />
+      <Learning now={now} experiments={experiments} />
       <Section id="devices" title={`${online.toLocaleString("en")} of ${several(proplets, "device")} online`} aside={<InviteButton />}>
         <DeviceList wanted={{}} size={8} />
       </Section>

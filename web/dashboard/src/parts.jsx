@@ -104,9 +104,9 @@ export function Command({ text }) {
   );
 }
 
-/** A text in which commands stand between backticks. @param {{ text: string }} props */
+/** A text in which commands stand between backticks. They may lack their arguments, so nothing copies them. @param {{ text: string }} props */
 export function Prose({ text }) {
-  return <>{text.split("`").map((each, n) => (n % 2 === 1 ? <Command key={n} text={each} /> : each))}</>;
+  return <>{text.split("`").map((each, n) => (n % 2 === 1 ? <span key={n} class="command"><code>{each}</code></span> : each))}</>;
 }
 
 /** Why something did not work. @param {{ text: string }} props */

@@ -25,7 +25,10 @@ export function routeOf(hash) {
 }
 
 /** @param {string} to an address */
-export const go = (to) => location.assign(to);
+export function go(to) {
+  location.assign(to);
+  dispatchEvent(new Event("hashchange")); // the browser's own comes later than the next key
+}
 
 /** Change a part of the address's query; the way back does not grow by it. @param {Record<string, string>} change */
 export function narrow(change) {

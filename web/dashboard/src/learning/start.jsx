@@ -88,12 +88,13 @@ function useWish(models, like, from) {
   const versions = models.find((each) => each.name === name)?.versions ?? [];
   const makers = [...versions.filter(({ topic }) => topic === model), ...versions.toReversed()].map(({ publish_id: id }) => /^(.+):\d+$/.exec(id)?.[1]);
   const maker = like ? undefined : makers.find(Boolean);
-  const made = useData(maker ? `experiments/${part(maker)}` : null).data;
-  const base = like ?? (made?.order && made.experiment_id === maker ? inherited(made.order) : null);
-  const wish = { ...firstWish(base), ...changed, model };
+  const path = maker ? `experiments/${part(maker)}` : null;
+  const made = useData(path);
+  const base = like ?? (made.path === path && made.data?.order ? inherited(made.data.order) : null);
+  const wish = { ...firstWish(base), ...(from && { accuracy: "" }), ...changed, model }; // a goal of before may be reached already
   /** @type {Form["bind"]} */
   const bind = (field) => ({ name: field, value: String(wish[field]), onChange: (value) => set({ [field]: value }) });
-  return { form: { wish, set, bind }, base };
+  return { form: { wish, set, bind }, base, isKnown: model !== "" && made.path === path };
 }
 
 /** Who is invited unless somebody chooses: all that have the data, or all, if a program brings its own. @param {Listed<Proplet> | null} online @param {Wish} wish */
@@ -106,19 +107,30 @@ function invitedOf(online, { data, testOn, isExperiment }) {
   return { devices, count, names: isAll ? null : able, lacksData: online?.next === null && devices.length > 0 && able.length === 0 };
 }
 
+/** @param {{ count: number, isBusy: boolean, none: string }} props */
+const Go = ({ count, isBusy, none }) => (
+  <button class="main" type="submit" disabled={isBusy || count === 0} data-testid="start-go">
+    {isBusy ? "One moment…" : count === 0 ? none : `Start with ${several(count, "device")}`}
+  </button>
+);
+
 /** @param {{ like: Record<string, any> | null, from: string, models: Model[], onClose: () => void }} props */
 function Start({ like, from, models, onClose }) {
   /** @type {Read<Listed<Proplet>>} */
   const { data: online } = useData("proplets?status=online&limit=1000");
-  const { form, base } = useWish(models, like, from);
+  const { form, base, isKnown } = useWish(models, like, from);
   const { wish, set, bind } = form;
   const { isBusy, problem, run } = useOrder();
   const { devices, count, names, lacksData } = invitedOf(online, wish);
-  const invited = wish.chosen?.length ?? count;
+  // Who took part before does again, so that results can be compared.
+  const again = devices.map(({ proplet }) => proplet).filter((each) => like?.participants?.includes(each));
+  const [picked, pick] = useState(/** @type {string[] | null | undefined} */ (undefined));
+  const chosen = picked === undefined ? (again.length > 0 && again.length < count ? again : null) : picked;
+  const invited = chosen?.length ?? count;
   const start = (/** @type {Event} */ event) => {
     event.preventDefault();
     run(async () => {
-      const fields = filled({ ...wish, chosen: wish.chosen ?? names }, base);
+      const fields = filled({ ...wish, chosen: chosen ?? names }, base);
       if (wish.isExperiment) await launch("experiments", fields, versionOf(wish.model)[0] ?? "run");
       else go(address("rounds", (await order("rounds", fields)).round_id));
       onClose();
@@ -139,14 +151,12 @@ function Start({ like, from, models, onClose }) {
         <Field label="Name" placeholder="chosen for you" {...NAME} {...bind("name")} />
       </div>
       {lacksData && <p class="warning">{`No device that is online has data named “${wish.data}”.`}</p>}
-      <Picker devices={devices} all={`All that are online${names ? " and have this data" : ""} (${count.toLocaleString("en")})`} chosen={wish.chosen} onChange={(chosen) => set({ chosen })} />
+      <Picker devices={devices} all={`All that are online${names ? " and have this data" : ""} (${count.toLocaleString("en")})`} chosen={chosen} onChange={pick} />
       <Privacy {...form} />
       <Training {...form} />
       <Ending {...form} devices={devices} invited={invited} />
       <Problem text={problem} />
-      <button class="main" type="submit" disabled={isBusy || invited === 0 || wish.model === ""} data-testid="start-go">
-        {isBusy || online === null ? "One moment…" : invited > 0 ? `Start with ${several(invited, "device")}` : wish.chosen ? "Choose a device" : "No device is online"}
-      </button>
+      <Go count={invited} isBusy={isBusy || online === null || !isKnown} none={chosen ? "Choose a device" : "No device is online"} />
     </form>
   );
 }

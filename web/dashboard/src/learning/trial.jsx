@@ -21,13 +21,19 @@ const TYPING_MS = 300;
 function Drawing({ onAsk }) {
   const canvas = useRef(/** @type {HTMLCanvasElement | null} */ (null));
   const pad = useRef(/** @type {Pad | null} */ (null));
+  const [isEmpty, setEmpty] = useState(true);
   useEffect(() => {
-    if (canvas.current) pad.current = new Pad(canvas.current, () => onAsk(null));
+    if (canvas.current === null) return;
+    pad.current = new Pad(canvas.current, () => {
+      setEmpty(pad.current?.isEmpty ?? true);
+      onAsk(null);
+    });
   }, []);
   const ask = () => pad.current?.isEmpty === false && onAsk({ numbers: pad.current.pixels.map((each) => each / DARKEST) });
   return (
     <div class="column pad">
       <canvas ref={canvas} width="480" height="480" role="img" aria-label="Draw a digit here" data-testid="pad" onPointerUp={ask} />
+      {isEmpty && <span aria-hidden="true">Draw here</span>}
       <button type="button" class="small" onClick={() => pad.current?.clear()}>Clear</button>
     </div>
   );
