@@ -60,7 +60,8 @@ def test_a_table_is_looked_at_and_not_kept(desk: Desk, tmp_path: Path) -> None:
         ("Gewicht", "number", "kg", "0.2 to 0.9", 1, None, True),
     ]
     assert list(tmp_path.iterdir()) == []
-    assert look(desk, b"weight,kind,picked\n1,a,2026-01-02\n2,b,2026-01-03\n")["label"] == "kind"
+    others_last = b"weight,kind,picked,ID,Remarks\n1,a,2026-01-02,7,ok\n2,b,2026-01-03,9,\n"
+    assert look(desk, others_last)["label"] == "kind"
 
 
 def test_doubts_are_asked_and_answered_by_clicks(desk: Desk, tmp_path: Path) -> None:

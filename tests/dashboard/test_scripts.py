@@ -1,7 +1,7 @@
 """What scripts rely on: slips are shown, they can wait, and refusals have the right status."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from hashlib import sha256
 from pathlib import Path
 
@@ -9,7 +9,7 @@ import httpx
 import pytest
 from roost.chassis.received import Received
 from roost.dashboard.adapters.machine import Machine
-from roost.protocol.round.messages import ExperimentStart
+from roost.protocol.round.messages import ExperimentStart, ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_START
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import SetSchedule
@@ -108,12 +108,12 @@ def test_a_script_waits_for_the_end(desk: Desk, monkeypatch: pytest.MonkeyPatch)
     assert desk.get("tasks/t", wait=0.01)["state"] == "running"
     listen, waiting = desk.watch.listen, []
 
-    def end_when_all_wait(listener: object) -> object:
+    def end_when_all_wait(listener: Callable[[], None]) -> Callable[[], None]:
         waiting.append(listener)
         if len(waiting) == 51:
             end = task("t", "succeeded", stdout_tail="hi")
             asyncio.get_running_loop().call_soon(desk.tell, task("t", attempt=2), end)
-        return listen(listener)  # type: ignore[arg-type]
+        return listen(listener)
 
     async def ask() -> list[httpx.Response]:
         transport = httpx.ASGITransport(desk.app)
@@ -126,6 +126,23 @@ def test_a_script_waits_for_the_end(desk: Desk, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(desk.watch, "listen", end_when_all_wait)
     output, *states = asyncio.run(ask())
     assert (output.text, {each.json()["state"] for each in states}) == ("hi\n", {"succeeded"})
+
+
+def test_an_experiment_ends_when_its_last_version_is_measured(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Or the next line of a script would take an earlier one for the best (API-051)."""
+    end = experiment("e", "completed")
+    state = ExperimentState.decode(end.payload).model_copy(update={"measuring": True})
+    desk.tell(Received(end.topic, state.encode()))
+    listen = desk.watch.listen
+
+    def measure_soon(listener: Callable[[], None]) -> Callable[[], None]:
+        asyncio.get_running_loop().call_soon(desk.tell, end)
+        return listen(listener)
+
+    monkeypatch.setattr(desk.watch, "listen", measure_soon)
+    assert not desk.get("experiments/e", wait=60)["measuring"]
 
 
 def test_half_an_output_is_never_given(desk: Desk) -> None:

@@ -1,5 +1,6 @@
 """A first look at a table: its columns, what is in doubt, and which column may be the label."""
 
+import re
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -9,6 +10,7 @@ from roost.tables.columns import Column
 from roost.tables.findings import OpenQuestions, Question
 from roost.tables.folder import Imported, import_table
 from roost.tables.label import Predict
+from roost.tables.notes import IDENTIFIER
 from roost.tables.reading import Answers, Form, find_form
 from roost.tables.row_numbers import about_rows
 from roost.tables.text import composed
@@ -19,6 +21,7 @@ _LABELS: Final = (
     "label", "target", "class", "outcome", "result", "diagnosis", "species", "survived",
     "klasse", "ergebnis", "classe", "clase",
 )  # fmt: skip
+_REMARKS: Final = re.compile(r"(remark|comment|note|bemerkung|kommentar|notiz)(s|e|en)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +85,13 @@ def _candidates(form: Form, answers: Answers) -> tuple[str, ...]:
 
 
 def _likeliest(form: Form, names: tuple[str, ...]) -> str | None:
-    """Return the column that is called like a label, or else the last one that is no moment."""
+    """Return the column that is called like a label, or else the last likely one."""
     plain = {name.casefold(): name for name in names}
     moments = {each.name for each in form.columns if each.kind in ("date", "time")}
-    last = max(reversed(names), key=lambda name: name not in moments, default=None)
+
+    def is_likely(name: str) -> bool:
+        is_id = IDENTIFIER.fullmatch(name) or IDENTIFIER.fullmatch(name.casefold())
+        return not (name in moments or is_id or _REMARKS.fullmatch(name.casefold()))
+
+    last = max(reversed(names), key=is_likely, default=None)
     return next((plain[each] for each in _LABELS if each in plain), last)

@@ -14,7 +14,7 @@ from roost.tables.numbers import why_no_number
 from roost.tables.text import DAMAGED
 from roost.tables.words import groups
 
-_IDENTIFIER: Final = re.compile(
+IDENTIFIER: Final = re.compile(
     r"#|nr|index|level_\d|row(_?(nr|number|names?))?|(.*[^a-z])?(id|uuid|guid)|.*[a-z](ID|Id)"
 )
 #: What `Form.name` calls a column without a name.
@@ -64,7 +64,7 @@ def _about(column: Column) -> Iterator[Note]:
     name, leave_out = column.name, f"--leave-out {column.name!r}"
     if _numbers_rows(column):
         yield Note(f"column {name!r} only counts the rows", leave_out)
-    elif _IDENTIFIER.fullmatch(name) or _IDENTIFIER.fullmatch(name.lower()):
+    elif IDENTIFIER.fullmatch(name) or IDENTIFIER.fullmatch(name.lower()):
         told = f"column {name!r} looks like an identifier, of which nothing can be learned"
         yield Note(told, leave_out)
     elif _UNNAMED.match(name) and column.kind == "number" and column.whole:

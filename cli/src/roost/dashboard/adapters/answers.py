@@ -12,6 +12,8 @@ from roost.client.read_model import Kind
 from roost.dashboard.adapters.watch import Watch
 from roost.dashboard.core.described import JSON
 from roost.dashboard.core.making import item
+from roost.protocol.round.messages import ExperimentState
+from roost.protocol.round.topics import EXPERIMENT_STATE
 from starlette.types import Receive, Scope, Send
 
 MOST_WAIT_S: Final = 3600
@@ -72,6 +74,9 @@ async def await_end(watch: Watch, kind: Kind, id_: str, wait_s: float, receive: 
 def _goes_on(watch: Watch, kind: Kind, id_: str) -> bool:
     with watch.reading() as site:
         line = site.lines(kind).get(id_)
+        if line is not None and line.ended_at != inf and kind is Kind.EXPERIMENT:
+            # Until its last version is measured, an earlier one passes for the best.
+            return bool(site.existing(EXPERIMENT_STATE, ExperimentState, id_).measuring)
     return line is not None and line.ended_at == inf
 
 

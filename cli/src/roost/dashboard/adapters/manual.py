@@ -33,15 +33,16 @@ def manual(openapi: Schema) -> str:
     parts.append(
         '<p>The same for programs: <a href="/api/v1/openapi.json"><code>/api/v1/openapi.json</code>'
         "</a>. Errors are <code>application/problem+json</code>; <code>detail</code> says what is "
-        "wrong and what to do.</p>"
+        "wrong and what to do. Unknown fields are listed as <code>ignored</code>"
+        ", or refused under <code>Prefer: handling=strict</code>.</p>"
     )
-    group = None
+    groups: dict[str, list[str]] = {}
     for path, methods in openapi["paths"].items():
         for method, operation in methods.items():
-            if operation["tags"][0] != group:
-                group = operation["tags"][0]
-                parts.append(f"<h2>{escape(group)}</h2>")
-            parts += _operation(openapi, path, method, operation)
+            group = groups.setdefault(operation["tags"][0], [])
+            group += _operation(openapi, path, method, operation)
+    for name, group in groups.items():
+        parts += [f"<h2>{escape(name)}</h2>", *group]
     return "".join([*parts, "</body></html>\n"])
 
 
@@ -54,8 +55,8 @@ def _operation(openapi: Schema, path: str, method: str, operation: Schema) -> It
     if query:
         rows = ((each["name"], each["schema"], each.get("description", "")) for each in query)
         yield f"<details><summary>Query</summary>{_table(openapi, rows)}</details>"
-    if body := operation.get("requestBody"):
-        yield f"<details><summary>Body</summary>{_content(openapi, body)}</details>"
+    if fields := _content(openapi, operation.get("requestBody", {})):
+        yield f"<details><summary>Body</summary>{fields}</details>"
     for status, answer in operation["responses"].items():
         if status.startswith("2") and (content := _content(openapi, answer)):
             yield f"<details><summary>Answer, {status}</summary>{content}</details>"
@@ -70,7 +71,7 @@ def _content(openapi: Schema, part: Schema) -> str:
 
 def _fields(openapi: Schema, schema: Schema, depth: int) -> str:
     found = _found(openapi, schema)
-    if "properties" not in found or depth == _SHALLOW:
+    if not found.get("properties") or depth == _SHALLOW:
         return ""
     rows = ((name, each, each.get("description", "")) for name, each in found["properties"].items())
     return _table(openapi, rows, depth)

@@ -21,7 +21,7 @@ STATUS: Final = {
 ANSWER_S: Final = 30.0
 _WAITING: Final = threading.BoundedSemaphore(16)
 """Orders that wait hold a thread each, and some must be left for readers."""
-_OF_DISKS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES)
+_OF_DISKS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EBUSY)
 
 
 @contextmanager
