@@ -5,16 +5,19 @@ import random
 import signal
 import subprocess
 import sys
+import threading
+import zlib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.core.data_grants import Limit
-from roost.proplet.core.ledger import Entry, Ledger
+from roost.proplet.core.ledger import Entry, Ledger, demand_room
 from roost.proplet.errors import NotCounted
 from roost.protocol.task.accounting import epsilon, gaussian
-from roost.protocol.task.budgets import Cost, Gaussian, shown
+from roost.protocol.task.budgets import Budget, Cost, Gaussian, shown
 
 THREE = {"m": Limit(3, 1e-5)}
 NOISE = 2.905
@@ -69,9 +72,18 @@ def test_a_lower_cost_takes_the_place_of_the_first(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("shared", [True, False], ids=["threads", "as processes"])
-def test_of_tasks_at_once_as_many_run_as_fit(tmp_path: Path, *, shared: bool) -> None:
+def test_of_tasks_at_once_as_many_run_as_fit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, shared: bool
+) -> None:
     """None slips in between another's look and its line (BUDGET-012)."""
-    one = Ledgers(tmp_path)
+    one, all_have_looked = Ledgers(tmp_path), threading.Barrier(12, timeout=0.2)
+
+    def look_and_linger(mount: str, budget: Budget, cost: Cost) -> None:
+        demand_room(mount, budget, cost)
+        with suppress(threading.BrokenBarrierError):
+            all_have_looked.wait()
+
+    monkeypatch.setattr("roost.proplet.adapters.ledgers.demand_room", look_and_linger)
 
     def tries(name: int) -> bool:
         try:
@@ -123,6 +135,12 @@ def test_any_changed_byte_shuts_the_mount() -> None:
         changed = content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :]
         assert Ledger.read(changed).doubt == "line 1 of its ledger is damaged"
     assert Ledger.read(content.replace(b"\n", b"\r\n")).doubt is None
+
+
+def test_a_line_of_a_newer_roost_is_not_passed_over() -> None:
+    """It may be a cost (BUDGET-021)."""
+    text = entry("a").model_dump_json().replace('"v":1', '"v":2').encode()
+    assert Ledger.read(b"%08x %s\n" % (zlib.crc32(text), text)).damaged == (1,)
 
 
 def test_a_copy_is_charged_nothing_until_its_owner_goes_on(tmp_path: Path) -> None:
