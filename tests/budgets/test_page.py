@@ -96,6 +96,7 @@ def test_the_page_with_a_proplet_that_is_killed(owner: Owner) -> None:
     task = re.compile(r"t-[\w-]+")
     assert task.sub("", owner.does(SHELL["spent"])) == task.sub("", SPENT) + "\n"
     assert re.fullmatch(r"2\.48\d+ False\n", owner.types(LEFT, (sys.executable,))[1])
+    assert "patients: epsilon 2.49 of 3 is spent" in owner.does("roost proplet list")
 
 
 @pytest.mark.thorough

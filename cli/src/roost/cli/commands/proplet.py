@@ -14,10 +14,11 @@ from roost.cli.commands.proplet_update import update
 from roost.cli.errors import UsageProblem
 from roost.cli.on_linux import here, not_on_windows
 from roost.cli.options import Call, broker_folder, local, remote
-from roost.cli.views import away_text, back_text, for_people, proplet_rows, rivals_text
+from roost.cli.views import away_text, back_text, for_people, proplet_rows, rest_text, rivals_text
 from roost.client.ids import require_id
 from roost.client.read_model import Kind
 from roost.client.retained import look
+from roost.client.things import budgets_of
 from roost.protocol.task.presence import ImageSource
 from roost.protocol.task.topics import KEYS, PRESENCE, TELEMETRY
 from roost.site.unit_writes import UNIT, install
@@ -35,7 +36,8 @@ def group() -> None:
 def list_(call: Call) -> None:
     """List all proplets that the broker has heard of, online or not."""
     with call.wire() as wire:
-        rows = proplet_rows(look(wire, Kind.PROPLET))
+        site = look(wire, Kind.PROPLET)
+    rows = proplet_rows(site)
     call.out.table(
         (
             "proplet",
@@ -59,9 +61,12 @@ def list_(call: Call) -> None:
         if (rivals := rivals_text(row)) is not None:
             call.out.note(rivals)
         away = away_text(row)
-        about = row["trouble"] or (away and f"offline {away}") or back_text(row, time.time())
+        about = row["trouble"] or rest_text(row) or (away and f"offline {away}")
+        about = about or back_text(row, time.time())
         if about is not None:
             call.out.note(f"{row['proplet']}: {about}")
+        for mount, budget in budgets_of(site.presence(str(row["proplet"]))).items():
+            call.out.note(f"{row['proplet']}, {mount}: {budget.problem or budget.in_words()}")
 
 
 @group.command("drain")
