@@ -1,11 +1,13 @@
 """One run: the services, their proplets, an operator, a broker, and what a seed does to them."""
 
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
+from shutil import rmtree
+from tempfile import gettempdir
 from typing import Any
+from uuid import uuid4
 
 from roost.chassis.effects import Publish
 from roost.protocol.round.topics import MODEL_INDEX, ROUND_COMPLETE, ROUND_UPDATE
@@ -51,7 +53,7 @@ class World:
         self.liar = Liar(self.hub, self.broker, people, self.faults, self.scenario)
         self.broker.watchers += [self._routed, self.liar.heard]
         self.sum = sums.Watch() if seed % sums.ONE_SEED_OF == 2 else None
-        self._folder = None if self.sum is None else TemporaryDirectory(prefix="simulation-")
+        self._folder = Path(gettempdir(), f"simulation-{uuid4()}")
         self.processes = self._make_processes(Random(rng.getrandbits(64)))
         self.fate = Fate(self.faults, self.hub, self.broker, self.processes, self.say)
 
@@ -79,7 +81,7 @@ class World:
 
     def _place(self, name: str) -> Path | None:
         """Return where a process has its files of private sums; None: this run has none."""
-        return None if self._folder is None else Path(self._folder.name, name)
+        return None if self.sum is None else self._folder / name
 
     def _point(self, process: Process, kind: str, what: str) -> None:
         self.fate.point(process, kind, what)
@@ -139,7 +141,8 @@ class World:
             Broken: one does not hold.
         """
         SimQueue.hub = self.hub
-        with services.in_memory(), self._folder or nullcontext():
+        with services.in_memory(), ExitStack() as afterwards:
+            afterwards.callback(rmtree, self._folder, ignore_errors=True)
             for process in self.processes.values():
                 self.hub.after(self._rng.uniform(0.0, 0.5), process.start)
             self.operator.start()
