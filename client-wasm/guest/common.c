@@ -10,12 +10,11 @@
 /* The host makes a buffer for each read, and a large one anew each time. */
 enum { PIECE = 1 << 18 };
 
-_Noreturn void fail(enum exit_code code, const char *format, ...) {
+static bool hides_samples;
+
+static _Noreturn void fail_with(enum exit_code code, const char *format, va_list args) {
     char line[1024];
-    va_list args;
-    va_start(args, format);
     vsnprintf(line, sizeof line, format, args);
-    va_end(args);
     /* Names and values in messages come from outside: keep the message one harmless line. */
     for (char *c = line; *c != '\0'; c++) {
         if (*c < ' ' || *c > '~') *c = '?';
@@ -24,6 +23,24 @@ _Noreturn void fail(enum exit_code code, const char *format, ...) {
     fprintf(stderr, "error: %s\n", line);
     exit(code);
 }
+
+_Noreturn void fail(enum exit_code code, const char *format, ...) {
+    va_list args;
+    va_start(args, format);
+    fail_with(code, format, args);
+}
+
+_Noreturn void fail_about_samples(const char *format, ...) {
+    if (hides_samples) {
+        fail(EXIT_BAD_INPUT, "the data does not fit the model, and a private task does not say "
+                             "where; on the device, `roost guest run` without dp_sgd does");
+    }
+    va_list args;
+    va_start(args, format);
+    fail_with(EXIT_BAD_INPUT, format, args);
+}
+
+void hide_samples(bool hide) { hides_samples = hide; }
 
 size_t checked_mul(size_t a, size_t b, const char *what) {
     size_t product;

@@ -19,6 +19,11 @@
 #define OUT_DIR GUEST_ROOT "/out"
 #define KEEP_DIR GUEST_ROOT "/keep"
 
+/* Called before each batch. An app that has the guest compiled in stops it here. */
+#ifndef GUEST_MAY_STOP
+#define GUEST_MAY_STOP() ((void)0)
+#endif
+
 enum exit_code {
     EXIT_BAD_INPUT =
         2, /* model, data, settings or environment are wrong: trying again is useless */
@@ -29,6 +34,12 @@ enum exit_code {
 /* Prints "error: <message>" as one line of printable ASCII on stderr and exits with `code`. */
 _Noreturn void fail(enum exit_code code, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
+
+/* As fail(EXIT_BAD_INPUT), for a message that tells of samples: of their numbers, or how many. */
+_Noreturn void fail_about_samples(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/* Whether such messages are replaced by one that tells nothing. Said before data is read. */
+void hide_samples(bool hide);
 
 /* a * b, or fail(EXIT_RESOURCES) naming `what` where the product does not fit a size_t. */
 size_t checked_mul(size_t a, size_t b, const char *what);

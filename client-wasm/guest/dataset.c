@@ -27,8 +27,8 @@ static void check_counts(const npy *x, const npy *y, size_t features) {
              y->path, y->columns);
     }
     if (x->rows != y->rows) {
-        fail(EXIT_BAD_INPUT, "%s has %zu samples but %s has %zu labels; they must be equally many",
-             x->path, x->rows, y->path, y->rows);
+        fail_about_samples("%s has %zu samples but %s has %zu labels; they must be equally many",
+                           x->path, x->rows, y->path, y->rows);
     }
     if (y->kind == 'f') {
         fail(EXIT_BAD_INPUT, "%s holds floats; save its labels as integers with .astype('<i8')",
@@ -41,10 +41,9 @@ static uint32_t *read_labels(const npy *y, size_t classes) {
     for (size_t i = 0; i < y->rows; i++) {
         int64_t label = npy_integer(y, i);
         if (label < 0 || (uint64_t)label >= classes) {
-            fail(EXIT_BAD_INPUT,
-                 "%s: label %zu is %lld but the model knows labels 0 to %zu; relabel "
-                 "the data or use a model with more classes",
-                 y->path, i, (long long)label, classes - 1);
+            fail_about_samples("%s: label %zu is %lld but the model knows labels 0 to %zu; relabel "
+                               "the data or use a model with more classes",
+                               y->path, i, (long long)label, classes - 1);
         }
         labels[i] = (uint32_t)label;
     }
@@ -60,9 +59,9 @@ static void check_finite(const dataset *d) {
     if (d->x.kind != 'f') return; /* 2^64 times the largest scale, 1e12, is finite in float32 */
     for (size_t i = 0; i < items; i++) {
         if (isfinite(scaled(d, i))) continue;
-        fail(EXIT_BAD_INPUT,
-             "%s: sample %zu, number %zu is not finite as a float32; clean the data%s", d->x.path,
-             i / d->features, i % d->features, d->scale == 1 ? "" : " or lower \"scale\"");
+        fail_about_samples(
+            "%s: sample %zu, number %zu is not finite as a float32; clean the data%s", d->x.path,
+            i / d->features, i % d->features, d->scale == 1 ? "" : " or lower \"scale\"");
     }
 }
 

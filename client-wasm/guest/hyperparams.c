@@ -17,12 +17,13 @@ enum key {
     DATASET,
     SCALE,
     HOLDOUT,
+    DP_SGD,
     KEYS
 };
 
 static const char *const names[KEYS] = {"epochs",       "lr",          "batch_size", "momentum",
                                         "weight_decay", "proximal_mu", "scaffold",   "seed",
-                                        "dataset",      "scale",       "holdout"};
+                                        "dataset",      "scale",       "holdout",    "dp_sgd"};
 
 static enum key find_key(const json *j, const char *name) {
     for (int key = 0; key < KEYS; key++) {
@@ -30,7 +31,7 @@ static enum key find_key(const json *j, const char *name) {
     }
     json_fail(j,
               "unknown key \"%s\"; known are epochs, lr, batch_size, momentum, weight_decay, "
-              "proximal_mu, scaffold, seed, dataset, scale, holdout",
+              "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd",
               name);
 }
 
@@ -69,6 +70,9 @@ static const bounds fraction = {0, 1, true, false, "at least 0 and below 1"};
 static const bounds scaling = {0, 1e12, false, true, "above 0 and at most 1e12"};
 static const bounds part = {0, 1, true, true, "from 0 to 1"};
 static const bounds half = {0, 0.5, true, true, "from 0 to 0.5"};
+static const bounds deviation = {0.01, 1e6, true, true, "from 0.01 to 1e6"};
+static const bounds probability = {0, 1, false, true, "above 0 and at most 1"};
+static const bounds norm = {1e-6, 1000, true, true, "from 1e-6 to 1000"};
 
 static double real(json *j, const char *name, const bounds *b) {
     need_number(j, name);
@@ -108,6 +112,30 @@ static void dataset_name(json *j, char out[NAME_CAPACITY]) {
     memcpy(out, name, length + 1);
 }
 
+static dp_sgd read_dp_sgd(json *j) {
+    static const char needed[] = "\"dp_sgd\" must be an object with noise, rate, steps, clip and "
+                                 "count_noise; `--epsilon` chooses them";
+    if (json_peek(j) != '{') json_fail(j, needed);
+    json_expect(j, '{');
+    dp_sgd dp = {.steps = SIZE_MAX};
+    bool first = true;
+    char name[64];
+    while (json_member(j, &first, name, sizeof name)) {
+        if (strcmp(name, "noise") == 0) dp.noise = real(j, name, &deviation);
+        else if (strcmp(name, "rate") == 0) dp.rate = real(j, name, &probability);
+        else if (strcmp(name, "steps") == 0) dp.steps = (size_t)whole(j, name, 0, 1000000);
+        else if (strcmp(name, "clip") == 0) dp.clip = real(j, name, &norm);
+        else if (strcmp(name, "count_noise") == 0) dp.count_noise = real(j, name, &deviation);
+        else if (!strcmp(name, "epsilon") || !strcmp(name, "delta") || !strcmp(name, "input")) {
+            json_skip(j); /* for coordinator and manager */
+        } else json_fail(j, "unknown key \"%s\" in \"dp_sgd\"", name);
+    }
+    if (!dp.noise || !dp.rate || dp.steps == SIZE_MAX || !dp.clip || !dp.count_noise) {
+        json_fail(j, needed);
+    }
+    return dp;
+}
+
 static void read_value(json *j, enum key key, hyperparams *h) {
     const char *name = names[key];
     switch (key) {
@@ -127,6 +155,10 @@ static void read_value(json *j, enum key key, hyperparams *h) {
     case HOLDOUT:
         h->holdout = real(j, name, &half);
         h->holdout_from = 0;
+        break;
+    case DP_SGD:
+        h->dp = read_dp_sgd(j);
+        h->is_private = true;
         break;
     case KEYS: break;
     }
@@ -156,5 +188,9 @@ hyperparams parse_hyperparams(const char *text) {
         read_value(&j, key, &h);
     }
     json_finish(&j);
+    if (h.is_private && h.scaffold > 0) {
+        json_fail(&j, "\"scaffold\" remembers earlier trainings, which \"dp_sgd\" does not count; "
+                      "leave one of them out");
+    }
     return h;
 }

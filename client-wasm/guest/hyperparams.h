@@ -6,6 +6,15 @@
 
 enum { NAME_CAPACITY = 65 };
 
+/* How to train with differential privacy. */
+typedef struct {
+    double noise; /* its standard deviation on a step's sum, in units of `clip` */
+    double rate; /* each sample's chance to be in a step */
+    size_t steps;
+    double clip; /* the length to which a sample's gradient is cut */
+    double count_noise; /* its standard deviation on the number of samples */
+} dp_sgd;
+
 typedef struct {
     size_t epochs; /* passes over the data, 1 .. 100,000 */
     float lr; /* step size, above 0, at most 1,000 */
@@ -20,6 +29,8 @@ typedef struct {
     bool has_seed; /* else the seed derives from ROUND_ID and PROPLET_ID */
     uint64_t seed;
     char dataset[NAME_CAPACITY]; /* the folder below /data */
+    bool is_private; /* then `dp` stands in the place of epochs, batch_size and seed */
+    dp_sgd dp;
 } hyperparams;
 
 /* `text` may be NULL or blank: all defaults. */

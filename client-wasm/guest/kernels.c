@@ -208,3 +208,21 @@ void step_bias(const float *d_out, size_t rows, size_t outputs, parameters bias,
         step(gradient, bias, at, rule);
     }
 }
+
+void step_by(float *gradient, size_t count, parameters p, const step_rule *rule) {
+    for (size_t at = 0; at < count; at += LANES) {
+        step(load(gradient + at), p, at, rule);
+        store(gradient + at, splat(0));
+    }
+}
+
+float squared_length(const float *row, size_t width) {
+    vec acc[VECTORS] = {0};
+    for (size_t at = 0; at < width; at += PANEL) {
+        for (size_t v = 0; v < VECTORS; v++) {
+            vec x = load(row + at + v * LANES);
+            acc[v] += x * x;
+        }
+    }
+    return sum(acc[0] + acc[1] + acc[2]);
+}

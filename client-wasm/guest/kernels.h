@@ -46,4 +46,10 @@ void step_weights(const float *in, const float *d_out, size_t rows, size_t input
 void step_bias(const float *d_out, size_t rows, size_t outputs, parameters bias,
                const step_rule *rule);
 
+/* One step as in step_weights() by a `gradient` of `count` numbers, which is left as zeros. */
+void step_by(float *gradient, size_t count, parameters p, const step_rule *rule);
+
+/* The sum of the squares of a padded row. */
+float squared_length(const float *row, size_t width);
+
 #endif

@@ -6,6 +6,7 @@
 #include "hyperparams.h"
 #include "largest.h"
 #include "model.h"
+#include "private.h"
 #include "random.h"
 #include "table.h"
 #include "text.h"
@@ -29,7 +30,19 @@ static const char *required(const char *name) {
     return value;
 }
 
+/* A private order calls its model otherwise, so that no program trains it that knows no noise. */
+static model *base_model(const hyperparams *h) {
+    if (!h->is_private) return read_model(IN_DIR "/model");
+    if (is_file(IN_DIR "/model")) {
+        fail(EXIT_BAD_INPUT, "dp_sgd wants the input private_model, not model. If the manager's "
+                             "federated-learning.toml is of an earlier release: copy today's "
+                             "there, then `roost workload reload`");
+    }
+    return read_model(IN_DIR "/private_model");
+}
+
 static dataset matching_data(const model *m, const hyperparams *h) {
+    hide_samples(h->is_private);
     size_t inputs = m->net.layers[0].inputs;
     if (m->schema == NULL) return load_dataset(h->dataset, h->scale, inputs, classes(&m->net));
     if (h->scale != 1) {
@@ -68,16 +81,20 @@ static void run_training(void) {
     const char *round_id = required("ROUND_ID"), *proplet_id = required("PROPLET_ID");
     update_header header = {.round_id = round_id, .base_model_uri = required("MODEL_URI")};
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    model *m = read_model(IN_DIR "/model");
+    model *m = base_model(&h);
     m->uri = header.base_model_uri;
     dataset data = matching_data(m, &h);
     double share = 0;
     enum number_type type = sums() ? F32 : type_of_update(&share);
+    if (share > 0 && h.is_private) {
+        fail(EXIT_BAD_INPUT, "UPDATE_TYPE topk remembers earlier trainings, which dp_sgd does not "
+                             "count; take I8");
+    }
     if (type != F32 && m->form == SAFETENSORS) send_differences(m, type);
     if (sums()) remember_base(m);
     if (m->schema == NULL) header.columns = names_of_columns(h.dataset);
     uint64_t seed = h.has_seed ? h.seed : derived_seed(round_id, proplet_id);
-    header.trained = train(m, &data, &h, seed);
+    header.trained = h.is_private ? train_privately(m, &data, &h) : train(m, &data, &h, seed);
     if (share > 0 && m->form == SAFETENSORS) send_largest(m, share);
     if (sums()) write_total(m, header.trained);
     else write_update(&header, m);
@@ -93,16 +110,32 @@ static bool only_held_out(const char *samples) {
 static void run_evaluation(const char *samples) {
     bool held_out = only_held_out(samples);
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    model *m = read_model(IN_DIR "/model");
+    model *m = base_model(&h);
     dataset data = matching_data(m, &h);
-    metrics result = held_out ? evaluate_held_out(m, &data, &h) : evaluate(m, &data);
-    if (sums()) write_measured_total(result);
-    else write_evaluation(result);
+    metrics result = h.is_private ? evaluate_privately(m, &data, &h, held_out)
+                     : held_out   ? evaluate_held_out(m, &data, &h)
+                                  : evaluate(m, &data);
+    if (sums()) write_measured_total(result, h.is_private);
+    else write_evaluation(result, h.is_private);
 }
 
 static void describe_data(void) {
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
     copy_description(h.dataset);
+}
+
+/* Where data has a budget, says what the task costs. True if no more than that is asked. */
+static bool only_tells_cost(const char *mode) {
+    const char *wanted = getenv("ROOST_COST");
+    if (wanted == NULL) return false;
+    hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
+    if (strcmp(mode, "describe") == 0) {
+        fail(EXIT_BAD_INPUT, "describing a table tells its means without noise: make the model "
+                             "from a table without a budget, with the same columns");
+    }
+    if (!h.is_private) fail(EXIT_BAD_INPUT, "this order adds no noise: order it with --epsilon");
+    write_cost(&h.dp);
+    return strcmp(wanted, "ask") == 0;
 }
 
 int main(int argc, char **argv) {
@@ -112,6 +145,7 @@ int main(int argc, char **argv) {
         fail(EXIT_BAD_INPUT, "one argument at most: train, evaluate or describe; evaluate may be "
                              "followed by all or held_out");
     }
+    if (only_tells_cost(mode)) return 0;
     if (strcmp(mode, "train") == 0) run_training();
     else if (evaluates) run_evaluation(argc > 2 ? argv[2] : NULL);
     else if (strcmp(mode, "describe") == 0) describe_data();

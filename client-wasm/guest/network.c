@@ -1,6 +1,10 @@
 #include "network.h"
 
+#include <float.h>
 #include <math.h>
+#include <string.h>
+
+#include "elementary.h"
 
 layer *add_layer(network *net, size_t inputs, size_t outputs) {
     layer *l = &net->layers[net->depth++];
@@ -41,11 +45,11 @@ workspace make_workspace(const network *net, size_t batch_size, bool training) {
 
 /* Numerically stable log(1 + exp(-|z|)) forms, so that no finite score overflows. */
 static double logistic_row(float z, uint32_t label, float weight, float *gradient, bool *correct) {
-    float small = expf(-fabsf(z));
+    float small = exp_of(-fabsf(z));
     float probability = z >= 0 ? 1 / (1 + small) : small / (1 + small);
     if (gradient != NULL) *gradient = (probability - (float)label) * weight;
     *correct = (z > 0) == (label == 1);
-    return log1p((double)small) + (z > 0 ? (double)z : 0) - (label == 1 ? (double)z : 0);
+    return log_of_1_plus((double)small) + (z > 0 ? (double)z : 0) - (label == 1 ? (double)z : 0);
 }
 
 static double softmax_row(const float *z, size_t count, uint32_t label, float weight,
@@ -57,7 +61,7 @@ static double softmax_row(const float *z, size_t count, uint32_t label, float we
     *correct = best == label;
     double total = 0;
     for (size_t k = 0; k < count; k++) {
-        float e = expf(z[k] - z[best]);
+        float e = exp_of(z[k] - z[best]);
         if (gradient != NULL) gradient[k] = e;
         total += (double)e;
     }
@@ -67,7 +71,7 @@ static double softmax_row(const float *z, size_t count, uint32_t label, float we
             gradient[k] = (gradient[k] * inverse - (k == label ? 1.0f : 0.0f)) * weight;
         }
     }
-    return log(total) + (double)z[best] - (double)z[label];
+    return log_of(total) + (double)z[best] - (double)z[label];
 }
 
 static double squared_row(float z, float target, float weight, float *gradient, double *error) {
@@ -77,10 +81,10 @@ static double squared_row(float z, float target, float weight, float *gradient, 
     return (double)distance * (double)distance;
 }
 
-/* Loss of the batch, and, when training, its gradient with respect to the scores. */
-static void judge(const network *net, workspace *w, size_t rows, bool numbers, score *total) {
+/* Loss of the batch, and, when training, `weight` times its gradient with respect to the scores. */
+static void judge(const network *net, workspace *w, size_t rows, bool numbers, float weight,
+                  score *total) {
     const layer *last = &net->layers[net->depth - 1];
-    float weight = 1 / (float)rows;
     for (size_t r = 0; r < rows; r++) {
         size_t row = r * last->padded_outputs;
         const float *z = w->activations[net->depth] + row;
@@ -108,29 +112,79 @@ static void forward(const network *net, workspace *w, size_t rows) {
     }
 }
 
-static void backward(network *net, workspace *w, size_t rows, const step_rule *rule) {
-    for (size_t i = net->depth; i-- > 0;) {
+static void backward(const network *net, workspace *w, size_t rows) {
+    for (size_t i = net->depth - 1; i > 0; i--) {
+        const layer *l = &net->layers[i];
+        dense_backward(w->gradients[i + 1], rows, l->padded_outputs, l->weights.values,
+                       l->padded_inputs, w->activations[i], w->gradients[i]);
+    }
+}
+
+static void step(network *net, const workspace *w, size_t rows, const step_rule *rule) {
+    for (size_t i = 0; i < net->depth; i++) {
         layer *l = &net->layers[i];
         const float *in = w->activations[i], *d_out = w->gradients[i + 1];
-        if (i > 0) { /* with the weights as they were, so before the step */
-            dense_backward(d_out, rows, l->padded_outputs, l->weights.values, l->padded_inputs, in,
-                           w->gradients[i]);
-        }
         step_weights(in, d_out, rows, l->padded_inputs, l->padded_outputs, l->weights, rule);
         step_bias(d_out, rows, l->padded_outputs, l->bias, rule);
     }
 }
 
-void run_batch(network *net, workspace *w, const dataset *data, const uint32_t *indices,
-               size_t rows, const step_rule *learn, score *total) {
+static void run_forward(const network *net, workspace *w, const dataset *data,
+                        const uint32_t *indices, size_t rows, float weight, score *total) {
+    GUEST_MAY_STOP();
     for (size_t r = 0; r < rows; r++) {
         sample_row(data, indices[r], w->activations[0] + r * net->layers[0].padded_inputs);
         if (data->targets == NULL) w->labels[r] = data->labels[indices[r]];
         else w->targets[r] = data->targets[indices[r]];
     }
     forward(net, w, rows);
-    judge(net, w, rows, data->targets != NULL, total);
-    if (learn != NULL) backward(net, w, rows, learn);
+    judge(net, w, rows, data->targets != NULL, weight, total);
+}
+
+void run_batch(network *net, workspace *w, const dataset *data, const uint32_t *indices,
+               size_t rows, const step_rule *learn, score *total) {
+    run_forward(net, w, data, indices, rows, 1 / (float)rows, total);
+    if (learn == NULL) return;
+    backward(net, w, rows);
+    step(net, w, rows, learn);
+}
+
+/* A layer's gradient is the outer product of its input, with a 1 for the bias, and its output's
+ * gradient: the length follows from theirs. FLT_MIN stands for squares that underflow. */
+static double length_of_gradient(const network *net, const workspace *w, size_t row) {
+    double squares = 0;
+    for (size_t i = 0; i < net->depth; i++) {
+        size_t inputs = net->layers[i].padded_inputs, outputs = net->layers[i].padded_outputs;
+        double in = squared_length(w->activations[i] + row * inputs, inputs);
+        double out = squared_length(w->gradients[i + 1] + row * outputs, outputs);
+        squares += (in + 1) * (out + FLT_MIN);
+    }
+    return sqrt(squares);
+}
+
+static void cut_gradient(const network *net, workspace *w, size_t row, double clip) {
+    double length = length_of_gradient(net, w, row);
+    if (length <= clip) return;
+    for (size_t i = 0; i < net->depth; i++) {
+        size_t inputs = net->layers[i].padded_inputs, outputs = net->layers[i].padded_outputs;
+        float *in = w->activations[i] + row * inputs, *out = w->gradients[i + 1] + row * outputs;
+        if (isfinite(length)) {
+            double factor = clip / length;
+            for (size_t k = 0; k < outputs; k++) out[k] = (float)((double)out[k] * factor);
+        } else { /* both: 0 times infinity is no number */
+            memset(in, 0, inputs * sizeof *in);
+            memset(out, 0, outputs * sizeof *out);
+        }
+    }
+}
+
+void add_gradients(const network *net, workspace *w, const dataset *data, const uint32_t *indices,
+                   size_t rows, double clip, network *sums) {
+    score unused = {0};
+    run_forward(net, w, data, indices, rows, 1, &unused);
+    backward(net, w, rows);
+    for (size_t row = 0; row < rows; row++) cut_gradient(net, w, row, clip);
+    step(sums, w, rows, &(step_rule){.lr = -1});
 }
 
 bool all_finite(const network *net) {

@@ -55,6 +55,11 @@ workspace make_workspace(const network *net, size_t batch_size, bool training);
 void run_batch(network *net, workspace *w, const dataset *data, const uint32_t *indices,
                size_t rows, const step_rule *learn, score *total);
 
+/* Adds the gradients of the samples' losses to the parameters of `sums`, a network of the same
+ * sizes; each is cut to the length `clip` before. One that is not finite adds nothing. */
+void add_gradients(const network *net, workspace *w, const dataset *data, const uint32_t *indices,
+                   size_t rows, double clip, network *sums);
+
 /* False where a parameter is infinite or not a number. */
 bool all_finite(const network *net);
 

@@ -175,10 +175,9 @@ npy npy_read(const char *path, const char *cure) {
     size_t present = file.size - (size_t)(c.end - file.bytes);
     size_t items = checked_mul(h.rows, h.columns, path);
     if (checked_mul(items, array.item_size, path) != present) {
-        fail(EXIT_BAD_INPUT,
-             "%s: its shape needs %zu items of %zu bytes but %zu bytes follow the "
-             "header; copy the file again",
-             path, items, array.item_size, present);
+        fail_about_samples("%s: its shape needs %zu items of %zu bytes but %zu bytes follow the "
+                           "header; copy the file again",
+                           path, items, array.item_size, present);
     }
     return array;
 }

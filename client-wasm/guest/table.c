@@ -169,8 +169,8 @@ static int32_t *match_words(const column *here, const column *wanted) {
 static float scaled(const npy *from, size_t row, double value, const column *wanted) {
     float number = (float)((value - wanted->mean) / wanted->scale);
     if (isfinite(number)) return number;
-    fail(EXIT_BAD_INPUT, "%s: row %zu has %g as %s, which is out of the model's range", from->path,
-         row, value, wanted->name);
+    fail_about_samples("%s: row %zu has %g as %s, which is out of the model's range", from->path,
+                       row, value, wanted->name);
 }
 
 /* Writes one column of the schema to `out`, whose rows are `stride` numbers apart. */
@@ -202,8 +202,8 @@ static uint32_t *number_classes(const npy *y, const column *here, const column *
     int32_t *places = match_words(here, wanted);
     for (size_t c = 0; c < here->words.count; c++) {
         if (places[c] >= 0) continue;
-        fail(EXIT_BAD_INPUT, "%s has rows with %s = %s, a class that the model does not know",
-             y->path, here->name, here->words.items[c]);
+        fail_about_samples("%s has rows with %s = %s, a class that the model does not know",
+                           y->path, here->name, here->words.items[c]);
     }
     for (size_t row = 0; row < y->rows; row++) {
         double value = npy_real(y, row);
@@ -212,7 +212,7 @@ static uint32_t *number_classes(const npy *y, const column *here, const column *
             c = value >= 0 && value < (double)here->words.count ? (size_t)value : here->words.count;
         } else while (c < here->words.count && here->numbers[c] != value) c++;
         if (c >= here->words.count) {
-            fail(EXIT_BAD_INPUT, "%s: row %zu is of no class that table.json names", y->path, row);
+            fail_about_samples("%s: row %zu is of no class that table.json names", y->path, row);
         }
         labels[row] = (uint32_t)places[c];
     }

@@ -1,6 +1,5 @@
 #include "total.h"
 
-#include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -27,8 +26,9 @@ static double share_of(metrics result) {
 /* The share; then, of loss and accuracy, who tells it, and what. */
 static float *put_measured(float *to, metrics result) {
     double share = share_of(result);
-    bool has_loss = share > 0 && result.loss >= 0 && result.loss <= largest_loss;
-    bool has_accuracy = share > 0 && strcmp(result.judged_by, "accuracy") == 0;
+    bool has_scores = share > 0 && result.judged_by != NULL;
+    bool has_loss = has_scores && result.loss >= 0 && result.loss <= largest_loss;
+    bool has_accuracy = has_scores && strcmp(result.judged_by, "accuracy") == 0;
     double told[] = {
         share,
         has_loss ? share : 0,
@@ -71,15 +71,15 @@ static int by_name(const void *a, const void *b) {
 }
 
 static FILE *open_total(void) {
-    FILE *out = fopen(path, "wb");
-    if (out == NULL) fail(EXIT_RESOURCES, "cannot write %s: %s", path, strerror(errno));
+    FILE *out = open_to_write(path);
     write_in_blocks(out);
     return out;
 }
 
-static void close_total(FILE *out) {
-    bool failed = ferror(out) != 0;
-    if (fclose(out) != 0 || failed) fail(EXIT_RESOURCES, "cannot write %s: it needs more room", path);
+/* A private total is longer by one number, so that no other can be added to it. */
+static void close_total(FILE *out, bool is_private) {
+    if (is_private) fwrite(&(float){0}, sizeof(float), 1, out);
+    close_written(out, path);
 }
 
 void write_total(const model *m, training trained) {
@@ -91,11 +91,11 @@ void write_total(const model *m, training trained) {
     for (size_t i = 0; i < m->net.depth; i++) {
         write_changes(out, &m->net.layers[order[i]], share_of(trained.last));
     }
-    close_total(out);
+    close_total(out, trained.is_private);
 }
 
-void write_measured_total(metrics result) {
+void write_measured_total(metrics result, bool is_private) {
     FILE *out = open_total();
-    write_head(out, (metrics){.judged_by = ""}, result);
-    close_total(out);
+    write_head(out, (metrics){0}, result);
+    close_total(out, is_private);
 }

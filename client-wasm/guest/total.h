@@ -8,6 +8,6 @@
 void write_total(const model *m, training trained);
 
 /* What was measured, without parameters. */
-void write_measured_total(metrics result);
+void write_measured_total(metrics result, bool is_private);
 
 #endif

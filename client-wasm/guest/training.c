@@ -9,13 +9,7 @@
 
 enum { EVALUATION_BATCH = 256 };
 
-/* Samples by their indexes, ascending at first. */
-typedef struct {
-    uint32_t *order;
-    size_t count;
-} samples;
-
-static samples no_samples(size_t room) {
+samples no_samples(size_t room) {
     return (samples){allocate(room, sizeof(uint32_t), "the order of samples"), 0};
 }
 
@@ -77,6 +71,16 @@ static void prepare(parameters *p, size_t count, const step_rule *rule) {
     }
 }
 
+step_rule prepare_steps(network *net, const hyperparams *h) {
+    step_rule rule = {h->lr, h->momentum, h->weight_decay, h->proximal_mu};
+    for (size_t i = 0; i < net->depth; i++) {
+        layer *l = &net->layers[i];
+        prepare(&l->weights, l->padded_inputs * l->padded_outputs, &rule);
+        prepare(&l->bias, l->padded_outputs, &rule);
+    }
+    return rule;
+}
+
 void put_metrics(FILE *out, metrics result) {
     char loss[NUMBER_TEXT], judgement[NUMBER_TEXT];
     double_text(result.loss, loss);
@@ -112,12 +116,7 @@ training train(model *m, const dataset *data, const hyperparams *h, uint64_t see
     if (held.count > 0) result.base = measure(m, data, &held);
     /* A sample far out of range overflows; JSON has no word for what comes of that. */
     if (!isfinite(result.base.loss)) result.base = (metrics){0};
-    step_rule rule = {h->lr, h->momentum, h->weight_decay, h->proximal_mu};
-    for (size_t i = 0; i < m->net.depth; i++) {
-        layer *l = &m->net.layers[i];
-        prepare(&l->weights, l->padded_inputs * l->padded_outputs, &rule);
-        prepare(&l->bias, l->padded_outputs, &rule);
-    }
+    step_rule rule = prepare_steps(&m->net, h);
     size_t batch_size = h->batch_size < learned.count ? h->batch_size : learned.count;
     workspace w = make_workspace(&m->net, batch_size, true);
     size_t steps = (learned.count + batch_size - 1) / batch_size * h->epochs;

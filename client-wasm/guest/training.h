@@ -7,7 +7,8 @@
 
 typedef struct {
     double loss; /* mean per sample: cross-entropy in nats, or the squared error after scaling */
-    const char *judged_by; /* "accuracy", 0 .. 1; or "mae", the mean error in the label's unit */
+    const char *judged_by; /* "accuracy", 0 .. 1; or "mae", the mean error in the label's unit;
+                              NULL where samples were only counted */
     double judgement;
     size_t num_samples;
 } metrics;
@@ -15,7 +16,19 @@ typedef struct {
 typedef struct {
     metrics base; /* of the model as it came, on the samples held out; without any: zeros */
     metrics last; /* of the last epoch, each sample judged just before the step that learns it */
+    bool is_private;
 } training;
+
+/* Samples by their indexes, ascending at first. */
+typedef struct {
+    uint32_t *order;
+    size_t count;
+} samples;
+
+samples no_samples(size_t room);
+
+/* The rule of a step; makes room for what that needs beside the parameters. */
+step_rule prepare_steps(network *net, const hyperparams *h);
 
 /* Minibatch SGD in place, on the samples that are not held out. Prints one line per epoch. Fails
  * where training leaves the finite. */

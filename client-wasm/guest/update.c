@@ -43,7 +43,8 @@ static void put_scores(FILE *out, metrics result) {
 
 static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     metrics last = u->trained.last, base = u->trained.base;
-    fputc(u->columns == NULL ? 0x85 : 0x86, out); /* a map of 5 or 6 */
+    bool is_private = u->trained.is_private;
+    fputc(0x85 + (u->columns != NULL) + is_private, out); /* a map of 5 or more */
     put_text(out, "round_id");
     put_text(out, u->round_id);
     put_text(out, "base_model_uri");
@@ -52,11 +53,15 @@ static void write_msgpack(FILE *out, const update_header *u, const model *m) {
         put_text(out, "columns");
         put_text(out, u->columns);
     }
+    if (is_private) {
+        put_text(out, "dp_sgd");
+        fputc(0xC3, out); /* true */
+    }
     put_text(out, "num_samples");
     put_big_endian(out, 0xCE, last.num_samples, 4);
     put_text(out, "metrics");
-    fputc(base.num_samples > 0 ? 0x83 : 0x82, out);
-    put_scores(out, last);
+    fputc((is_private ? 0x80 : 0x82) + (base.num_samples > 0), out);
+    if (!is_private) put_scores(out, last);
     if (base.num_samples > 0) {
         put_text(out, "base");
         fputc(0x83, out);
@@ -79,10 +84,12 @@ static void write_json(FILE *out, const update_header *u, const model *m) {
         put_json_string(out, u->columns);
     }
     metrics last = u->trained.last, base = u->trained.base;
+    bool is_private = u->trained.is_private;
+    if (is_private) fputs(",\"dp_sgd\":true", out);
     fprintf(out, ",\"num_samples\":%zu,\"metrics\":{", last.num_samples);
-    put_metrics(out, last);
+    if (!is_private) put_metrics(out, last);
     if (base.num_samples > 0) {
-        fputs(",\"base\":{", out);
+        fputs(is_private ? "\"base\":{" : ",\"base\":{", out);
         put_metrics(out, base);
         fprintf(out, ",\"num_samples\":%zu}", base.num_samples);
     }
@@ -91,7 +98,13 @@ static void write_json(FILE *out, const update_header *u, const model *m) {
     fputs("}\n", out);
 }
 
-static void close_written(FILE *file, const char *path) {
+FILE *open_to_write(const char *path) {
+    FILE *file = fopen(path, "wb");
+    if (file == NULL) cannot_write(path);
+    return file;
+}
+
+void close_written(FILE *file, const char *path) {
     bool failed = ferror(file) != 0;
     if (fclose(file) != 0 || failed) cannot_write(path);
 }
@@ -102,8 +115,7 @@ void write_in_blocks(FILE *file) {
 }
 
 static void write_to(const char *path, const update_header *u, const model *m) {
-    FILE *file = fopen(path, "wb");
-    if (file == NULL) cannot_write(path);
+    FILE *file = open_to_write(path);
     write_in_blocks(file);
     if (m->form == SAFETENSORS) write_msgpack(file, u, m);
     else write_json(file, u, m);
@@ -118,19 +130,19 @@ void write_update(const update_header *u, const model *m) {
     write_to(update_path, u, m);
 }
 
-static void put_evaluation(FILE *out, metrics result) {
+static void put_evaluation(FILE *out, metrics result, bool is_private) {
     fputs("{\"event\":\"evaluated\",", out);
-    if (result.num_samples > 0) {
+    if (is_private) fputs("\"dp_sgd\":true,", out);
+    if (result.judged_by != NULL) {
         put_metrics(out, result);
         fputc(',', out);
     }
     fprintf(out, "\"num_samples\":%zu}\n", result.num_samples);
 }
 
-void write_evaluation(metrics result) {
-    FILE *file = fopen(metrics_path, "wb");
-    if (file == NULL) cannot_write(metrics_path);
-    put_evaluation(file, result);
+void write_evaluation(metrics result, bool is_private) {
+    FILE *file = open_to_write(metrics_path);
+    put_evaluation(file, result, is_private);
     close_written(file, metrics_path);
-    put_evaluation(stdout, result);
+    put_evaluation(stdout, result, is_private);
 }

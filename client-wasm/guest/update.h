@@ -19,7 +19,11 @@ void write_update(const update_header *u, const model *m);
  * one row. For one file at a time. */
 void write_in_blocks(FILE *file);
 
+/* A file of /out. Both fail where it cannot be written. */
+FILE *open_to_write(const char *path);
+void close_written(FILE *file, const char *path);
+
 /* The line of evaluate mode, on stdout and in /out/metrics.json. */
-void write_evaluation(metrics result);
+void write_evaluation(metrics result, bool is_private);
 
 #endif

@@ -19,7 +19,7 @@ from roost.client_wasm import guest_path
 from roost.client_wasm.reference import Layer
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from numpy.typing import NDArray
 
@@ -68,6 +68,8 @@ class Job:
     env: Mapping[str, str] = field(default_factory=lambda: dict(IDS))
     keep: Path | None = None
     """The folder that becomes `/keep`, if there is one."""
+    input: str = "model"
+    """What the model is called below /in."""
 
 
 @functools.cache
@@ -76,18 +78,18 @@ def _compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
     return engine, wasmtime.Module.from_file(engine, str(guest_path()))
 
 
-def run(job: Job) -> Run:
+def run(job: Job, random_get: Callable[[int, int], int] | None = None) -> Run:
     """Run the guest once in fresh folders; a trap is an error of the test."""
     with tempfile.TemporaryDirectory() as name:
         root = Path(name)
         for folder in ("in", "data", "out"):
             (root / folder).mkdir()
         if job.model is not None:
-            (root / "in" / "model").write_bytes(job.model)
+            (root / "in" / job.input).write_bytes(job.model)
         for path, content in job.files.items():
             (root / "data" / path).parent.mkdir(exist_ok=True)
             (root / "data" / path).write_bytes(content)
-        code = _start(root, job)
+        code = _start(root, job, random_get)
         return Run(
             code,
             (root / "stdout").read_bytes(),
@@ -96,7 +98,7 @@ def run(job: Job) -> Run:
         )
 
 
-def _start(root: Path, job: Job) -> int:
+def _start(root: Path, job: Job, random_get: Callable[[int, int], int] | None) -> int:
     engine, module = _compiled()
     store = wasmtime.Store(engine)
     store.set_limits(memory_size=MEMORY_LIMIT)
@@ -118,6 +120,11 @@ def _start(root: Path, job: Job) -> int:
     store.set_wasi(wasi)
     linker = wasmtime.Linker(engine)
     linker.define_wasi()
+    if random_get is not None:
+        linker.allow_shadowing = True
+        number = wasmtime.ValType.i32()
+        kind = wasmtime.FuncType([number, number], [number])
+        linker.define_func("wasi_snapshot_preview1", "random_get", kind, random_get)
     start = linker.instantiate(store, module).exports(store)["_start"]
     assert isinstance(start, wasmtime.Func)
     try:

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "8eef11c2e5fdbac325e9450aa378c1dc91a7f9721cb81b8b8f1a040f928c17a1";
+    return "10f79e081b0f91570da64a2d1c0e69fece65ce86475a520bf97cd471f7c00c01";
 }

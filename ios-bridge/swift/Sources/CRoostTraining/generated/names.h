@@ -2,14 +2,18 @@
 #define ROOST_MAIN roost_training_main
 #include "../../CRoost/redirect.h"
 
+#define add_gradients roost_training_add_gradients
 #define add_layer roost_training_add_layer
+#define add_noise roost_training_add_noise
 #define all_finite roost_training_all_finite
 #define allocate roost_training_allocate
 #define are_alike roost_training_are_alike
+#define by_chance roost_training_by_chance
 #define can_keep roost_training_can_keep
 #define checked_mul roost_training_checked_mul
 #define classes roost_training_classes
 #define close_memory roost_training_close_memory
+#define close_written roost_training_close_written
 #define copy_description roost_training_copy_description
 #define correct_drift roost_training_correct_drift
 #define dense_backward roost_training_dense_backward
@@ -18,8 +22,11 @@
 #define double_text roost_training_double_text
 #define evaluate roost_training_evaluate
 #define evaluate_held_out roost_training_evaluate_held_out
+#define evaluate_privately roost_training_evaluate_privately
 #define fail roost_training_fail
+#define fail_about_samples roost_training_fail_about_samples
 #define float_text roost_training_float_text
+#define hide_samples roost_training_hide_samples
 #define is_directory roost_training_is_directory
 #define is_file roost_training_is_file
 #define is_utf8 roost_training_is_utf8
@@ -40,12 +47,16 @@
 #define make_workspace roost_training_make_workspace
 #define names_of_columns roost_training_names_of_columns
 #define next_random roost_training_next_random
+#define no_samples roost_training_no_samples
 #define npy_integer roost_training_npy_integer
 #define npy_read roost_training_npy_read
 #define npy_real roost_training_npy_real
+#define open_chance roost_training_open_chance
 #define open_memory roost_training_open_memory
+#define open_to_write roost_training_open_to_write
 #define padded roost_training_padded
 #define parse_hyperparams roost_training_parse_hyperparams
+#define prepare_steps roost_training_prepare_steps
 #define put_json_string roost_training_put_json_string
 #define put_metrics roost_training_put_metrics
 #define read_file roost_training_read_file
@@ -64,10 +75,15 @@
 #define send_largest roost_training_send_largest
 #define shuffle roost_training_shuffle
 #define skip roost_training_skip
+#define squared_length roost_training_squared_length
 #define step_bias roost_training_step_bias
+#define step_by roost_training_step_by
 #define step_weights roost_training_step_weights
 #define train roost_training_train
+#define train_privately roost_training_train_privately
 #define weight_at roost_training_weight_at
+#define with_noise roost_training_with_noise
+#define write_cost roost_training_write_cost
 #define write_evaluation roost_training_write_evaluation
 #define write_in_blocks roost_training_write_in_blocks
 #define write_json_parameters roost_training_write_json_parameters

@@ -1,0 +1,31 @@
+/* Random numbers that nobody can foresee or repeat: ChaCha20 (RFC 8439) under a key from the
+ * system's generator. Noise must be such: whoever knows it can take it away. */
+#ifndef ROOST_CHANCE_H
+#define ROOST_CHANCE_H
+
+#include "common.h"
+
+enum { CHANCE_WORDS = 64, CHANCE_LAYERS = 128 };
+
+typedef struct {
+    uint32_t key[8];
+    uint64_t blocks; /* how many were made */
+    uint32_t words[CHANCE_WORDS];
+    size_t left; /* how many of these are unused */
+    double edges[CHANCE_LAYERS + 1]; /* of the ziggurat's layers, the widest first */
+} chance;
+
+/* Fails where the system has no generator. */
+chance *open_chance(void);
+
+/* True with this probability, rounded down to a multiple of 2^-32. */
+bool by_chance(chance *c, double probability);
+
+/* `value` plus Gaussian noise, rounded to a sixteenth of the noise's standard deviation: the last
+ * bits of a sum of two floats would tell which values were possible (Mironov 2012). */
+double with_noise(chance *c, double value, double deviation);
+
+/* Replaces each number by `factor` times what with_noise() makes of it. */
+void add_noise(chance *c, float *numbers, size_t count, double deviation, double factor);
+
+#endif
