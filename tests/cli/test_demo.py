@@ -25,13 +25,13 @@ from roost.cli.demo_run import choose_port
 from roost.cli.demo_told import Told
 from roost.cli.digits import load_digits
 from roost.cli.output import Output
-from roost.cli.progress import percent
 from roost.cli.state import StateDir
 from roost.cli.welcome import first_steps, unadopted_lines
 from roost.client.architectures import accuracy
 from roost.client.connection import Wire
 from roost.client.finding import Instance, is_open
 from roost.client.models import fresh_model
+from roost.client.words import percent
 from roost.protocol.round.messages import (
     ExperimentState,
     ExperimentStatus,

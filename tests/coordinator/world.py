@@ -145,7 +145,11 @@ class World:
         known = [each for each in self.versions if each.publish_id == effect.publish_id]
         if not known and effect.version == len(self.versions):
             entry = version(effect.version, effect.digest, effect.publish_id, effect.name)
-            said = {"metrics": dict(effect.metrics), "parent": effect.parent}
+            said = {
+                "metrics": dict(effect.metrics),
+                "parent": effect.parent,
+                "privacy": effect.privacy,
+            }
             self.versions.append(entry.model_copy(update=said))
             if effect.parent_evaluation:
                 measured = {"evaluation": effect.parent_evaluation}

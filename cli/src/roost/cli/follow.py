@@ -25,6 +25,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundState,
 )
+from roost.protocol.round.privacy import shown
 from roost.protocol.round.topics import EXPERIMENT_START
 from roost.protocol.task.state import TaskState, TaskStatus
 
@@ -134,6 +135,8 @@ class ExperimentTeller:
         """
         number = int(complete.round_id.rpartition(":")[2])
         said = share_text(measured or complete.metrics) or printed
+        spent = {"epsilon": complete.privacy.epsilon} if complete.privacy else {}
+        said = "   ".join(filter(None, [said, *(f"epsilon {shown(e)}" for e in spent.values())]))
         self.out.result(
             {
                 "event": "round",
@@ -145,6 +148,7 @@ class ExperimentTeller:
                 "metrics": complete.metrics,
                 "updates": complete.updates,
                 "seconds": complete.duration_s,
+                **spent,
             },
             f"round {number:>2} of {self.rounds}   {complete.updates} of {self.learning} updates   "
             f"{complete.duration_s:5.1f} s   {said}".rstrip(),

@@ -1,6 +1,5 @@
 """Progress and outcome of rounds, in words for people."""
 
-import math
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -11,6 +10,7 @@ from roost.client.devices import Numbers
 from roost.client.experiments import made_by
 from roost.client.faults import kind, some
 from roost.client.table import rounded
+from roost.client.words import percent as percent  # noqa: PLC0414 - programs have it from here
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.means import SPREAD, WORST_TENTH
 from roost.protocol.round.messages import (
@@ -24,6 +24,7 @@ from roost.protocol.round.messages import (
     RoundState,
     RoundStatus,
 )
+from roost.protocol.round.privacy import Spent, shown
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.update import NUM_SAMPLES
 
@@ -118,11 +119,6 @@ def _measures(evaluation: Mapping[str, float]) -> list[tuple[str, float]]:
     ]
 
 
-def percent(share: float) -> str:
-    """Per cent with one digit, never more than it is: 94.99 % missed a goal of 95 %."""
-    return f"{math.floor(share * 1000 + 1e-9) / 10:.1f}%"
-
-
 def share_text(measured: Mapping[str, float]) -> str:
     """How good a model is, such as `accuracy 97.1%   loss 0.103`."""
 
@@ -138,6 +134,11 @@ def share_text(measured: Mapping[str, float]) -> str:
     )
 
 
+def spent_text(spent: Spent | None) -> str:
+    """What rounds with noise have spent so far, such as `, epsilon 2.41`; or nothing."""
+    return "" if spent is None else f", epsilon {shown(spent.epsilon)}"
+
+
 def experiment_text(state: ExperimentState) -> str:
     """How far an experiment is, or how it ended."""
     done = {"name": state.experiment_id, "done": state.rounds_completed, "rounds": state.rounds}
@@ -145,8 +146,10 @@ def experiment_text(state: ExperimentState) -> str:
         until = (state.order or {}).get("until") or {}
         goals = [f"{name} {until[name]:g}" for name in ("accuracy", "loss") if until.get(name)]
         missed = f"without reaching {' or '.join(goals)}" if goals else None
-        return ", ".join(filter(None, [success.EXPERIMENT(**done), state.message or missed]))
+        head = success.EXPERIMENT(**done) + spent_text(state.privacy)
+        return ", ".join(filter(None, [head, state.message or missed]))
     text = "experiment {name}: {state}, {done} of {rounds} rounds".format(**done, state=state.state)
+    text += spent_text(state.privacy)
     if state.time_left_s is not None:
         text += f", about {lasting(state.time_left_s)} left"
     if state.current_round is not None and not state.state.final:
@@ -219,7 +222,7 @@ def measured_text(complete: RoundComplete) -> str:
     found = evaluation_text(complete.base_evaluation)
     who = [name for name, said in complete.verdicts.items() if said == "accepted"]
     where = f"of {some(who, _SHOWN)}" if complete.measure_on is MeasureOn.ALL else "held out"
-    return f"  {complete.base_model}: {found} {where}"
+    return f"  {complete.base_model}: {found} {where}{spent_text(complete.privacy)}"
 
 
 def _traffic_text(complete: RoundComplete) -> str:
@@ -248,7 +251,8 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
             samples=complete.samples,
             seconds=complete.duration_s,
         )
-        head += _traffic_text(complete) + (f" (while training: {trained})" if trained else "")
+        head += _traffic_text(complete) + spent_text(complete.privacy)
+        head += f" (while training: {trained})" if trained else ""
     else:
         head = (
             f"round {complete.round_id} {complete.outcome}: {complete.message or complete.reason}"
@@ -265,6 +269,8 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
         lines.append(f"  averaged by {strategy_text(complete)}")
     said = "still training: " if awaited else "no update from "
     lines += [f"  {said}{some(silent, _SHOWN)}"] if silent else []
+    if complete.model_topic is None and complete.privacy is not None:
+        lines.append(f"  it counts all the same{spent_text(complete.privacy)}")
     if complete.base_evaluation:
         measured = evaluation_text(complete.base_evaluation)
         lines.append(f"  its base {complete.base_model}: {measured} held out")

@@ -6,6 +6,7 @@ happen to an order with other content, whose user would take the old outcome for
 
 import math
 from collections.abc import Mapping
+from typing import Any
 
 from roost.cli.errors import CliError
 from roost.client.table import dump
@@ -15,6 +16,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStart,
 )
+from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL, copied_from
 
 _UNINVITED = "(uninvited)"
@@ -25,12 +27,18 @@ def order_of(earlier: RoundComplete | ExperimentState) -> Mapping[str, object]:
     """The fields of the order that started it, as far as its retained state names them."""
     if earlier.order is not None:
         kind = RoundStart if isinstance(earlier, RoundComplete) else ExperimentStart
-        return {**_defaults(kind), **earlier.order}
+        return {**_defaults(kind), **earlier.order, "epsilon": _epsilon(earlier.order)}
     if isinstance(earlier, ExperimentState):
         return {"rounds": earlier.rounds}
     invited = [name for name in earlier.verdicts if name != _UNINVITED]
     known = {"model_uri": earlier.base_model, "participants": invited}
     return {name: value for name, value in known.items() if value}
+
+
+def _epsilon(order: Mapping[str, Any]) -> object:
+    """What its noise was chosen for."""
+    dp_sgd = order.get("hyperparams", {}).get(DP_SGD)
+    return dp_sgd.get("epsilon") if isinstance(dp_sgd, Mapping) else None
 
 
 def _defaults(order: type[RoundStart | ExperimentStart]) -> Mapping[str, object]:
@@ -104,7 +112,15 @@ def _is_same(field: str, first: object, now: object, order: Mapping[str, object]
         return not isinstance(invited, list | tuple) or first == math.ceil(now * len(invited))
     if field == "participants" and isinstance(first, list | tuple) and isinstance(now, list):
         return sorted(map(str, first)) == sorted(map(str, now))
+    if field == "hyperparams" and order.get("epsilon") and isinstance(now, Mapping):
+        return _is_part(now, first)  # its epsilon chose more
     return first == now
+
+
+def _is_part(part: object, whole: object) -> bool:
+    if isinstance(part, Mapping) and isinstance(whole, Mapping):
+        return all(_is_part(value, whole.get(name)) for name, value in part.items())
+    return part == whole
 
 
 def _shown(value: object) -> str:

@@ -8,6 +8,7 @@ from pydantic import TypeAdapter, ValidationError
 from roost.cli.errors import UsageProblem
 from roost.cli.field_options import Option, Row, field_options, other_options
 from roost.cli.options import pairs, together
+from roost.client.private_orders import LEAST_EPSILON, MOST_EPSILON
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     DEFAULT_STRATEGY,
@@ -88,6 +89,14 @@ update_type_option = click.option(
     "only the sum of at least three devices' updates. For Roost's guest and scripts with "
     "roost.train.",
 )
+epsilon_option = click.option(
+    "--epsilon",
+    type=click.FloatRange(LEAST_EPSILON, MOST_EPSILON),
+    metavar="E",
+    show_default="no noise",
+    help="Train with noise, so that the model tells little of any one row (differential privacy): "
+    "1 is strict, 3 usual, 8 weak. It counts all rounds since the model's first version.",
+)
 _ROUND: dict[str, Row | Option] = {
     "model_uri": Row(
         "--model NAME|TOPIC",
@@ -135,6 +144,7 @@ _ROUND: dict[str, Row | Option] = {
         "--update-type sum.",
         "3 with --update-type sum, more if an owner wants more",
     ),
+    "epsilon": epsilon_option,
     "model_type": click.option(
         "--model-type",
         type=click.Choice(["F32", "I8"]),

@@ -22,7 +22,7 @@ from roost.cli.written import shared_folders, tell_written, written_folders
 from roost.client.connection import Wire
 from roost.client.faults import still_ran, task_fault
 from roost.client.first_version import make_first_version
-from roost.client.orders import Fields, decode_order
+from roost.client.orders import Fields, decode_order, with_epsilon
 from roost.client.retained import model_index, states_of
 from roost.proplet.guest.folders import remove
 from roost.proplet.runtimes.program.entries import Entry
@@ -55,6 +55,7 @@ class Trial:
         strategy: fields of the order that say how to average.
         per_round: how many devices learn in each round; None: all.
         update_type: how updates travel.
+        epsilon: how much the model may tell of one row; None: there is no noise.
     """
 
     script: Path
@@ -69,6 +70,7 @@ class Trial:
     strategy: Fields = field(default_factory=dict)
     per_round: int | None = None
     update_type: str | None = None
+    epsilon: float | None = None
 
     @property
     def learning(self) -> int:
@@ -160,7 +162,7 @@ def _allow(site: StateDir, trial: Trial) -> None:
     allow(site.programs, trial.name, entry)
 
 
-def _order(trial: Trial, model: str) -> ExperimentStart:
+def _order(trial: Trial, model: str) -> Fields:
     """What all devices learn, from this model on."""
     fields = {
         "experiment_id": "try",  # the same each time, for the same random numbers
@@ -178,7 +180,7 @@ def _order(trial: Trial, model: str) -> ExperimentStart:
         fields |= {"participants_per_round": trial.learning, "evaluate_every": 1}
     if trial.update_type is not None:
         fields["update_type"] = trial.update_type
-    return decode_order(ExperimentStart, {**fields, **trial.strategy})
+    return {**fields, **trial.strategy, "epsilon": trial.epsilon}
 
 
 def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
@@ -195,7 +197,7 @@ def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
         tell=warned.tell,
     )
     out.step("the devices learn …")
-    order = _order(trial, first.topic)
+    order = decode_order(ExperimentStart, with_epsilon(wire, _order(trial, first.topic), out.note))
     teller = _Teller(ExperimentTeller(out, trial.rounds, trial.learning), wire, trial, warned)
     for complete in teller.lines.follow(wire, order.experiment_id, order, trial.round_s):
         teller.on_round(complete)

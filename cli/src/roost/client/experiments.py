@@ -123,6 +123,7 @@ def _row(point: CurvePoint, quality: Mapping[str, float], test: Mapping[str, flo
         "samples": point.samples,
         "seconds": point.duration_s,
         "bytes": point.traffic,
+        **({"epsilon": point.privacy.epsilon} if point.privacy else {}),
         **{name: value for name, value in quality.items() if name != NUM_SAMPLES},
         **_named("test", test),
         **_named("training", point.metrics),
@@ -223,6 +224,7 @@ class Experiment:
         samples that nobody trains on. The next round measures that, so the newest row lacks it
         while the experiment runs. `test accuracy` and so on are those of `test_on`.
         `training accuracy` and so on are averages over the participants while they trained.
+        `epsilon` is what was spent so far, where rounds have noise.
         A warning says if the first rounds are forgotten, or all.
 
         Raises:

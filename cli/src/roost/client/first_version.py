@@ -15,6 +15,7 @@ from roost.client.retained import model_index, online_proplets, takes
 from roost.client.troubles import Tell, quietly
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import parse_model
+from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.complaint import complaint, readable
 from roost.protocol.task.presence import Presence
@@ -117,7 +118,7 @@ def make_first_version(
         image: the program, such as `program:digits`.
         proplets: where it runs. The first one's model counts; a program that stays loaded is so on
             all of them then.
-        hyperparams: as its rounds will get them.
+        hyperparams: as its rounds will get them, but for their noise.
         timeout_s: how long that may take.
         tell: gets what the program warns of.
 
@@ -131,7 +132,7 @@ def make_first_version(
         "participants": list(proplets),
         "image": image,
         "model_uri": MODEL.format(name=name, version=0),
-        "hyperparams": dict(hyperparams),
+        "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
         "timeout_s": timeout_s,
     }
     making = _Making(wire, image, _RESULT.format(order_id=order_id, proplet=proplets[0]), tell)

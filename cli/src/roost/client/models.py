@@ -9,7 +9,7 @@ from roost.client.connection import Wire, await_state, kept, read
 from roost.client.errors import NotFound, RoostError
 from roost.client.ids import fresh_id
 from roost.client.retained import model_index
-from roost.protocol.round.label import ModelLabel, rollback_publish_id, with_label
+from roost.protocol.round.label import ModelLabel, read_label, rollback_publish_id, with_label
 from roost.protocol.round.messages import (
     Adopt,
     CoordinatorState,
@@ -19,6 +19,7 @@ from roost.protocol.round.messages import (
     Rollback,
 )
 from roost.protocol.round.model import Model, ModelForm, digest, encode_model
+from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.tensorfile import Array
 from roost.protocol.round.topics import (
@@ -67,7 +68,7 @@ def publish_first(wire: Wire, name: str, model: Model, timeout_s: float) -> Mode
             "overwritten: choose another --name, or a new --state"
         )
     order_id = fresh_id("init")
-    label = ModelLabel(name=name, publish_id=order_id, digest=wanted)
+    label = ModelLabel(name=name, publish_id=order_id, digest=wanted, dp_spent=_spent(model))
     order = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
     wire.subscribe(MODEL_INDEX.template)
     wire.send(MODEL_PUBLISH.template, encode_model(order))
@@ -79,6 +80,12 @@ def publish_first(wire: Wire, name: str, model: Model, timeout_s: float) -> Mode
         timeout_s,
         publish_id=order_id,
     )
+
+
+def _spent(model: Model) -> Spent | None:
+    """What a file says that its learning spent: under a new name it has learned that no less."""
+    said = {name: value for name, value in model.metadata.items() if name == "dp_spent"}
+    return read_label(model.form, said).dp_spent
 
 
 def publish_new(wire: Wire, name: str, model: Model, timeout_s: float) -> ModelVersion:

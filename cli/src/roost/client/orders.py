@@ -10,10 +10,12 @@ from roost.client.errors import UsageProblem
 from roost.client.first_version import make_programs_model
 from roost.client.guest_models import refuse_scripts_model
 from roost.client.ids import SITE, require_id
+from roost.client.private_orders import check_epsilon, with_noise
 from roost.client.retained import model_index, online_proplets
 from roost.client.sums import round_as_owners_want
+from roost.client.troubles import Tell
 from roost.client_wasm import guest_digest
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ExperimentStart, RoundStart
 from roost.protocol.round.topics import MODEL, copied_from, copy_of
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -28,14 +30,17 @@ SITE_IMAGE: Final = PROGRAM_SCHEME + SITE
 """What a whole site runs, as one participant."""
 
 
-def complete(wire: Wire, given: Fields, *, model_is_checked: bool = False) -> Fields:
-    """Choose what an order for rounds leaves open: participants, model, image and k.
+def complete(
+    wire: Wire, given: Fields, *, model_is_checked: bool = False, tell: Tell | None = None
+) -> Fields:
+    """Choose what an order for rounds leaves open: participants, model, image, k and noise.
 
     Args:
         wire: to the broker.
         given: the order's fields.
         model_is_checked: whether the caller knows that Roost's training guest can train the model,
             which otherwise may have to be fetched to find out.
+        tell: gets what its `epsilon` means and costs.
 
     Raises:
         UsageProblem: nothing can be chosen; the message says what is missing. Or Roost's training
@@ -43,13 +48,30 @@ def complete(wire: Wire, given: Fields, *, model_is_checked: bool = False) -> Fi
         RoostError: a program was to make the model, and made none.
     """
     check_test_device(wire, given.get("test_on"))
+    if given.get("epsilon") is not None:
+        check_epsilon(given)
     chosen = with_labels(wire, given)
     make_programs_model(wire, chosen)
     filled = fill_policy(wire, chosen)
     guest_trains = given.get("task_wasm_image", usual_image()) == usual_image()
     if not model_is_checked and guest_trains:
         refuse_scripts_model(wire, copied_from(str(filled["model_uri"])))
-    return filled
+    return with_epsilon(wire, filled, tell)
+
+
+def with_epsilon(wire: Wire, filled: Fields, tell: Tell | None = None) -> Fields:
+    """Put the noise that keeps it in the place of an order's `epsilon`, if it has one.
+
+    Raises:
+        UsageProblem: it cannot be kept.
+        RoostError: the devices did not tell how many rows they have.
+    """
+    if filled.get("epsilon") is None:
+        return filled
+    rest = {name: value for name, value in filled.items() if name != "epsilon"}
+    is_many = "experiment_id" in rest
+    order = decode_order(ExperimentStart, rest) if is_many else decode_order(RoundStart, rest)
+    return {**rest, "hyperparams": with_noise(wire, order, check_epsilon(filled), tell)}
 
 
 def with_labels(wire: Wire, given: Fields) -> Fields:

@@ -66,6 +66,8 @@ class Policy(TypedDict, total=False):
         model_type: `"I8"`: let the model travel to the devices in a quarter of the bytes; it wants
             an `update_type`.
         strategy_settings: numbers for that, such as `{"lr": 0.02}`.
+        epsilon: train with noise, so that the model tells at most so much of any one row; it
+            counts all rounds since the model's first version. A warning says if rows are too few.
     """
 
     model: str
@@ -85,6 +87,7 @@ class Policy(TypedDict, total=False):
     update_type: str
     sum_of: int
     model_type: Literal["F32", "I8"]
+    epsilon: float
 
 
 _IN_ORDERS = {"model": "model_uri", "image": "task_wasm_image", "k": "k_of_n"}

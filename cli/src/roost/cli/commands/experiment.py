@@ -77,7 +77,7 @@ def start(call: Call, detach: bool, file: Path | None, mount: str | None, **opti
         if mount is not None:
             given = for_tables(call, wire, mount, given)
         whole = {"rounds": ROUNDS, **given, "experiment_id": experiment_id}
-        filled = complete(wire, whole, model_is_checked=mount is not None)
+        filled = complete(wire, whole, model_is_checked=mount is not None, tell=call.out.note)
         order = decode_order(ExperimentStart, filled)
         tell_room(call.out, order, model_index(wire))
         tell_needed(call.out, order, given)
@@ -284,7 +284,7 @@ class _Rounds:
         if complete.measure_on is MeasureOn.HELD_OUT:
             self._measured.add(complete.base_model)
         is_known = bool(complete.metrics or complete.base_evaluation)
-        self._told.append(is_known or not complete.updates)
+        self._told.append(is_known or not complete.updates or complete.privacy is not None)
         self._call.out.result(complete, complete_text(shown, faults))
         self._warned.look(complete.round_id, complete.verdicts)
 

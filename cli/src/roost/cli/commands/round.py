@@ -9,7 +9,7 @@ from roost.cli import success
 from roost.cli.absent import tell_absent, tell_needed
 from roost.cli.errors import CliError
 from roost.cli.follow import round_end
-from roost.cli.on_linux import on_linux
+from roost.cli.on_linux import not_on_windows
 from roost.cli.options import Call, remote
 from roost.cli.orders import merge
 from roost.cli.progress import complete_text, device_lines, state_text
@@ -64,7 +64,8 @@ def start(call: Call, detach: bool, file: Path | None, **options: Any) -> int:
             call.out.note(f"round {round_id} was started before; this is its outcome")
             return _finish(call, wire, earlier)
         tell_absent(call.out, wire, given)
-        order = decode_order(RoundStart, complete(wire, {**given, "round_id": round_id}))
+        filled = complete(wire, {**given, "round_id": round_id}, tell=call.out.note)
+        order = decode_order(RoundStart, filled)
         tell_needed(call.out, order, given)
         subscribe_round(wire, round_id)
         with call.goes_on(f"round watch {round_id}", None):
@@ -146,7 +147,7 @@ def _unknown(wire: Wire, round_id: str) -> str:
 
 
 @group.command("verify")
-@on_linux
+@not_on_windows
 @click.argument("round_id")
 @remote
 def verify(call: Call, round_id: str) -> None:
@@ -183,6 +184,8 @@ def verify(call: Call, round_id: str) -> None:
             f"  its update is the sum of {devices} devices' masked parts, opened after {agreed} of "
             "them had signed that"
         )
+    if outcome.privacy is not None:
+        call.out.line("  that updates have their noise only their devices know: none can be redone")
     for each in counted:
         rounds = "1 round" if each["staleness"] == 1 else f"{each['staleness']} rounds"
         late = f", {rounds} late" if each["staleness"] else ""

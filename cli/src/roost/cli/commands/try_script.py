@@ -6,7 +6,7 @@ from typing import Any
 import click
 from roost.cli.options import Call, local
 from roost.cli.orders import parse_json, strategy_fields
-from roost.cli.round_options import strategy_option, update_type_option
+from roost.cli.round_options import epsilon_option, strategy_option, update_type_option
 from roost.cli.script_python import find_python
 from roost.cli.state import StateDir
 from roost.cli.trial import Trial, run_trial
@@ -39,6 +39,7 @@ from roost.cli.trial import Trial, run_trial
 )
 @strategy_option
 @update_type_option
+@epsilon_option
 @click.option(
     "--python", metavar="PATH", show_default="python", help="Python that runs the script."
 )

@@ -246,6 +246,7 @@ class Performers:
             digest=effect.digest,
             metrics=dict(effect.metrics),
             parent_evaluation=effect.parent_evaluation,
+            dp_spent=effect.privacy,
         )
         path, manifest = self._models.outgoing(effect.publish_id), self._prepare(effect, label)
         if manifest is None:

@@ -60,6 +60,7 @@ def arrival(sender: str, name: str, update: Update, size: int) -> Arrival:
         columns=update.columns,
         size=size,
         not_finite=update.not_finite,
+        is_private=update.is_private,
     )
 
 
@@ -149,7 +150,7 @@ class Spool:
         """Make of a total an update as all others: done again it changes nothing."""
         path = self._folder / name
         with mapped(path) as content:
-            if len(content) != 4 * (HEAD + sum(each.size for each in base.entries)):
+            if len(content) > 4 * (HEAD + sum(each.size for each in base.entries) + 1):
                 return  # the header of an update is longer than that of a total
             update = as_differences(content, share, base.entries)
         write_whole(path, update, at=self._clock())

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from roost.coordinator.core.participants import Late
 from roost.coordinator.core.states import Averaging
 from roost.protocol.round.messages import Evaluation
+from roost.protocol.round.privacy import Spent
 from roost.wire.blob import Manifest
 
 
@@ -107,6 +108,7 @@ class PublishModel:
     metrics: Mapping[str, float] = field(default_factory=dict)
     at: float = 0.0
     parent_evaluation: Evaluation = field(default_factory=dict)
+    privacy: Spent | None = None
 
     lane = "publish"  # versions arrive in their order
     ahead = True  # however often it is sent, the model server makes one version of it

@@ -92,13 +92,14 @@ class SumEnded(Event):
 class EvaluationArrived(Event):
     """A participant measured the base model and trained nothing.
 
-    ``not_finite`` names what it found to be NaN or infinite.
+    ``not_finite`` names what it found to be NaN or infinite; ``is_private``: it says with noise.
     """
 
     round_id: str
     sender: str
     evaluation: Evaluation
     not_finite: tuple[str, ...] = ()
+    is_private: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -390,6 +390,7 @@ def tell(experiment: Experiment, expiry_s: float) -> Publish:
         measuring=experiment.measuring,
         time_left_s=experiment_pace.time_left_s(experiment),
         message=experiment.message,
+        privacy=experiment.privacy,
         order=order_fields(experiment.order),
     )
     topic = EXPERIMENT_STATE.format(experiment_id=experiment.experiment_id)

@@ -10,6 +10,7 @@ from roost.protocol.round.messages import (
     OnTimeout,
     UpdateType,
 )
+from roost.protocol.round.privacy import DP_SGD
 from roost.wire.ids import DERIVED_SEPARATOR, derive
 
 _SEPARATOR = "."
@@ -93,12 +94,15 @@ def start(
         everybody, k, on = (order.test_on,), 1, MeasureOn.ALL
     # A test set says nothing of those who train.
     summed = order.update_type is UpdateType.SUM and on is MeasureOn.HELD_OUT
+    hyperparams = dict(order.hyperparams)
+    if on is MeasureOn.ALL and order.test_on not in order.participants:
+        hyperparams.pop(DP_SGD, None)
     return EvaluationStart(
         round_id=round_id,
         model_uri=model_uri,
         task_wasm_image=order.task_wasm_image,
         participants=everybody,
-        hyperparams=order.hyperparams,
+        hyperparams=hyperparams,
         k_of_n=k,
         timeout_s=min(order.timeout_s, within_s or order.timeout_s),
         guest_s=order.guest_s,

@@ -99,7 +99,8 @@ def round_ended(changes: Changes, round_: Round, at: float) -> None:
         last = _last(trained if round_.status is RoundStatus.COMPLETED else before)
         experiment_curves.add(changes, known, round_.round_id)
         outcome: Outcome = changes.get("outcome", round_.round_id)
-        known = replace(known, traffic=known.traffic + outcome.traffic)
+        traffic, privacy = known.traffic + outcome.traffic, round_.privacy or known.privacy
+        known = replace(known, traffic=traffic, privacy=privacy)
         known, power = _with_busy(known, trained), changes.all("power")
         _take_over(changes, lifecycle.round_ended(known, round_, at, measured, power, last), at)
 

@@ -114,6 +114,7 @@ def _order(publication: Publication, version: int, at: float) -> PublishModel:
         publication.metrics,
         at,
         publication.parent_evaluation,
+        publication.privacy,
     )
 
 

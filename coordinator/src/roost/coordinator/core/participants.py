@@ -42,6 +42,7 @@ class Arrival:
             the model finds them by name.
         size: Bytes that it had on its way.
         not_finite: Names of what its sender measured that was NaN or infinite.
+        is_private: Whether it says that it was made with the noise that was ordered.
     """
 
     sender: str
@@ -59,6 +60,7 @@ class Arrival:
     columns: str = ""
     size: int = 0
     not_finite: tuple[str, ...] = ()
+    is_private: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from roost.coordinator.core import experiment_measuring
 from roost.coordinator.core.states import Policy
 from roost.coordinator.core.strategy_loader import strategy_problem
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
+from roost.protocol.round.privacy import DpSgd, dp_sgd_of, remembers
 from roost.protocol.round.topics import copied_from
 from roost.protocol.task.sums import LEAST
 from roost.wire.ids import MAX_DERIVED_LENGTH, derive
@@ -59,7 +60,7 @@ def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0
         return f"k_of_n is {policy.k_of_n}, but only {len(invited)} are invited"
     if policy.min_updates > policy.k_of_n:
         return f"min_updates is {policy.min_updates}, more than k_of_n, which is {policy.k_of_n}"
-    problem = _sum_problem(policy) or _rounding_problem(policy)
+    problem = _sum_problem(policy) or _rounding_problem(policy) or _noise_problem(policy)
     return problem or strategy_problem(policy, Policy.of(policy).fewest)
 
 
@@ -76,6 +77,27 @@ def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
     if isinstance(policy, ExperimentStart) and policy.max_staleness:
         return "a sum is closed once, so late updates cannot count: leave max_staleness out"
     return None
+
+
+def noise_of(policy: RoundStart) -> DpSgd | None:
+    """Return with what noise a round is ordered; None also where that cannot be read."""
+    try:
+        return dp_sgd_of(policy.hyperparams)
+    except ValueError:
+        return None
+
+
+def _noise_problem(policy: RoundStart | ExperimentStart) -> str | None:
+    """Say why participants cannot train with the noise that an order asks for, or None."""
+    try:
+        dp_sgd = dp_sgd_of(policy.hyperparams)
+    except ValueError as error:
+        return str(error)
+    if dp_sgd is None or isinstance(policy, EvaluationStart):
+        return None
+    if dp_sgd.steps == 0:
+        return "dp_sgd has 0 steps, and so trains nothing"
+    return remembers(policy.hyperparams, policy.update_type)
 
 
 def _rounding_problem(policy: RoundStart | ExperimentStart) -> str | None:

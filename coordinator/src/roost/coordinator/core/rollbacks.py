@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from roost.chassis.effects import note
-from roost.coordinator.core import lineages, model_versioning
+from roost.coordinator.core import lineages, model_versioning, spending
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.effects import DropOutgoing, FetchModel
 from roost.coordinator.core.events import BaseRead, BaseUnavailable, RollbackOrdered
@@ -48,7 +48,7 @@ def order(changes: Changes, event: RollbackOrdered) -> None:
     if done or same:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id, latest=line.latest))
         return
-    changes.put("rollback", rollback_id, _rollback(rollback_id, wanted.name, old))
+    changes.put("rollback", rollback_id, _rollback(changes, rollback_id, wanted.name, old))
     changes.emit(FetchModel(rollback_id, old.topic, old.digest))
     changes.emit(note("rollback.started", rollback_id=rollback_id, version=old.version))
 
@@ -71,10 +71,12 @@ def _came_before(changes: Changes, said: str) -> bool:
     return known is not None
 
 
-def _rollback(rollback_id: str, name: str, old: ModelVersion) -> Rollback:
+def _rollback(changes: Changes, rollback_id: str, name: str, old: ModelVersion) -> Rollback:
     binary = old.form == ModelForm.SAFETENSORS
     publication = Publication(rollback_id, name, old.digest, binary, old.version, dict(old.metrics))
-    return Rollback(rollback_id, old.topic, publication)
+    return Rollback(
+        rollback_id, old.topic, replace(publication, privacy=spending.of_copy(changes, old))
+    )
 
 
 def fetched(changes: Changes, event: BaseRead | BaseUnavailable) -> None:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer
-from roost.coordinator.core import model_versioning
+from roost.coordinator.core import model_versioning, spending
 from roost.coordinator.core.effects import Average, DropOutgoing, FetchModel, SpooledUpdate
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_tasks import (
@@ -33,6 +33,7 @@ def _open(context: RoundContext) -> None:
     binary = entry.form == ModelForm.SAFETENSORS
     base = Base(entry.version, entry.digest, entry.size, binary)
     context.change(base=base)
+    spending.count(context)
     context.emit(ClearTimer(f"prepare/{round_.round_id}"))
     plan_check(context, context.at + FIRST_CHECK_S)
     if not round_.measures:
@@ -82,6 +83,7 @@ def _completed(context: RoundContext) -> None:
 
 def _failed(context: RoundContext) -> None:
     context.change(max_staleness=0)
+    spending.count(context)
     _close(context)
     context.change(ended_at=context.at)
 

@@ -107,7 +107,9 @@ def _arrived(context: RoundContext, event: UpdateArrived) -> None:
 
 
 def _evaluated(context: RoundContext, event: EvaluationArrived) -> None:
-    receive_evaluation(context, event.sender, event.evaluation, event.not_finite)
+    receive_evaluation(
+        context, event.sender, event.evaluation, event.not_finite, is_private=event.is_private
+    )
 
 
 def _offered(context: RoundContext, event: UpdateOffered) -> None:
@@ -219,6 +221,7 @@ def _averaged(context: RoundContext, event: Averaged) -> None:
         round_.base.version,
         metrics(context),
         parent_evaluation=base_evaluation(context),
+        privacy=round_.privacy,
     )
     known = {"resumed": event.resumed, "non_trainable": event.non_trainable}
     context.change(publication=publication, **known)

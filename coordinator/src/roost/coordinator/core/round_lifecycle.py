@@ -14,6 +14,7 @@ from roost.protocol.round.refusals import (
     NO_SUM,
     NOT_LAUNCHED,
     NOT_MEASURED,
+    NOT_PRIVATE,
     ROUND_REUSED,
     TIMED_OUT,
     UNKNOWN_LINEAGE,
@@ -206,16 +207,24 @@ def _guard_summed(context: RoundContext) -> Transition | None:
     if found is not None and found.problem is not None:
         return Transition(Trigger.NO_SUM, NO_SUM, found.problem)
     if found is not None and found.is_whole:
-        wanted = sum(math.prod(shape) for _, shape in context.base_tensors)
-        if round_.measures or found.parameters == wanted:
-            return _judge_count(context)
-        if not context.base_tensors:
-            return None  # until the base was read
-        message = f"a sum of {found.parameters} parameters, the base model has {wanted}"
-        return Transition(Trigger.NO_SUM, WRONG_SHAPE, message)
+        return _judge_total(context, found.parameters)
     if context.at >= round_.deadline:
         return _time_up(context, ["no sum came; is the sum server running?"])
     return _not_launched(context) or _out_of_reach(context)
+
+
+def _judge_total(context: RoundContext, numbers: int) -> Transition | None:
+    """Judge a total by how many numbers follow its head: one more if they have noise."""
+    round_, mark = context.round, int(context.round.policy.dp_sgd is not None)
+    if not round_.measures and not context.base_tensors:
+        return None  # until the base was read
+    wanted = sum(math.prod(shape) for _, shape in context.base_tensors)
+    if numbers == wanted + mark or (round_.measures and not mark):
+        return _judge_count(context)
+    if numbers == wanted:
+        return Transition(Trigger.NO_SUM, NOT_PRIVATE, "the sum lacks the noise that was ordered")
+    message = f"a sum of {numbers - mark} parameters, the base model has {wanted}"
+    return Transition(Trigger.NO_SUM, WRONG_SHAPE, message)
 
 
 def _judge_count(context: RoundContext) -> Transition:
@@ -270,6 +279,8 @@ def _guard_aggregating(context: RoundContext) -> Transition | None:
 
 def _guard_publishing(context: RoundContext) -> Transition | None:
     publication, index = context.round.publication, context.index
+    if context.round.policy.only_counts:
+        return Transition(Trigger.LISTED)  # it tells nothing of the model
     if context.round.measures and index is not None:
         entry = index.find(context.round.model_uri)
         # One that is not kept any more needs no evaluation either.

@@ -123,7 +123,10 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         time_left_s=None if final else round(max(0.0, round_.deadline - context.at), 3),
         message=round_.message,
         measure_on=round_.policy.measure_on,
-        evaluation=base_evaluation(context) if is_measured else {},
+        evaluation=base_evaluation(context)
+        if is_measured and not round_.policy.only_counts
+        else {},
+        privacy=round_.privacy,
     )
     topic = ROUND_STATE.format(round_id=round_.round_id)
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
@@ -168,6 +171,7 @@ def make_outcome(context: RoundContext) -> Outcome:
         strategy_resumed=round_.resumed,
         non_trainable=round_.non_trainable,
         unchanged=unchanged(context),
+        privacy=round_.privacy,
         order=order_fields(context.start),
     )
     return Outcome(outcome.encode().decode(), outcome.traffic)

@@ -6,7 +6,7 @@ from roost.chassis.effects import note
 from roost.coordinator.core import late_updates, round_event_handlers, rounds
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.events import RoundOrdered, RoundUnreadable
-from roost.coordinator.core.policy import policy_problem
+from roost.coordinator.core.policy import noise_of, policy_problem
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_outcome import in_words, outcome_message
 from roost.coordinator.core.states import Outcome, PastRound, Policy, Round, Start
@@ -23,7 +23,8 @@ def round_ordered(changes: Changes, event: RoundOrdered) -> None:
     start, at = event.start, event.at
     if _is_known(changes, start.round_id, event.sha256, at):
         return
-    policy, status, base = Policy.of(start), RoundStatus.PREPARING, copied_from(start.model_uri)
+    policy = replace(Policy.of(start), dp_sgd=noise_of(start))
+    status, base = RoundStatus.PREPARING, copied_from(start.model_uri)
     is_short = base != start.model_uri
     round_ = Round(start.round_id, event.sha256, base, policy, status, at, short_copy=is_short)
     context = RoundContext(changes, round_, at)

@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.chassis.core import Event
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
-from roost.coordinator.core import experiments, rollbacks, round_event_handlers
+from roost.coordinator.core import experiments, rollbacks, round_event_handlers, spending
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.model_versioning import publications
@@ -126,6 +126,7 @@ def _finish(context: RoundContext) -> None:
     leave_updates(context, done)
     for who in done:
         context.forget_task(who)
+    spending.settle(changes, context.round)
     if context.round.goes_back:
         rollbacks.undo(changes, context.round, context.at)
     experiments.round_ended(changes, context.round, context.at)

@@ -20,6 +20,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
+from roost.protocol.round.privacy import DpSgd, Spent, Sums
 
 _OPENED_WITHIN_S: Final = 70.0
 
@@ -52,6 +53,7 @@ class Policy:
         measure_on: On which samples the model is measured; None: the round trains it.
         strategy_needs: How many updates the strategy must have.
         is_summed: Whether only the sum of all updates becomes readable.
+        dp_sgd: With what noise participants train or measure; None: without.
     """
 
     k: int = 0
@@ -64,6 +66,7 @@ class Policy:
     measure_on: MeasureOn | None = None
     strategy_needs: int = 1
     is_summed: bool = False
+    dp_sgd: DpSgd | None = None
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
@@ -78,6 +81,11 @@ class Policy:
             measure_on=policy.measure_on if isinstance(policy, EvaluationStart) else None,
             is_summed=policy.update_type is UpdateType.SUM,
         )
+
+    @property
+    def only_counts(self) -> bool:
+        """Whether participants tell no more than about how many rows they have."""
+        return self.dp_sgd is not None and self.dp_sgd.steps == 0
 
     @property
     def opened_within_s(self) -> float:
@@ -129,6 +137,7 @@ class Publication:
         version: The number it was last sent with.
         tries: How often it was sent.
         parent_evaluation: How good the version is that it was made from.
+        privacy: Said in its label.
     """
 
     publish_id: str
@@ -140,6 +149,7 @@ class Publication:
     version: int | None = None
     tries: int = 0
     parent_evaluation: Evaluation = field(default_factory=dict)
+    privacy: Spent | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +192,8 @@ class Round:
         short_copy: Whether devices fetch the short copy of the base model.
         non_trainable: How many of the model's tensors training does not learn; None if it was not
             looked at.
+        privacy: What is spent with it; None: nothing is promised.
+        carried: What of that was spent by other rounds that began with its base.
     """
 
     round_id: str
@@ -217,6 +229,8 @@ class Round:
     earlier: tuple[str, ...] = ()
     short_copy: bool = False
     non_trainable: int | None = None
+    privacy: Spent | None = None
+    carried: Sums = ()
 
     @property
     def deadline(self) -> float:
@@ -310,6 +324,7 @@ class Experiment:
         continues: What made the version that it began with; None: that is its model's first.
         round_ended_at: When its last round ended; 0: none has, or one of an earlier version.
         lasted: How many seconds its last rounds took.
+        privacy: What is spent with the last of its rounds that had noise.
     """
 
     experiment_id: str
@@ -338,6 +353,7 @@ class Experiment:
     continues: str | None = None
     round_ended_at: float = 0.0
     lasted: tuple[float, ...] = ()
+    privacy: Spent | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,3 +412,4 @@ class CoordinatorStatus:
     refusals: Mapping[str, int] = field(default_factory=dict)
     last_refusal: str | None = None
     refusal_shown_at: float = 0.0
+    spent_beside: Mapping[str, Sums] = field(default_factory=dict)

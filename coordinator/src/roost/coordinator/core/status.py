@@ -1,5 +1,6 @@
 """The coordinator's own retained state: what runs, and what was refused outside any round."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Final
 
@@ -7,6 +8,7 @@ from roost.chassis.effects import Publish, SetTimer, note
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.states import CoordinatorStatus
 from roost.protocol.round.messages import CoordinatorState
+from roost.protocol.round.privacy import Sums
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.wire.refusal import Refusal
 
@@ -58,12 +60,20 @@ def show_unadopted(changes: Changes, names: tuple[str, ...]) -> None:
         _write(changes, replace(status, unadopted=names))
 
 
+def show_spent(changes: Changes, beside: Mapping[str, Sums]) -> None:
+    """Show what was spent that no version carries yet, if that changed."""
+    status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
+    if beside != status.spent_beside:
+        _write(changes, replace(status, spent_beside=beside))
+
+
 def _write(changes: Changes, status: CoordinatorStatus) -> None:
     changes.put(STATUS, "", status)
     state = CoordinatorState(
         open_rounds=status.open_rounds,
         running_experiments=status.running_experiments,
         unadopted=status.unadopted,
+        spent_beside=dict(status.spent_beside),
         refusals=dict(status.refusals),
         last_refusal=status.last_refusal,
     )

@@ -16,6 +16,7 @@ from roost.protocol.round.refusals import (
     LATE,
     NOT_FINITE,
     NOT_INVITED,
+    NOT_PRIVATE,
     OTHER_COLUMNS,
     OTHER_LAUNCH,
     TOO_EARLY,
@@ -48,6 +49,7 @@ def receive(context: RoundContext, arrival: Arrival) -> None:
     """
     who, base = arrival.sender, context.round.base
     problem = _standing(context, who) or _content(context, arrival)
+    problem = problem or _noise(context.round, is_private=arrival.is_private)
     if context.round.measures:
         problem = problem or _ONLY_MEASURES
     if problem is None and (base is None or base.shapes is None or context.round.full):
@@ -60,12 +62,18 @@ def receive(context: RoundContext, arrival: Arrival) -> None:
 
 
 def receive_evaluation(
-    context: RoundContext, sender: str, evaluation: Evaluation, not_finite: tuple[str, ...] = ()
+    context: RoundContext,
+    sender: str,
+    evaluation: Evaluation,
+    not_finite: tuple[str, ...] = (),
+    *,
+    is_private: bool = False,
 ) -> None:
     """Judge what a participant says that only measured the model."""
     problem = _standing(context, sender)
     if problem is None and not context.round.measures:
         problem = BAD_UPDATE, "it has no parameters"
+    problem = problem or _noise(context.round, is_private=is_private)
     if problem is not None:
         refuse(context, sender, problem)
         return
@@ -203,6 +211,13 @@ def _content(context: RoundContext, arrival: Arrival) -> Problem | None:
     if not 0 < arrival.num_samples <= cap:
         return BAD_SAMPLES, f"num_samples is {arrival.num_samples}, allowed are 1 to {cap}"
     return None
+
+
+def _noise(round_: Round, *, is_private: bool) -> Problem | None:
+    """Say if something lacks the noise that was ordered."""
+    if round_.policy.dp_sgd is None or is_private:
+        return None
+    return NOT_PRIVATE, "it does not say that it has the noise that was ordered"
 
 
 def _columns(round_: Round, arrival: Arrival) -> Problem | None:

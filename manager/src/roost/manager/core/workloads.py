@@ -134,6 +134,7 @@ def _shown(binding: Binding) -> BindingState:
         forwards=tuple(map(str, binding.forwards)),
         schedules=tuple(rule.name for rule in binding.schedules),
         services=tuple(rule.name for rule in binding.services),
+        defaults=tuple(sorted({name for rule in binding.launches for name, _ in rule.defaults})),
     )
 
 

@@ -77,4 +77,5 @@ def version_of(event: Submitted) -> Version:
         parent_evaluation=label.parent_evaluation,
         architecture=label.architecture,
         file=event.file,
+        privacy=label.dp_spent,
     )

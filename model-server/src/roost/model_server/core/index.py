@@ -80,6 +80,7 @@ def _entry(version: Version) -> ModelVersion:
         test=version.test,
         measured_by=version.measured_by,
         architecture=version.architecture,
+        privacy=version.privacy,
     )
 
 
@@ -95,4 +96,5 @@ def _listed(name: str, entry: ModelVersion) -> Version:
         parent=entry.parent,
         publish_id=entry.publish_id,
         released=True,
+        privacy=entry.privacy,
     )

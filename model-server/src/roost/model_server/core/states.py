@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from roost.protocol.round.messages import Evaluation, RefusedPublish
+from roost.protocol.round.privacy import Spent
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,7 @@ class Version:
         is_measured: Whether one of them made ``evaluation``: what others measure by the way does
             not count then.
         architecture: As its label says.
+        privacy: As its label says.
         file: Name of its incoming file; it has moved once the version is released.
         released: Whether it is on disk under its name and on its topic.
     """
@@ -51,6 +53,7 @@ class Version:
     architecture: str | None = None
     file: str = ""
     released: bool = False
+    privacy: Spent | None = None
 
     @property
     def id(self) -> str:

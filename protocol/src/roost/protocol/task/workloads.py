@@ -18,6 +18,9 @@ class BindingState(Part):
     forwards: tuple[str, ...] = Field(default=(), description="'source -> destination'")
     schedules: tuple[str, ...] = Field(default=(), description="names of its schedules")
     services: tuple[str, ...] = Field(default=(), description="names of its services")
+    defaults: tuple[str, ...] = Field(
+        default=(), description="fields of launching messages for which it has a default"
+    )
 
 
 class RefusedLaunch(Part):

@@ -17,6 +17,7 @@ from roost.protocol.round.messages import (
     ModelName,
 )
 from roost.protocol.round.model import ModelForm
+from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.wire.ids import DerivedId, Sha256, derive
 from roost.wire.message import Part, describe
@@ -24,6 +25,7 @@ from roost.wire.refusal import Refused
 
 _NUMBERS: Final = ("version", "parent")
 _MAPS: Final = ("metrics", "parent_evaluation")
+_SPENT: Final = "dp_spent"
 _ROLLBACK: Final = "rollback"
 
 
@@ -46,6 +48,9 @@ class ModelLabel(Part):
         description="how good the parent is, as those who made this version of it measured",
     )
     architecture: str | None = Field(default=None, max_length=4096)
+    dp_spent: Spent | None = Field(
+        default=None, description="if it and all its ancestors learned with noise: what that spent"
+    )
 
 
 _FIELDS: Final = frozenset(ModelLabel.model_fields)
@@ -72,6 +77,8 @@ def read_label(form: ModelForm, metadata: Mapping[str, Any]) -> ModelLabel:
     try:
         if form is ModelForm.SAFETENSORS:
             given = {name: _from_text(name, value) for name, value in given.items()}
+        if _SPENT in given:
+            given[_SPENT] = Spent.model_validate_json(json.dumps(given[_SPENT]))
         return ModelLabel.model_validate(given)
     except ValidationError as error:
         raise Refused(BAD_MODEL, f"its label: {describe(error)}") from None
@@ -84,13 +91,13 @@ def _from_text(name: str, text: str) -> Any:
         if not (text.isascii() and text.isdigit()):
             raise ValueError(f"{name} is {text!r:.40}, not a number")
         return int(text)
-    return json.loads(text) if name in _MAPS else text
+    return json.loads(text) if name in (*_MAPS, _SPENT) else text
 
 
 def with_label(form: ModelForm, metadata: Mapping[str, Any], label: ModelLabel) -> dict[str, Any]:
     """Return a file's metadata with its label replaced by this one."""
     others = without_label(metadata)
-    said = label.model_dump(exclude_none=True)
+    said = label.model_dump(mode="json", exclude_none=True)
     said.pop("architecture", None)
     for name in _MAPS:
         if not said[name]:

@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Annotated, Final, Self, TypeAlias
 
 from pydantic import Field, StringConstraints
+from roost.protocol.round.privacy import Spent, Sums
 from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import Number, compact, read_object
 from roost.wire.message import MAX_WHOLE, AnyJson, Count, Message, Part, Seconds
@@ -34,6 +35,9 @@ Evaluation = dict[str, int | float]
 """How good a model is on samples that it was not trained on: means by name, and ``num_samples``."""
 Order = dict[str, AnyJson]
 _ORDER: Final = "fields of the order that started it; absent if they take more than 16 KiB"
+_SPENT: Final = (
+    "with noise: what is spent so far, by all rounds that led here; absent: nothing is promised"
+)
 
 
 class OnTimeout(StrEnum):
@@ -211,6 +215,7 @@ class RoundState(Message):
         default_factory=dict,
         description="of a round that only measures, once all was measured: how good the model is",
     )
+    privacy: Spent | None = Field(default=None, description=_SPENT)
 
 
 class RoundComplete(Message):
@@ -277,6 +282,7 @@ class RoundComplete(Message):
     unchanged: tuple[str, ...] = Field(
         default=(), description="participants whose updates changed nothing that training learns"
     )
+    privacy: Spent | None = Field(default=None, description=_SPENT)
     order: Order | None = Field(default=None, description=_ORDER)
 
 
@@ -306,6 +312,14 @@ class ModelVersion(Part):
         default=(), description="the last rounds that did nothing else than measure it"
     )
     architecture: str | None = None
+    privacy: Spent | None = Field(default=None, description=_SPENT)
+
+    @property
+    def sums(self) -> Sums | None:
+        """All that it has of the participants' rows; None: it may have learned without noise."""
+        if self.privacy is not None:
+            return self.privacy.gaussian
+        return None if self.version else ()
 
 
 class ModelLine(Part):
@@ -495,10 +509,11 @@ class ExperimentState(Message):
     )
     time_left_s: float | None = Field(
         default=None,
-        description="about how many seconds its other rounds take, by how long the last five took; "
+        description="about how many seconds its other rounds take, by its last rounds; "
         "a goal may end it earlier",
     )
     message: str | None = None
+    privacy: Spent | None = Field(default=None, description=_SPENT)
     order: Order | None = Field(default=None, description=_ORDER)
 
 
@@ -524,6 +539,7 @@ class CurvePoint(Part):
         description="how good the version that it made was found by a round that only measured",
     )
     test: Evaluation = Field(default_factory=dict, description="the same on a test set")
+    privacy: Spent | None = Field(default=None, description=_SPENT)
 
     @classmethod
     def of(cls, number: int, outcome: RoundComplete) -> Self:
@@ -546,6 +562,11 @@ class CoordinatorState(Message):
     running_experiments: tuple[str, ...] = ()
     unadopted: tuple[str, ...] = Field(
         default=(), description="models that rounds unknown here made; none starts on them"
+    )
+    spent_beside: dict[str, Sums] = Field(
+        default_factory=dict,
+        description="by version: what rounds with noise released that began with it and left no "
+        "version; the next one that is made from it counts that, too",
     )
     refusals: dict[str, Count] = Field(default_factory=dict)
     last_refusal: str | None = None

@@ -63,6 +63,9 @@ OTHER_COLUMNS: Final = Refusal(
     "Make the model with `roost model init --data`: then columns are found by name.",
 )
 TOO_EARLY: Final = Refusal(336, "too_early", "Nothing to do: its device is asked again.")
+NOT_PRIVATE: Final = Refusal(
+    337, "not_private", "Update Roost on that device: its program knows no noise."
+)
 
 # Models
 BAD_MODEL: Final = Refusal(340, "bad_model", "Send the form that the specification shows.")

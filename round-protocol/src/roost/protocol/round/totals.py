@@ -2,9 +2,11 @@
 
 A device writes float32 numbers, each multiplied by its share: its samples by the cap on them. Ten
 say what it measured, the others by how much it changed each parameter. The sum of several such
-files has the same form, and divided by the sum of shares it is the weighted mean.
+files has the same form, and divided by the sum of shares it is the weighted mean. A device that
+trained with noise writes one number more at the end, so that no other file can be added to its own.
 """
 
+import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final
@@ -87,6 +89,7 @@ def as_differences(payload: bytes | memoryview, share: float, base: Iterable[Ent
     """
     entries = [(each.name, "<f4", each.shape) for each in base]
     header, _ = make_header(entries, {DIFFERENCES: "true"})
-    sums = np.frombuffer(payload, "<f4", offset=4 * HEAD)
+    count = sum(math.prod(shape) for _, _, shape in entries)
+    sums = np.frombuffer(payload, "<f4", count, offset=4 * HEAD)
     means = np.divide(sums, share, out=np.empty_like(sums), dtype=np.float64, casting="same_kind")
     return b"".join((header, means.data))

@@ -21,6 +21,7 @@ from roost.protocol.round.model import (
     load_json,
     tensors_from_json,
 )
+from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.refusals import BAD_MODEL, BAD_UPDATE
 from roost.protocol.round.sparse import is_sparse, read_sparse, sparse_tensors
 from roost.protocol.round.tensorfile import Buffer, Layout, check_file, is_text, widened
@@ -72,6 +73,7 @@ class Update:
         file: The tensors as a safetensors file; float64 in JSON form, and F32 for BF16 and I8,
             but for one that holds only some differences: that is as it came.
         layout: Where each tensor lies in ``file``.
+        is_private: Whether it says that it was made with the noise that was ordered.
     """
 
     round_id: str
@@ -84,6 +86,7 @@ class Update:
     base: Evaluation = field(default_factory=dict)
     columns: str = ""
     not_finite: tuple[str, ...] = ()
+    is_private: bool = False
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
@@ -118,6 +121,7 @@ def parse_update(payload: bytes | memoryview) -> Update:
         _evaluation(metrics.get(BASE)) if isinstance(metrics, dict) else {},
         header.columns,
         _not_finite(metrics),
+        content.get(DP_SGD) is True,
     )
 
 
@@ -134,6 +138,8 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
         return {}
     if not isinstance(content, dict) or "update" in content:
         return {}
+    if content.get(DP_SGD) is True:
+        del content[DP_SGD]
     # Who has nothing to measure on says so, and need not be waited for.
     return _evaluation(content) or ({NUM_SAMPLES: 0} if content.get(NUM_SAMPLES) == 0 else {})
 
@@ -141,6 +147,11 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
 def not_finite(payload: bytes | memoryview) -> tuple[str, ...]:
     """Return the names of what a participant that only measured found to be NaN or infinite."""
     return _not_finite(load_json(payload, unicode=False))
+
+
+def is_private(payload: bytes | memoryview) -> bool:
+    """Tell whether a participant that only measured says that it did so with noise."""
+    return load_json(payload, unicode=False).get(DP_SGD) is True
 
 
 def _content(payload: bytes | memoryview) -> Mapping[str, Any]:

@@ -1,0 +1,275 @@
+"""Orders with an `epsilon`: what is left of it, how many rows there are, what people hear."""
+
+import math
+import warnings
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from roost.client import noise
+from roost.client.connection import Wire, all_kept, kept
+from roost.client.errors import RoostError, UsageProblem
+from roost.client.faults import fault_lines
+from roost.client.follow import round_changes, subscribe_round
+from roost.client.ids import SITE, fresh_id
+from roost.client.retained import model_index
+from roost.client.troubles import Tell
+from roost.protocol.round.messages import (
+    CoordinatorState,
+    EvaluationStart,
+    ExperimentStart,
+    MeasureOn,
+    ModelVersion,
+    OnTimeout,
+    RoundComplete,
+    RoundPolicy,
+    RoundStart,
+    RoundStatus,
+    UpdateType,
+)
+from roost.protocol.round.model import parse_model
+from roost.protocol.round.privacy import DELTA, DP_SGD, Sums, meaning, remembers, shown
+from roost.protocol.round.topics import (
+    COORDINATOR_STATE,
+    ROUND_COMPLETE,
+    ROUND_EVALUATE,
+    ROUND_START,
+    ROUND_STATE,
+    copied_from,
+)
+from roost.protocol.round.update import NUM_SAMPLES
+from roost.protocol.task.budgets import Budget
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
+from roost.protocol.task.workloads import WorkloadsState
+from roost.wire.names import some
+
+LEAST_EPSILON: Final = 0.1
+MOST_EPSILON: Final = 100.0
+_ANSWER_S: Final = 30.0
+_COUNT_S: Final = 120.0
+_SHOWN: Final = 5
+_INPUT: Final = f"hyperparams.{DP_SGD}.input"
+_NUMBERS: Final = {"batch_size": (1, 2**20), "epochs": (1e-3, 1e5), "momentum": (0, 0.999)}
+_PARTS: Final = {"clip": (1e-6, 1000), "delta": (1e-15, 1e-3)}
+_NOT_PROMISED: Final = (
+    "It holds for single rows: not for a person with many rows, and not for whole devices."
+)
+_SCHEMA: Final = "It does not cover the columns' means, spreads and words, which have no noise."
+
+
+class LittleData(UserWarning):
+    """Devices have so few rows that the noise will take much of what the model could learn."""
+
+
+def check_epsilon(given: Mapping[str, Any]) -> float:
+    """Return the epsilon of an order, if what it says beside leaves a choice of noise.
+
+    Raises:
+        UsageProblem: it does not.
+    """
+    epsilon = _number("epsilon", given["epsilon"], LEAST_EPSILON, MOST_EPSILON)
+    hyperparams = given.get("hyperparams", {})
+    own = hyperparams.get(DP_SGD, {}) if isinstance(hyperparams, Mapping) else None
+    if not isinstance(own, Mapping) or own.keys() - _PARTS:
+        raise UsageProblem(
+            f"epsilon chooses the hyperparameter {DP_SGD}: say no more of it than clip and delta"
+        )
+    for known, said in ((_NUMBERS, hyperparams), (_PARTS, own)):
+        for name in known.keys() & said.keys():
+            _number(name, said[name], *known[name])
+    if problem := remembers(hyperparams, given.get("update_type")):
+        raise UsageProblem(problem)
+    return epsilon
+
+
+def _number(name: str, value: object, least: float, most: float) -> float:
+    if isinstance(value, bool) or not isinstance(value, int | float) or not least <= value <= most:
+        raise UsageProblem(f"{name} must be a number from {least:g} to {most:g}, not {value!r:.40}")
+    return value
+
+
+def with_noise(
+    wire: Wire, order: RoundStart | ExperimentStart, epsilon: float, tell: Tell | None = None
+) -> dict[str, Any]:
+    """Return the hyperparameters with which an order's last version stays within an epsilon.
+
+    Devices are asked before about how many rows they have, which counts too.
+
+    Args:
+        wire: to the broker.
+        order: complete but for that.
+        epsilon: as `check_epsilon` returned it.
+        tell: gets what people should know beforehand; None: too few rows are a warning.
+
+    Raises:
+        UsageProblem: no such promise can be kept.
+        RoostError: the devices did not tell how many rows they have.
+    """
+    _check_binding(wire)
+    budgets = _budgets(wire, order)
+    base, before = _base(wire, order)
+    deltas = [each.delta for each in (base.privacy, *budgets.values()) if each is not None]
+    delta = order.hyperparams.get(DP_SGD, {}).get("delta")
+    is_guest = PROGRAM_SCHEME not in order.task_wasm_image
+    wish = noise.Wish(
+        epsilon,
+        delta or min([DELTA, *deltas]),
+        before,
+        *_rounds(order),
+        measures_last=_measures_last(order),
+        devices=order.k_of_n,
+        parameters=base.size // 4 if is_guest else None,
+        hyperparams=order.hyperparams,
+    )
+    try:
+        counting = noise.counting(wish)
+        noise.plan(replace(wish, before=(*before, *counting.sums())), 1)  # before anything is spent
+        rows, devices = _count_rows(wire, order, {DP_SGD: counting.model_dump()})
+        # With delta at 1 / rows, giving one row away whole would keep the promise.
+        small = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
+        plan = noise.plan(replace(wish, before=(*before, *counting.sums()), delta=small), rows)
+    except noise.NothingLeft:
+        spent = shown(wish.spent())
+        raise UsageProblem(
+            f"epsilon {spent} is spent with {base.topic}, which leaves nothing of {epsilon:g}: it "
+            "counts all rounds of a model together. Say a larger one, or begin anew (--fresh)"
+        ) from None
+    if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
+        plan.hyperparams.pop("holdout", None)
+    if tell is None:
+        if plan.leaves_little:
+            warnings.warn(_price(plan, rows), LittleData, stacklevel=4)
+        return plan.hyperparams
+    has_schema = is_guest and "schema" in parse_model(wire.fetch(base.topic, _COUNT_S)).metadata
+    tell(" ".join([meaning(epsilon), _NOT_PROMISED, *([_SCHEMA] if has_schema else [])]))
+    for line in _beforehand(order, plan, rows):
+        tell(line)
+    cost = noise.cost_of((*counting.sums(), *plan.dp_sgd.sums(wish.rounds)))
+    if short := [who for who, budget in budgets.items() if not budget.allows(cost)]:
+        tell(f"warning: the budget of the data on {some(short, _SHOWN)} ends before the last round")
+    return plan.hyperparams
+
+
+def _rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
+    """Return how many rounds train, and how many more may measure on a participant's rows."""
+    if not isinstance(order, ExperimentStart):
+        return 1, 0
+    planned = math.ceil(order.rounds / (order.evaluate_every or 1))
+    held_out = planned if order.evaluate_every else 0
+    return order.rounds, held_out + (planned if order.test_on in order.participants else 0)
+
+
+def _measures_last(order: RoundStart | ExperimentStart) -> bool:
+    """Tell whether the last version may be measured unasked; scripts measure nothing with noise."""
+    has_guest = any(not each.startswith(PROGRAM_SCHEME) for each in order.task_wasm_image.split())
+    return isinstance(order, ExperimentStart) and not order.evaluate_every and has_guest
+
+
+def _check_binding(wire: Wire) -> None:
+    """Refuse where the manager would give the model to programs that know no noise."""
+    state = kept(wire, WORKLOADS_STATE, WorkloadsState)
+    for binding in state.bindings if state else ():
+        if ROUND_START.template in binding.launches and _INPUT not in binding.defaults:
+            raise UsageProblem(
+                f"the manager or its {binding.file} is of an earlier release, and would let "
+                "devices train without noise: update it, copy today's file there, then `roost "
+                "workload reload`"
+            )
+
+
+def _budgets(wire: Wire, order: RoundPolicy) -> dict[str, Budget]:
+    """Return the budgets that participants have on the order's data.
+
+    Raises:
+        UsageProblem: one of them is a whole site.
+    """
+    invited, mount = set(order.participants), str(order.hyperparams.get("dataset", "train"))
+    cards = [each for each in all_kept(wire, PRESENCE, Presence) if each.proplet_id in invited]
+    if sites := [each.proplet_id for each in cards if SITE in each.programs]:
+        raise UsageProblem(
+            f"{some(sites, _SHOWN)} is a whole site, and rounds over sites have no epsilon: name "
+            "the other participants, or order it in that site"
+        )
+    return {each.proplet_id: each.budgets[mount] for each in cards if mount in each.budgets}
+
+
+def _base(wire: Wire, order: RoundStart | ExperimentStart) -> tuple[ModelVersion, Sums]:
+    """Return the version that an order begins with, and what was released on the way to it.
+
+    Raises:
+        UsageProblem: there is none, or it learned without noise.
+    """
+    topic, index = copied_from(order.model_uri), model_index(wire)
+    base = index.find(topic) if index else None
+    if base is None:
+        raise UsageProblem(f"there is no model {topic}; `roost model list` shows the versions")
+    if base.sums is None:
+        raise UsageProblem(
+            f"{topic} has learned without noise, so no epsilon holds for what is made of it: begin "
+            "with the model's first version (--fresh). If it learned from other data only, pull it "
+            "and push it under a new --name"
+        )
+    state = kept(wire, COORDINATOR_STATE, CoordinatorState)
+    return base, (*base.sums, *(state.spent_beside.get(topic, ()) if state else ()))
+
+
+def _count_rows(
+    wire: Wire, order: RoundStart | ExperimentStart, counting: Mapping[str, Any]
+) -> tuple[float, int]:
+    """Return about how many rows a participant has, and how many told.
+
+    Raises:
+        RoostError: too few did.
+    """
+    is_summed, name = order.update_type is UpdateType.SUM, fresh_id("rows")
+    start = EvaluationStart(
+        round_id=name,
+        model_uri=copied_from(order.model_uri),
+        task_wasm_image=order.task_wasm_image,
+        participants=order.participants,
+        hyperparams={**order.hyperparams, **counting},
+        k_of_n=order.k_of_n,
+        timeout_s=min(order.timeout_s, _COUNT_S),
+        on_timeout=OnTimeout.AGGREGATE,
+        max_samples=order.max_samples,
+        update_type=UpdateType.SUM if is_summed else None,
+        sum_of=order.sum_of,
+        measure_on=MeasureOn.ALL,
+    )
+    subscribe_round(wire, name)
+    publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
+    *_, end = round_changes(wire, name, _ANSWER_S, order=publish)
+    wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
+    assert isinstance(end, RoundComplete)
+    if end.outcome is not RoundStatus.COMPLETED:
+        why = "\n".join([f"{end.message}", *fault_lines(wire, end)])
+        raise RoostError(f"devices did not tell, with noise, how many rows they have: {why}")
+    if end.privacy is None:
+        raise RoostError("the coordinator is of an earlier release, and counts no epsilon")
+    return max(1.0, end.base_evaluation[NUM_SAMPLES] / end.updates), end.updates
+
+
+def _beforehand(order: RoundPolicy, plan: noise.Plan, rows: float) -> Iterator[str]:
+    """Yield what was chosen, and what it will cost."""
+    dp_sgd, lr = plan.dp_sgd, plan.hyperparams.get("lr")
+    yield (
+        f"each round has {dp_sgd.steps} steps of about {dp_sgd.rate * rows:,.0f} rows, cut to "
+        f"{dp_sgd.clip:g}, with noise {dp_sgd.noise:g}{f' and lr {lr}' if lr else ''}; delta is "
+        f"{dp_sgd.delta:g}"
+    )
+    yield f"warning: {_price(plan, rows)}" if plan.leaves_little else _price(plan, rows)
+    is_drowned = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
+    if is_drowned and not getattr(order, "test_on", None):
+        yield "no accuracy is measured, since it would be mostly noise; a test set (--test-on) can"
+
+
+def _price(plan: noise.Plan, rows: float) -> str:
+    about = f"about {float(f'{rows:.2g}'):,.0f} rows on a device"
+    lost = f"handwritten digits lose about {plan.points_lost} points of accuracy"
+    if not plan.leaves_little:
+        return f"with {about} and this noise, {lost}"
+    return (
+        f"{about} are few for this epsilon: so {lost}. More rows or devices help, or a larger one"
+    )

@@ -1,0 +1,75 @@
+"""How much privacy rounds with noise have spent (rules DP-010 ff.).
+
+A version's label says what it and its ancestors cost. Rounds that leave no version to go on from
+(they failed, only measured, or were rolled back) have read the rows all the same: their cost waits
+beside their base, until the next version that is made from it carries it.
+"""
+
+from collections.abc import Mapping
+
+from roost.coordinator.core.changes import Changes
+from roost.coordinator.core.model_versioning import model_name
+from roost.coordinator.core.round_context import RoundContext
+from roost.coordinator.core.states import CoordinatorStatus, Round
+from roost.coordinator.core.status import STATUS, show_spent
+from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.privacy import DELTA, Spent, Sums, together, without
+from roost.protocol.round.refusals import NOT_LAUNCHED
+from roost.protocol.round.topics import MODEL
+from roost.protocol.task import accounting
+
+
+def spent(sums: Sums, delta: float) -> Spent:
+    """Count sums."""
+    sums = together(sums)
+    cost = accounting.total(accounting.gaussian(e.noise, e.rate, e.steps) for e in sums)
+    return Spent(epsilon=accounting.epsilon(cost, delta), delta=delta, gaussian=sums)
+
+
+def count(context: RoundContext) -> None:
+    """Note on a round what is spent with it, if it and all its ancestors had noise."""
+    round_, dp_sgd = context.round, context.round.policy.dp_sgd
+    base = context.index.find(round_.model_uri) if context.index else None
+    if dp_sgd is None or base is None or base.sums is None:
+        return
+    carried = _beside(context.changes).get(base.topic, ())
+    privacy = spent((*base.sums, *carried, *_own(round_)), dp_sgd.delta)
+    context.change(privacy=privacy, carried=carried)
+
+
+def settle(changes: Changes, round_: Round) -> None:
+    """Keep the cost of a round that ended for the next one, unless its version has it."""
+    if round_.policy.dp_sgd is None:
+        return
+    index: ModelIndex | None = changes.get("index", "")
+    beside, base = dict(_beside(changes)), round_.model_uri
+    if round_.model_topic is None:
+        beside[base] = together((*beside.get(base, ()), *_own(round_)))
+    else:
+        beside[base] = without(beside.get(base, ()), round_.carried)
+    if round_.worse_than is not None and round_.goes_back and round_.privacy is not None:
+        topic = MODEL.format(name=model_name(base), version=round_.worse_than)
+        better = index.find(topic) if index else None
+        since = without(round_.privacy.gaussian, (better and better.sums) or ())
+        beside[topic] = together((*beside.get(topic, ()), *since))
+    # Nothing begins with a version that is no longer kept.
+    kept = {each: sums for each, sums in beside.items() if sums and (not index or index.find(each))}
+    show_spent(changes, kept)
+
+
+def of_copy(changes: Changes, version: ModelVersion) -> Spent | None:
+    """Return what a rollback to a version has spent."""
+    beside = _beside(changes).get(version.topic)
+    if beside is None or version.sums is None:
+        return version.privacy
+    return spent((*version.sums, *beside), version.privacy.delta if version.privacy else DELTA)
+
+
+def _own(round_: Round) -> Sums:
+    dp_sgd = round_.policy.dp_sgd
+    return () if dp_sgd is None or round_.reason == NOT_LAUNCHED.name else dp_sgd.sums()
+
+
+def _beside(changes: Changes) -> Mapping[str, Sums]:
+    status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
+    return status.spent_beside

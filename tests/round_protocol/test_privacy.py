@@ -1,0 +1,65 @@
+"""What was spent, as files and people are told it."""
+
+import json
+
+import pytest
+from roost.coordinator.core.spending import spent
+from roost.protocol.round.label import ModelLabel, read_label, with_label
+from roost.protocol.round.model import ModelForm
+from roost.protocol.round.privacy import MAX_KINDS, Gaussian, meaning, merged, shown, without
+from roost.protocol.round.update import is_private, parse_evaluation
+from roost.protocol.task import accounting
+from roost.wire.refusal import Refused
+
+SPENT = spent(merged((1.1, 0.04, 100), (50.0, 1.0, 3)), 1e-5)
+
+
+@pytest.mark.parametrize("form", ModelForm)
+def test_a_model_file_says_what_it_spent(form: ModelForm) -> None:
+    """And a version without noise does not inherit that from its parent's file (DP-010)."""
+    said = json.loads(json.dumps(with_label(form, {}, ModelLabel(dp_spent=SPENT))))
+    assert read_label(form, said).dp_spent == SPENT
+    assert read_label(form, with_label(form, said, ModelLabel())).dp_spent is None
+    with pytest.raises(Refused, match="its label"):
+        read_label(form, {"dp_spent": "3"})
+
+
+def test_the_mark_is_no_measurement() -> None:
+    """To Python, true is a number (DP-007)."""
+    payload = b'{"dp_sgd": true, "accuracy": 0.5, "num_samples": 9}'
+    assert parse_evaluation(payload) == {"accuracy": 0.5, "num_samples": 9}
+    assert is_private(payload)
+    assert not is_private(b'{"dp_sgd": 1, "num_samples": 9}')
+
+
+def test_many_kinds_of_noise_never_count_for_less() -> None:
+    """A label has room for some only."""
+    sums = [Gaussian(noise=20 + n / 7, rate=1, steps=n) for n in range(1, 200)]
+    found = spent(tuple(sums), 1e-5)
+    costs = (accounting.gaussian(each.noise, each.rate, each.steps) for each in sums)
+    exact = accounting.epsilon(accounting.total(costs), 1e-5)
+    assert len(found.gaussian) == MAX_KINDS
+    assert exact < found.epsilon < 1.1 * exact
+    assert spent(merged((1e5, 1.0, 10**9), (1e5, 1.0, 10**9)), 1e-5).epsilon > 1e6
+
+
+def test_what_is_taken_away_leaves_no_debt() -> None:
+    """Kinds that the others lack stay whole."""
+    assert without(SPENT.gaussian, merged((50.0, 1.0, 9), (7.0, 1.0, 1))) == SPENT.gaussian[:1]
+
+
+@pytest.mark.parametrize(
+    ("epsilon", "text"), [(3.0, "3"), (2.9901, "3"), (3.0001, "3.01"), (1.1, "1.1"), (100.0, "100")]
+)
+def test_epsilon_is_rounded_up(epsilon: float, text: str) -> None:
+    """What is printed must hold (DP-014)."""
+    assert shown(epsilon) == text
+
+
+@pytest.mark.parametrize(
+    ("epsilon", "words"),
+    [(1, "at most 73.2 %"), (3, "at most 95.3 %"), (8, "2,981 times"), (50, "next to nothing")],
+)
+def test_what_an_epsilon_means(epsilon: float, words: str) -> None:
+    """A guess is right with at most e^epsilon / (1 + e^epsilon)."""
+    assert words in meaning(epsilon)
