@@ -22,6 +22,8 @@ _COUNTED_WITHIN: Final = 0.02
 _BATCH: Final = 1000
 _BATCH_OF_SCRIPTS: Final = 256
 _LEAST_RATE: Final = 0.01
+_ENOUGH: Final = 2.2
+"""The rate times the root of all steps; larger batches cost time, and gain next to nothing."""
 _ALL_STEPS, _MOST_STEPS = 500, 100
 _WAY: Final = 0.12
 """The learning rate times all steps, for each unit of `Plan.signal`."""
@@ -135,10 +137,10 @@ def plan(wish: Wish, rows: float) -> Plan:
         NothingLeft: no noise is strong enough.
     """
     given, is_guest = wish.hyperparams, wish.parameters is not None
-    batch = given.get("batch_size", _BATCH if is_guest else _BATCH_OF_SCRIPTS)
-    least = _LEAST_RATE if is_guest and "batch_size" not in given else 0.0
-    rate = _rounded(min(1.0, max(least, batch / rows)))
     usual = min(_MOST_STEPS, _ALL_STEPS / wish.rounds)
+    batch = max(_BATCH, _LEAST_RATE * rows) if is_guest else _BATCH_OF_SCRIPTS
+    batch = given.get("batch_size", min(batch, _ENOUGH * rows / math.sqrt(usual * wish.rounds)))
+    rate = _rounded(min(1.0, batch / rows))
     steps = min(10**6, math.ceil(given["epochs"] / rate if "epochs" in given else usual))
     measures_last = wish.measures_last and given.get("holdout") != 0
     tasks = wish.rounds + wish.measurings + measures_last
