@@ -49,7 +49,12 @@ def fuzz(folder: Path) -> int:
             f"{api}/samples/digits?wait=120", json={"rounds": 1}, timeout=180
         ).raise_for_status()
         command = [Path(sys.executable).with_name("schemathesis"), "run", f"{api}/openapi.json"]
-        command += ["--checks=all", "--exclude-path=/api/v1/events", f"--max-time={SECONDS}"]
+        command += [
+            "--checks=all",
+            "--max-response-time=90",
+            "--exclude-path=/api/v1/events",
+            f"--max-time={SECONDS}",
+        ]
         command += [
             f"--seed={os.environ.get('ROOST_TEST_FUZZ_SEED', '0')}",
             "--request-timeout=90",

@@ -88,6 +88,7 @@ def test_a_refusal_has_the_coordinators_words(desk: Desk) -> None:
         ("rounds", {**ROUND, "participants": ["p"], "k_of_n": "two"}, "k_of_n"),
         ("rounds", {**ROUND, "round_id": 7}, "cannot be a round id"),
         ("experiments", {**ROUND, "participants": ["p"], "rounds": 0}, "rounds"),
+        ("experiments", {"data": "fruit", "participants": ["away"]}, "none of away is online"),
         ("tasks", {}, "name the image"),
         ("tasks", {"image": "guest.wasm"}, "not an image reference"),
         ("rounds", [], "valid dictionary"),
@@ -172,6 +173,8 @@ def test_a_task_tells_where_its_output_is(desk: Desk) -> None:
     desk.tell(task("t", "succeeded", outputs=outputs[:1]))
     assert desk.get("tasks/t")["outputs"][0].items() >= {"file": "t", "topic": "results/t"}.items()
     assert desk.call("POST", "/api/v1/tasks/t/output", json={}).content == b"42"
+    other = desk.call("GET", "/api/v1/tasks/t/output?topic=results/u")
+    assert (other.status_code, "on results/t, not on" in other.text) == (422, True)
     device.unsubscribe(RESEND.filter)
     gone = WorkloadsState(last_refusal="tasks/t/resend: outputs_gone (212): its deadline is over")
     answering(desk, RESEND.filter, lambda _: told(WORKLOADS_STATE, gone))

@@ -188,6 +188,10 @@ def _topic_of_output(state: TaskState, wanted: str | None) -> str:
         raise UsageProblem(f"task {state.task_id} has several outputs: {', '.join(topics)}")
     if "+" in wanted or "#" in wanted or topic_problem(wanted):
         raise UsageProblem(f"{wanted!r} cannot be the topic of an output")
+    if topics and wanted not in topics:  # earlier managers tell none
+        raise UsageProblem(
+            f"task {state.task_id} published on {', '.join(topics)}, not on {wanted}"
+        )
     return wanted
 
 

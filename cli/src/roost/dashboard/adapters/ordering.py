@@ -10,6 +10,7 @@ from roost.client.connection import Wire
 from roost.client.errors import UsageProblem
 from roost.client.ids import require_id
 from roost.client.read_model import Kind
+from roost.client.retained import online_proplets
 from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
 from roost.client.tasks import run_schedule
 from roost.client.troubles import quietly
@@ -25,8 +26,10 @@ from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelName, ModelVe
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import PauseSchedule, SetSchedule
 from roost.wire.ids import Id
+from roost.wire.names import some
 
 _MOST_WEIGHTS: Final = 16_000_000
+_NAMED: Final = 10
 
 Fields = dict[str, Any]
 
@@ -108,8 +111,9 @@ def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Field
     model = fields.get("model_uri", data)
     if "/" not in model and not re.fullmatch(MODEL_NAME_PATTERN, model):
         raise UsageProblem(f"{model!r} cannot be a model's name: say another one as model_uri")
-    for each in fields.get("participants", ()):
-        require_id("proplet", each)
+    named = [require_id("proplet", each) for each in fields.get("participants", ())]
+    if named and not set(named) & set(online_proplets(wire)):
+        raise UsageProblem(f"none of {some(named, _NAMED)} is online to tell the columns of {data}")
     return table_models.for_tables(table_models.Survey(wire, ANSWER_S, notes.append), data, fields)
 
 
