@@ -160,6 +160,7 @@ def test_an_older_connection_hears_that_its_place_is_taken(tmp_path: Path) -> No
                     newer.send(login)
                     assert older.receive() == TAKEN_OVER
                     assert older.receive() is None
+                    assert (older.code, older.reason) == (1001, "session taken over")
         finally:
             house.http.close()
             house.server.stop()

@@ -158,6 +158,8 @@ class Pipes:
             if self._open.get(device, mine) is not mine:
                 with contextlib.suppress(RuntimeError, WebSocketDisconnect):
                     await socket.send_bytes(guard.taken_over())
+                    # Said twice: Swift's Foundation may drop a message right before the end.
+                    await socket.close(GOING_AWAY, "session taken over")
         finally:
             if self._open.get(device) is mine:
                 del self._open[device]
