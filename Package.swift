@@ -14,16 +14,18 @@ let package = Package(
         .executable(name: "roost-phone", targets: ["RoostPhone"]),
     ],
     targets: [
-        .target(
-            name: "Roost",
-            dependencies: ["CRoost", .target(name: "CRoostOpenSSL", condition: .when(platforms: [.linux]))],
-            path: "\(sources)/Roost"),
+        .target(name: "Roost", dependencies: ["CRoost"], path: "\(sources)/Roost"),
         .target(name: "RoostTraining", dependencies: ["Roost", "CRoostTraining"], path: "\(sources)/RoostTraining"),
         .executableTarget(name: "RoostPhone", dependencies: ["Roost", "RoostTraining"], path: "\(sources)/RoostPhone"),
         .target(name: "CRoost", path: "\(sources)/CRoost"),
         .target(name: "CRoostTraining", dependencies: ["CRoost"], path: "\(sources)/CRoostTraining"),
-        .systemLibrary(name: "CRoostOpenSSL", path: "\(sources)/CRoostOpenSSL"),
         .testTarget(
             name: "RoostTests", dependencies: ["Roost", "RoostTraining"], path: "ios-bridge/swift/Tests/RoostTests"),
     ]
 )
+
+// Apple's systems have CryptoKit.
+#if os(Linux)
+package.targets[0].dependencies.append("CRoostOpenSSL")
+package.targets.append(.systemLibrary(name: "CRoostOpenSSL", path: "\(sources)/CRoostOpenSSL"))
+#endif

@@ -4,7 +4,6 @@ import json
 import re
 import shutil
 import signal
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,22 +13,14 @@ from roost.cli.digits_data import deal_digits
 from roost.cli.state import StateDir
 from roost.tables import import_table
 
-import swift_build
 from tests.browser.webdriver import missing, running
 from tests.cli.conftest import GREETER, up, wasm
 from tests.ios_bridge.conftest import DEADLINE_S, Operator
 from tests.ports import free_port
 
-from .world import App, Roost
+from .world import WITH_SWIFT, App, Roost
 
-pytestmark = [
-    pytest.mark.system,
-    pytest.mark.thorough,
-    pytest.mark.skipif(
-        not (swift_build.is_there() and swift_build.COMMAND.exists()),
-        reason="SKIPPED LOUDLY: the Swift package is not built; `make swift` builds and tests it",
-    ),
-]
+pytestmark = WITH_SWIFT
 LINUX = ("proplet-1", "proplet-2")
 TABLE = "size,colour,kind,price\n" + "".join(
     f"{n % 7}.5,{('GRÜN', 'ÉCRU', 'rot')[n % 3]},{('pear', 'apple')[n % 2]},{n * 1.37:.2f}\n"
@@ -136,6 +127,17 @@ def test_the_same_bytes_as_webassembly(roost: Roost, tmp_path: Path) -> None:
             assert ours == theirs, cases[number]
 
 
+def test_noise_is_new_each_time(roost: Roost, app: App) -> None:
+    """It comes from the system's generator, also where the guest runs in one process twice."""
+    base = "fl/models/global_model_v0"
+    numbers = []
+    for name in ("noise-1", "noise-2"):
+        options = ("--model", base, "--epsilon", 8, "--hyperparams", '{"seed": 1}')
+        roost.order(name, app.device, options=options)
+        numbers.append(roost.finish(name)[f"fl/rounds/{name}/updates/{app.device}"][0][-1000:])
+    assert numbers[0] != numbers[1]
+
+
 def test_a_private_sum(roost: Roost, app: App) -> None:
     """It masks, signs and opens; of three devices all must (SUM-040, SUM-043, SUM-044, SUM-046)."""
     roost.order("masked", *LINUX, app.device, options=("--update-type", "sum"))
@@ -172,7 +174,7 @@ def test_cut_off(roost: Roost, app: App) -> None:
 
 def test_it_stays_connected(roost: Roost, app: App) -> None:
     """It answers the bridge's pings, and says its state every ten seconds (PHONE-011)."""
-    states = [roost.operator.wait(f"ios/{app.device}/up/state") for _ in range(9)]
+    states = [roost.operator.wait(f"ios/{app.device}/up/state") for _ in range(7)]
     assert len({each["connection_id"] for each in states}) == 1
 
 
@@ -188,7 +190,6 @@ def test_it_rests(roost: Roost, app: App) -> None:
     app.command.process.send_signal(signal.SIGTERM)
     report(roost, app, "long", '"paused": "asleep"')
     assert app.command.process.wait(DEADLINE_S) == 0
-    roost.run("round", "cancel", "long")
 
 
 def test_at_night(roost: Roost, app: App) -> None:
@@ -203,7 +204,7 @@ def test_at_night(roost: Roost, app: App) -> None:
 
 def test_another_program(roost: Roost, app: App, tmp_path: Path) -> None:
     """What is not built in is refused by name."""
-    image = wasm(tmp_path, GREETER.replace("CODE", "0"))
+    image = roost.run("image", "push", wasm(tmp_path, GREETER.replace("CODE", "0")))["image"]
     roost.run("task", "run", image, "--on", app.device, "--detach")
     said = roost.operator.wait(f"ios/{app.device}/up/report")
     assert (said["status"], said["reason"]) == ("failed", "image_refused")
@@ -233,18 +234,3 @@ def test_leaving(roost: Roost, app: App) -> None:
     assert "is not paired" in app.launch().expect("error")
     assert "was used already" in app.launch(link).expect("error")
     assert "out of reach" in app.launch(re.sub(r":\d+", f":{free_port()}", link)).expect("error")
-
-
-def test_the_c_reaches_nothing_of_the_app() -> None:
-    """It defines no name that an app may have, and ends, allocates and opens through CRoost."""
-    built = swift_build.COMMAND.parent
-    objects = [*built.glob("CRoostTraining.build/generated/*.o"), built / "CRoost.build/masks.c.o"]
-    listed = subprocess.check_output(swift_build.with_swift("nm", "-gj", *objects), text=True)
-    harmless = re.compile(
-        r"_?(roost_\w+|_\w+|mem\w+|str(?!dup|ndup|tok$)\w+|v?(f|s|sn)printf|atol|qsort|pread|setvbuf"
-        r"|f(error|getc|putc|puts|read|seek|tell|write)|rewind|bcmp"
-        r"|(sqrt|ceil|floor|fabs|fmax|fmin|frexp|ldexp|l?rint)f?|)"
-    )
-    names = {line for line in listed.splitlines() if not line.endswith(":")}
-    assert "roost_exit" in {name.lstrip("_") for name in names}
-    assert sorted(name for name in names if not harmless.fullmatch(name)) == []

@@ -12,10 +12,20 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import pytest
 from roost.cli.state import StateDir
 
 import swift_build
 from tests.ios_bridge.conftest import DEADLINE_S, Operator
+
+WITH_SWIFT = [
+    pytest.mark.system,
+    pytest.mark.thorough,
+    pytest.mark.skipif(
+        not (swift_build.is_there() and swift_build.COMMAND.exists()),
+        reason="SKIPPED LOUDLY: the Swift package is not built; `make swift` builds and tests it",
+    ),
+]
 
 
 class Network:

@@ -20,7 +20,9 @@ struct RoostExample: App {
         let hasData = Bundle.main.url(forResource: "x", withExtension: "npy") != nil
         let mounts: [String: URL] = hasData ? ["train": Bundle.main.bundleURL] : [:]
         let phone = Result {
-            try Phone(directory: URL.applicationSupportDirectory, app: "Roost example 1", programs: [.training], mounts: mounts)
+            try Phone(
+                directory: URL.applicationSupportDirectory, app: "Roost example 1", programs: [.training],
+                mounts: mounts)
         }
         if case .success(let opened) = phone { opened.registerBackgroundWork(identifier: nightWork) }
         self.phone = phone
@@ -111,16 +113,24 @@ struct HomeView: View {
     private var leaves: some View {
         Section("What leaves this iPhone") {
             Text("What was learned: a model’s new numbers, how many examples there were, how well it went")
-            Text("Progress and error messages; the name of your data; battery, power, heat and local time; processors and memory")
-            Text("The person who invited you can read what leaves, except numbers for a private sum. Without HTTPS anybody in this network can.")
-            Text("What was learned can give away something about the data it was learned from: do not use data that must stay secret.")
+            Text(
+                "Progress and error messages; the name of your data; battery, power, heat and local time; processors and memory"
+            )
+            Text(
+                "The person who invited you can read what leaves, except numbers for a private sum. Without HTTPS anybody in this network can."
+            )
+            Text(
+                "What was learned can give away something about the data it was learned from: do not use data that must stay secret."
+            )
         }
         .font(.subheadline)
     }
 
     @ViewBuilder private var membership: some View {
         Section("History") {
-            if status.history.isEmpty { Text("Nothing yet. Each finished round appears here.").foregroundColor(.secondary) }
+            if status.history.isEmpty {
+                Text("Nothing yet. Each finished round appears here.").foregroundColor(.secondary)
+            }
             ForEach(status.history) { record in
                 VStack(alignment: .leading) {
                     Text(record.taskID)
@@ -130,7 +140,9 @@ struct HomeView: View {
         }
         Section {
             Button("Leave", role: .destructive) { isLeaving = true }
-                .confirmationDialog("To come back you need a new invitation.", isPresented: $isLeaving, titleVisibility: .visible) {
+                .confirmationDialog(
+                    "To come back you need a new invitation.", isPresented: $isLeaving, titleVisibility: .visible
+                ) {
                     Button("Leave and delete", role: .destructive) { attempt { try await leave() } }
                 }
         }
@@ -150,7 +162,7 @@ struct HomeView: View {
     private func leave() async throws {
         turn(on: false)
         let wasHeard = try await phone.leave()
-        if !wasHeard { problem = "Roost is out of reach and was not told: it forgets this iPhone when it is revoked there." }
+        if !wasHeard { problem = "Roost is out of reach: it forgets this iPhone when it is revoked there." }
     }
 
     private func turn(on: Bool) {
@@ -158,7 +170,9 @@ struct HomeView: View {
         if on {
             Task { await phone.start() }
             // The simulator has no background tasks, and neither has a phone without Background App Refresh.
-            do { try Phone.scheduleBackgroundWork(identifier: nightWork) } catch { problem = "It works only while the app is open." }
+            do { try Phone.scheduleBackgroundWork(identifier: nightWork) } catch {
+                problem = "It works only while the app is open."
+            }
         } else {
             Task { await phone.sleep() }
             Phone.cancelBackgroundWork(identifier: nightWork)
@@ -186,7 +200,8 @@ struct CodeScanner: UIViewControllerRepresentable {
     func makeCoordinator() -> Coordinator { Coordinator(onCode: onCode) }
 
     func makeUIViewController(context: Context) -> DataScannerViewController {
-        let scanner = DataScannerViewController(recognizedDataTypes: [.barcode(symbologies: [.qr])], isHighlightingEnabled: true)
+        let scanner = DataScannerViewController(
+            recognizedDataTypes: [.barcode(symbologies: [.qr])], isHighlightingEnabled: true)
         scanner.delegate = context.coordinator
         return scanner
     }
@@ -201,7 +216,9 @@ struct CodeScanner: UIViewControllerRepresentable {
 
         init(onCode: @escaping @MainActor (String) -> Void) { self.onCode = onCode }
 
-        func dataScanner(_ scanner: DataScannerViewController, didAdd added: [RecognizedItem], allItems: [RecognizedItem]) {
+        func dataScanner(
+            _ scanner: DataScannerViewController, didAdd added: [RecognizedItem], allItems: [RecognizedItem]
+        ) {
             if case .barcode(let code)? = added.first, let text = code.payloadStringValue { onCode(text) }
         }
     }
@@ -212,7 +229,8 @@ extension Color {
     static let roost = Color(
         uiColor: UIColor { @Sendable traits in
             traits.userInterfaceStyle == .dark
-                ? UIColor(red: 0.24, green: 0.80, blue: 0.62, alpha: 1) : UIColor(red: 0.04, green: 0.45, blue: 0.35, alpha: 1)
+                ? UIColor(red: 0.24, green: 0.80, blue: 0.62, alpha: 1)
+                : UIColor(red: 0.04, green: 0.45, blue: 0.35, alpha: 1)
         })
 }
 #endif

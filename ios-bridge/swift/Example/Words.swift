@@ -5,7 +5,8 @@ import Roost
 extension Phone.Status {
     /// How far the program has come, from 0 to 1.
     var share: Double {
-        guard let done = progress?["epoch"]?.number, let all = progress?["epochs"]?.number, all > 0 else {
+        let (done, all) = (progress?["epoch"] ?? progress?["step"], progress?["epochs"] ?? progress?["steps"])
+        guard let done = done?.number, let all = all?.number, all > 0 else {
             return phase == .sending || phase == .sent ? 1 : 0
         }
         return done / all
@@ -13,20 +14,24 @@ extension Phone.Status {
 
     var words: (headline: String, detail: String) {
         switch phase {
-        case .unpaired: return ("No invitation", "Scan the code that “roost phone invite” shows, or paste its link here.")
+        case .unpaired:
+            return ("No invitation", "Scan the code that “roost phone invite” shows, or paste its link here.")
         case .removed: return ("No longer a member", "This iPhone was removed. It needs a new invitation.")
         case .asleep: return ("Paused", "Nothing runs and nothing is sent. Tap Start to go on.")
         case .replaced: return ("Paused", "Roost was started elsewhere under this name, and works there.")
         case .connecting: return ("Connecting", "Looking for Roost on your network.")
         case .unreachable: return ("Roost is out of reach", "Trying again. What is finished is kept and sent later.")
-        case .waiting: return ("Waiting for a round", "Nothing to do just now. It also works on the charger, when iOS lets it.")
-        case .resting("not_charging"): return ("Waiting for power", "Work begins when your iPhone charges, or has more than 50%.")
+        case .waiting:
+            return ("Waiting for a round", "Nothing to do just now. It also works on the charger, when iOS lets it.")
+        case .resting("not_charging"):
+            return ("Waiting for power", "Work begins when your iPhone charges, or has more than 50%.")
         case .resting("heat"): return ("Resting", "It is warm. It goes on when it has cooled down.")
         case .resting("low_power"): return ("Resting", "Low Power Mode is on. It goes on when that is off.")
         case .resting("low_battery"): return ("Resting", "The battery is low. It goes on at 25%.")
         case .resting: return ("Resting", "Roost asked it to rest. It goes on by itself.")
         case .fetching: return ("Getting ready", "Fetching the model.")
-        case .working: return ("Learning", progress?["accuracy"]?.number.map { String(format: "%.0f%% right", $0 * 100) } ?? "")
+        case .working:
+            return ("Learning", progress?["accuracy"]?.number.map { String(format: "%.0f%% right", $0 * 100) } ?? "")
         case .sending: return ("Sending what was learned", isConnected ? "" : "It is kept here until Roost is back.")
         case .sent: return ("Sent", "Thank you.")
         case .failed(let reason): return ("This one did not work", sentence(for: reason))

@@ -150,7 +150,6 @@ static void print_news(stream *s) {
 
 int roost_fflush(FILE *file) {
     if (file == process.output.file) print_news(&process.output);
-    roost_may_stop();
     return fflush(file);
 }
 

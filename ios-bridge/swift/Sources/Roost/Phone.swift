@@ -53,7 +53,8 @@ public actor Phone {
         dormant = membership == nil ? .unpaired : .asleep
         history = store.history()
         let name = String(app.unicodeScalars.prefix(64))
-        handset = Handset(profile: State(bootID: Data.random(count: 8).hex, app: name, resources: .current, mounts: names))
+        handset = Handset(
+            profile: State(bootID: Data.random(count: 8).hex, app: name, resources: .current, mounts: names))
     }
 
     /// How it is now.
@@ -94,7 +95,8 @@ public actor Phone {
         } catch Bridge.Problem.away(let detail) {
             throw PhoneError.unreachable(invitation.address, detail: detail)
         } catch Bridge.Problem.refused(let status, let name, _) {
-            throw name.isEmpty ? PhoneError.unreachable(invitation.address, detail: "HTTP \(status)") : .invitationRefused
+            throw name.isEmpty
+                ? PhoneError.unreachable(invitation.address, detail: "HTTP \(status)") : .invitationRefused
         }
     }
 
@@ -114,7 +116,9 @@ public actor Phone {
     public func work(untilIdleFor patience: Duration = .seconds(30)) async {
         wake()
         lastBusy = .now
-        while dormant == nil, !Task.isCancelled, handset.job?.isWorking == true || sending != nil || .now < lastBusy + patience {
+        while dormant == nil, !Task.isCancelled,
+            handset.job?.isWorking == true || sending != nil || .now < lastBusy + patience
+        {
             try? await Task.sleep(for: min(patience, .seconds(1)))
         }
         if !isStarted { await sleep() }
@@ -215,7 +219,7 @@ extension Phone {
                 case .ask(let ask):
                     answer(ask, on: opened)
                 case .takenOver:  // to take the place back would go on for ever (PHONE-055)
-                    handle(.lost)
+                    connection = nil
                     return await fallAsleep(into: .replaced)
                 }
             }

@@ -23,7 +23,8 @@ public enum PhoneError: LocalizedError, Equatable, Sendable {
         case .invalidMountName(let name):
             return "“\(name)” cannot name data. Take up to 64 letters, digits, dots, hyphens and underscores."
         case .directoryInUse(let directory):
-            return "Another phone uses \(directory.path). Make one Phone for the whole app, or give each its own directory."
+            return
+                "Another phone uses \(directory.path). Make one Phone for the whole app, or give each its own directory."
         case .damaged(let folder):
             return "The membership in \(folder.path) cannot be read. Delete that folder, and ask for a new invitation."
         }

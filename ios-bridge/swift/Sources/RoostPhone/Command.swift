@@ -37,7 +37,9 @@ private struct Options {
         while let word = rest.popFirst() {
             if word == "--state", let path = rest.popFirst() {
                 state = URL(fileURLWithPath: path)
-            } else if word == "--mount", let pair = rest.popFirst()?.split(separator: "=", maxSplits: 1), pair.count == 2 {
+            } else if word == "--mount", let pair = rest.popFirst()?.split(separator: "=", maxSplits: 1),
+                pair.count == 2
+            {
                 guard (try? FileManager.default.contentsOfDirectory(atPath: String(pair[1]))) != nil else {
                     throw Misuse(errorDescription: "\(pair[1]) is no folder that can be read.")
                 }
@@ -61,13 +63,15 @@ private enum Command {
             try await run(Options(arguments))
         } catch {
             complain(error)
-            exit(1)
+            end(1)
         }
     }
 
     static func run(_ options: Options) async throws {
         let sensors = Sensors()
-        let phone = try Phone(directory: options.state, app: "roost-phone 0.2", programs: [.training], mounts: options.mounts) {
+        let phone = try Phone(
+            directory: options.state, app: "roost-phone 0.2", programs: [.training], mounts: options.mounts
+        ) {
             await sensors.reading
         }
         if let invitation = options.invitation { try await phone.pair(with: invitation) }
@@ -85,7 +89,9 @@ private enum Command {
             let line = describe(status)
             if line != last { say(line) }
             last = line
-            if status.phase == .removed { throw Misuse(errorDescription: "This phone was revoked. It needs a new invitation.") }
+            if status.phase == .removed {
+                throw Misuse(errorDescription: "This phone was revoked. It needs a new invitation.")
+            }
         }
     }
 
@@ -96,10 +102,12 @@ private enum Command {
             await phone.sleep()
         } else if line == "quit" {
             await phone.sleep()
-            exit(0)
+            end(0)
         } else if line == "leave" {
-            say(try await phone.leave() ? "left" : "left; Roost is out of reach, and lists this phone until it is revoked")
-            exit(0)
+            say(
+                try await phone.leave()
+                    ? "left" : "left; Roost is out of reach, and lists this phone until it is revoked")
+            end(0)
         } else if line.hasPrefix("work "), let seconds = UInt16(line.dropFirst(5)) {
             Task { await phone.work(untilIdleFor: .seconds(seconds)) }
         } else if let reading = try? JSONDecoder().decode(Reading.self, from: Data(line.utf8)) {
@@ -135,6 +143,9 @@ private enum Command {
         default: "\(status.phase)"
         }
     }
+
+    /// `exit` would wait for the thread that reads standard input.
+    static func end(_ code: Int32) -> Never { _exit(code) }
 
     static func say(_ line: String) {
         FileHandle.standardOutput.write(Data("\(line)\n".utf8))

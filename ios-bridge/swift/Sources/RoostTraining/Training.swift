@@ -23,7 +23,10 @@ public struct Dataset: Sendable {
     ///   - labels: The class of each sample, from 0.
     public init(samples: [[Float]], labels: [Int]) throws {
         guard let width = samples.first?.count, width > 0, samples.count == labels.count else {
-            throw Invalid(errorDescription: "There are \(samples.count) samples and \(labels.count) labels. Give a label for each, and one sample at least.")
+            throw Invalid(
+                errorDescription:
+                    "There are \(samples.count) samples and \(labels.count) labels. Give a label for each, and one sample at least."
+            )
         }
         if let index = samples.firstIndex(where: { $0.count != width || !$0.allSatisfy(\.isFinite) }) {
             throw Invalid(errorDescription: "Sample \(index) does not have \(width) finite numbers, as each must.")
@@ -42,7 +45,8 @@ public struct Dataset: Sendable {
         if FileManager.default.fileExists(atPath: y.path) { try FileManager.default.removeItem(at: y) }
         let numbers = Data(littleEndian: samples.joined().map(\.bitPattern))
         try (header(type: "<f4", shape: "\(samples.count), \(samples[0].count)") + numbers).writeDurably(to: x)
-        try (header(type: "<i8", shape: "\(labels.count),") + Data(littleEndian: labels.map { Int64($0) })).writeDurably(to: y)
+        try (header(type: "<i8", shape: "\(labels.count),") + Data(littleEndian: labels.map { Int64($0) }))
+            .writeDurably(to: y)
     }
 
     private func header(type: String, shape: String) -> Data {

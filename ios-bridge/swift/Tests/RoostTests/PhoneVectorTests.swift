@@ -34,7 +34,11 @@ final class PhoneVectorTests: XCTestCase {
                 XCTAssertEqual(order.id, value.text("order_id"))
                 XCTAssertEqual(order.pause, try value.read("pause"))
                 XCTAssertEqual(order.verdict, verdict(value))
-                if let task = try value.read("task") as JSON? { try compare(XCTUnwrap(order.task), with: task) } else { XCTAssertNil(order.task) }
+                if let task = try value.read("task") as JSON? {
+                    try compare(XCTUnwrap(order.task), with: task)
+                } else {
+                    XCTAssertNil(order.task)
+                }
             case "PhoneAsk":
                 let ask: Ask = try example.read("value")
                 XCTAssertEqual(ask.agree?.present ?? ask.open?.present, [0, 2, 3])
@@ -50,17 +54,22 @@ final class PhoneVectorTests: XCTestCase {
         XCTAssertEqual(task.attempt, try Attempt(taskID: value.text("task_id"), number: value.read("attempt")))
         XCTAssertEqual(task.remainingSeconds, try value.read("remaining_s"))
         XCTAssertEqual(task.image.digest, value["image"]?.text("sha256"))
-        XCTAssertEqual([task.arguments, task.outputs, task.mounts], try ["args", "outputs", "mounts"].map { try value.read($0) })
+        XCTAssertEqual(
+            [task.arguments, task.outputs, task.mounts], try ["args", "outputs", "mounts"].map { try value.read($0) })
         XCTAssertEqual(task.environment, try value.read("env"))
         XCTAssertEqual(task.inputs.map(\.name), try value.cases("inputs").map { $0.text("name") })
-        let limits = [task.limits.memoryMB, task.limits.outputMB, task.limits.printedMB].map(Double.init) + [task.limits.seconds]
+        let limits =
+            [task.limits.memoryMB, task.limits.outputMB, task.limits.printedMB].map(Double.init) + [task.limits.seconds]
         XCTAssertEqual(limits, ["memory_mb", "out_mb", "stdout_mb", "wall_s"].map { value["limits"]?[$0]?.number })
         XCTAssertEqual([task.sum?.file, task.sum?.id], ["file", "id"].map { value["sum"]?.text($0) })
-        XCTAssertEqual([task.sum.map { Double($0.atLeast) }, task.sum?.limit], ["at_least", "limit"].map { value["sum"]?[$0]?.number })
+        XCTAssertEqual(
+            [task.sum.map { Double($0.atLeast) }, task.sum?.limit],
+            ["at_least", "limit"].map { value["sum"]?[$0]?.number })
     }
 
     func testOrdersThatAreRefused() throws {
-        for example in try vectors("phone/messages.json").cases("refused") where example.text("message") == "PhoneOrder" {
+        for example in try vectors("phone/messages.json").cases("refused") where example.text("message") == "PhoneOrder"
+        {
             XCTAssertThrowsError(try Order(payload: Data(example.text("text").utf8)), example.text("name")) {
                 XCTAssertEqual(($0 as? Refusal)?.rawValue, example.text("refusal"), example.text("name"))
             }
@@ -105,8 +114,10 @@ final class PhoneVectorTests: XCTestCase {
     private func want(_ effect: Handset.Effect) throws -> JSON {
         func key(_ attempt: Attempt) -> JSON { .array([.string(attempt.taskID), .number(Double(attempt.number))]) }
         switch effect {
-        case .say(let message): return .object(["say": .string("Phone" + message.topic.capitalized), "value": try JSON(message)])
-        case .work(let task, let milliseconds): return .object(["work": key(task.attempt), "wall_ms": .number(milliseconds)])
+        case .say(let message):
+            return .object(["say": .string("Phone" + message.topic.capitalized), "value": try JSON(message)])
+        case .work(let task, let milliseconds):
+            return .object(["work": key(task.attempt), "wall_ms": .number(milliseconds)])
         case .halt(let attempt): return .object(["halt": key(attempt)])
         case .handIn(let task): return .object(["hand_in": key(task.attempt)])
         case .drop(let attempt): return .object(["drop": key(attempt)])
@@ -127,7 +138,8 @@ final class PhoneVectorTests: XCTestCase {
                 return answer
             }
             let bridge = Bridge(
-                address: URL(string: "http://bridge.test")!, credentials: Credentials(device: "phone", secret: "s", topicPrefix: ""),
+                address: URL(string: "http://bridge.test")!,
+                credentials: Credentials(device: "phone", secret: "s", topicPrefix: ""),
                 transport: transport)
             var means: String
             do {
@@ -138,7 +150,8 @@ final class PhoneVectorTests: XCTestCase {
                 means = status == 413 ? "too_large" : "refused"
             }
             XCTAssertEqual(means, example.text("means"), example.text("name"))
-            XCTAssertEqual(sent.value, ["\(request.text("method")) \(path.replacingOccurrences(of: "models", with: "images"))"])
+            XCTAssertEqual(
+                sent.value, ["\(request.text("method")) \(path.replacingOccurrences(of: "models", with: "images"))"])
         }
     }
 
@@ -151,12 +164,14 @@ final class PhoneVectorTests: XCTestCase {
             XCTAssertEqual([paired.device, paired.topicPrefix], ["phone", "p/"])
             return "paired"
         case "fetch":
-            _ = try await bridge.fetch(PhoneTask.File(payload: Data(#"{"name":"f","sha256":"\#(parts[2])","size":\#(size)}"#.utf8)))
+            _ = try await bridge.fetch(
+                PhoneTask.File(payload: Data(#"{"name":"f","sha256":"\#(parts[2])","size":\#(size)}"#.utf8)))
             return "fetched"
         case "knows":
             return await bridge.hasForgottenPhone() ? "forgotten" : "known"
         case "hand_in":
-            try await bridge.handIn(Data(), as: parts[4], of: Attempt(taskID: parts[2], number: XCTUnwrap(Int(parts[3]))))
+            try await bridge.handIn(
+                Data(), as: parts[4], of: Attempt(taskID: parts[2], number: XCTUnwrap(Int(parts[3]))))
         case "leave":
             try await bridge.leave()
         default:

@@ -18,18 +18,22 @@ final class ProgramTests: XCTestCase {
         init(folder: URL) throws {
             self.folder = folder
             store = try Store(directory: folder)
-            try Dataset(samples: [[1, 0], [0, 1], [0.5, 0.25]], labels: [1, 0, 1]).write(to: folder.appendingPathComponent("train"))
+            try Dataset(samples: [[1, 0], [0, 1], [0.5, 0.25]], labels: [1, 0, 1]).write(
+                to: folder.appendingPathComponent("train"))
         }
 
         var workshop: Workshop {
             get throws {
                 let credentials = Credentials(device: "phone", secret: "s", topicPrefix: "")
-                let bridge = Bridge(address: URL(string: "http://bridge.test")!, credentials: credentials) { [model, handedIn] request in
+                let bridge = Bridge(address: URL(string: "http://bridge.test")!, credentials: credentials) {
+                    [model, handedIn] request in
                     handedIn.change { $0[request.url!.lastPathComponent] = request.httpBody }
                     return (model, 200)
                 }
                 let sums = PrivateSums(device: "phone", keys: try Keys(at: Date()), store: store)
-                return Workshop(programs: programs, mounts: ["train": folder.appendingPathComponent("train")], bridge: bridge, store: store, sums: sums)
+                return Workshop(
+                    programs: programs, mounts: ["train": folder.appendingPathComponent("train")], bridge: bridge,
+                    store: store, sums: sums)
             }
         }
 
@@ -80,17 +84,25 @@ final class ProgramTests: XCTestCase {
 
     func testItsLimits() async throws {
         var bench = try Bench(folder: makeFolder())
-        let many = try Dataset(samples: Array(repeating: [1, 2], count: 200_000), labels: Array(repeating: 1, count: 200_000))
+        let many = try Dataset(
+            samples: Array(repeating: [1, 2], count: 200_000), labels: Array(repeating: 1, count: 200_000))
         try many.write(to: bench.folder.appendingPathComponent("train"))
-        let limited: [(String, Failure.Reason)] = [(#"{"memory_mb": 1}"#, .memoryLimit), (#"{"wall_s": 0.05}"#, .timeLimit)]
+        let limited: [(String, Failure.Reason)] = [
+            (#"{"memory_mb": 1}"#, .memoryLimit), (#"{"wall_s": 0.05}"#, .timeLimit),
+        ]
         for (limits, reason) in limited {
-            let (outcome, _) = try await bench.run(bench.task(#"{"limits": \#(limits)}"#, settings: #"{"epochs": 100000}"#))
+            let (outcome, _) = try await bench.run(
+                bench.task(#"{"limits": \#(limits)}"#, settings: #"{"epochs": 100000}"#))
             XCTAssertEqual(outcome.reason, reason)
         }
         bench.programs = [
             Program(name: "large", digest: Self.ownDigest) { context in
                 let text = String(repeating: "x", count: 1 << 21)
-                if context.arguments.isEmpty { context.print(text) } else { try Data(text.utf8).write(to: context.outputs.appendingPathComponent("f")) }
+                if context.arguments.isEmpty {
+                    context.print(text)
+                } else {
+                    try Data(text.utf8).write(to: context.outputs.appendingPathComponent("f"))
+                }
             }
         ]
         let printed = try await bench.run(bench.task(#"{"limits": {"stdout_mb": 1}}"#))
@@ -115,7 +127,8 @@ final class ProgramTests: XCTestCase {
         let bench = try Bench(folder: makeFolder())
         let other = #"{"name": "other.wasm", "sha256": "\#(Self.ownDigest)", "size": 1}"#
         let wrong: [(String, Failure.Reason, String)] = [
-            (#"{"image": \#(other)}"#, .imageRefused, "other.wasm (abab"), (#"{"mounts": ["photos"]}"#, .mountUnknown, "'photos'"),
+            (#"{"image": \#(other)}"#, .imageRefused, "other.wasm (abab"),
+            (#"{"mounts": ["photos"]}"#, .mountUnknown, "'photos'"),
             (#"{"inputs": [\#(other)]}"#, .inputUnavailable, "other.wasm"),
         ]
         for (change, reason, name) in wrong {
@@ -132,7 +145,8 @@ final class ProgramTests: XCTestCase {
             Program(name: "count", digest: Self.ownDigest) { context in
                 runs.change { $0 += 1 }
                 context.print(#"{"step": 1}"#)
-                context.print("\(try FileManager.default.contentsOfDirectory(atPath: context.data.path + "/train").count)")
+                context.print(
+                    "\(try FileManager.default.contentsOfDirectory(atPath: context.data.path + "/train").count)")
             }
         ]
         let task = try bench.task()
@@ -151,13 +165,16 @@ final class ProgramTests: XCTestCase {
         var bench = try Bench(folder: makeFolder())
         bench.programs = [Program(name: "warm", digest: Self.ownDigest) { _ in throw Untrue("it is 21.5") }]
         let plan = #"{"name": "plan", "sha256": "\#(Crypto.sha256(bench.model).hex)", "size": \#(bench.model.count)}"#
-        let (outcome, _) = try await bench.run(bench.task(#"{"outputs": [], "sum": {"file": "n", "id": "s", "at_least": 3, "plan": \#(plan)}}"#))
+        let (outcome, _) = try await bench.run(
+            bench.task(#"{"outputs": [], "sum": {"file": "n", "id": "s", "at_least": 3, "plan": \#(plan)}}"#))
         let said = try [String: String](payload: JSON(outcome).bytes)
         XCTAssertEqual(said.mapValues { $0.prefix(16) }, ["reason": "exit_code", "message": "details withheld"])
     }
 
     func testSamplesThatNoModelCanLearnFrom() {
-        let wrong: [([[Float]], [Int])] = [([], []), ([[1]], []), ([[1], [1, 2]], [0, 0]), ([[.nan]], [0]), ([[1]], [-1])]
+        let wrong: [([[Float]], [Int])] = [
+            ([], []), ([[1]], []), ([[1], [1, 2]], [0, 0]), ([[.nan]], [0]), ([[1]], [-1]),
+        ]
         for (samples, labels) in wrong { XCTAssertThrowsError(try Dataset(samples: samples, labels: labels)) }
     }
 

@@ -10,7 +10,8 @@ final class SumTests: XCTestCase {
             let result = Result { try Numbers.words(of: Data(example.text("text").utf8)).hex }
             switch result {
             case .success(let words): XCTAssertEqual(words, example.text("words"), example.text("text"))
-            case .failure(let error): XCTAssertEqual((error as? Failure)?.message, example.text("why"), example.text("text"))
+            case .failure(let error):
+                XCTAssertEqual((error as? Failure)?.message, example.text("why"), example.text("text"))
             }
         }
     }
@@ -24,12 +25,15 @@ final class SumTests: XCTestCase {
     func testPlans() async throws {
         for example in try vectors("sums.json").cases("plans") {
             let untrue = await thrown(Untrue.self) {
-                try Plan(text: Data(example.text("plan").utf8)).verify(for: "sum-1", device: example.text("device"), keys: example.read("own"))
+                try Plan(text: Data(example.text("plan").utf8)).verify(
+                    for: "sum-1", device: example.text("device"), keys: example.read("own"))
             }
             XCTAssertEqual(untrue?.reason, try example.read("why"), example.text("name"))
         }
         let plan = try XCTUnwrap(vectors("sums.json")["part"]).text("plan")
-        let changed = [(#""at_least":3"#, #""at_least":2"#), ("device-1", "device-0")].map { plan.replacingOccurrences(of: $0, with: $1) }
+        let changed = [(#""at_least":3"#, #""at_least":2"#), ("device-1", "device-0")].map {
+            plan.replacingOccurrences(of: $0, with: $1)
+        }
         for text in ["", "[]", "null", "{}"] + changed { XCTAssertThrowsError(try Plan(text: Data(text.utf8))) }
     }
 
@@ -72,8 +76,11 @@ final class SumTests: XCTestCase {
 
         init(folder: URL) throws {
             example = try vectors("sums.json").read("part")
-            let own = try Keys.Agreement(privateKey: (example.read("agree_pkcs8") as Hex).bytes, publicKeys: example.read("keys"), created: Date())
-            let keys = try Keys(renewing: Keys(signing: Crypto.makePrivateKey(), current: own, previous: nil), at: Date())
+            let own = try Keys.Agreement(
+                privateKey: (example.read("agree_pkcs8") as Hex).bytes, publicKeys: example.read("keys"),
+                created: Date())
+            let keys = try Keys(
+                renewing: Keys(signing: Crypto.makePrivateKey(), current: own, previous: nil), at: Date())
             sums = PrivateSums(device: example.text("device"), keys: keys, store: try Store(directory: folder))
             plan = example.text("plan")
         }
@@ -81,7 +88,9 @@ final class SumTests: XCTestCase {
         var digest: Hex { Hex(Crypto.sha256(Data(plan.utf8))) }
 
         func sum(_ fields: String = #""id":"sum-1","at_least":3"#) throws -> PhoneTask.Sum {
-            try PhoneTask.Sum(payload: Data(#"{"file":"n",\#(fields),"plan":{"name":"p","size":1,"sha256":"\#(digest.bytes.hex)"}}"#.utf8))
+            try PhoneTask.Sum(
+                payload: Data(
+                    #"{"file":"n",\#(fields),"plan":{"name":"p","size":1,"sha256":"\#(digest.bytes.hex)"}}"#.utf8))
         }
 
         func mask(_ output: Data = Data("1".utf8), for other: PhoneTask.Sum? = nil) async throws -> Data {
@@ -106,7 +115,9 @@ final class SumTests: XCTestCase {
         var device = try Device(folder: makeFolder())
         device.plan = device.plan.replacingOccurrences(of: #""at_least":3"#, with: #""at_least":3,"limit":2.0"#)
         let sum = try device.sum(#""id":"sum-1","at_least":3,"limit":2"#)
-        let beyond = await thrown(Failure.self) { try await device.mask(Data(littleEndian: [Float(1).bitPattern, Float(3).bitPattern]), for: sum) }
+        let beyond = await thrown(Failure.self) {
+            try await device.mask(Data(littleEndian: [Float(1).bitPattern, Float(3).bitPattern]), for: sum)
+        }
         XCTAssertEqual(beyond?.reason, .outputRefused)
         XCTAssertEqual(beyond?.message.contains("number 1 of /in/numbers is beyond the limit of 2"), true)
         _ = try await device.mask(Data(littleEndian: [Float(-2).bitPattern]), for: sum)
@@ -114,7 +125,9 @@ final class SumTests: XCTestCase {
 
     func testAPlanMustBeWhatTheOrderSays() async throws {
         let device = try Device(folder: makeFolder())
-        for fields in [#""id":"sum-2","at_least":3"#, #""id":"sum-1","at_least":4"#, #""id":"sum-1","at_least":3,"limit":1"#] {
+        for fields in [
+            #""id":"sum-2","at_least":3"#, #""id":"sum-1","at_least":4"#, #""id":"sum-1","at_least":3,"limit":1"#,
+        ] {
             let failure = await thrown(Failure.self) { try await device.mask(for: device.sum(fields)) }
             XCTAssertEqual(failure?.reason, .dataRefused, fields)
         }
@@ -134,7 +147,9 @@ final class SumTests: XCTestCase {
     func testAMemberSignsOneListOfASumThatItIsIn() async throws {
         let device = try Device(folder: makeFolder())
         func agreed(_ present: [Int]) throws -> [String: String]? {
-            try device.sums.answer(Ask(sumID: "sum-1", agree: Ask.Agree(plan: device.digest, present: present), open: nil)).agreed
+            try device.sums.answer(
+                Ask(sumID: "sum-1", agree: Ask.Agree(plan: device.digest, present: present), open: nil)
+            ).agreed
         }
         XCTAssertEqual(try agreed([0, 1, 2]), ["refused": "this phone has not handed in to this sum"])
         _ = try await device.mask()
@@ -150,15 +165,25 @@ final class SumTests: XCTestCase {
         device.plan = example.text("plan")
         _ = try await device.mask()
         func opened(_ change: (inout Ask.Open) -> Void) throws -> [String: String]? {
-            var request = try Ask.Open(plan: device.digest, present: example.read("present"), signatures: example.read("signatures"), boxes: example.read("boxes"))
+            var request = try Ask.Open(
+                plan: device.digest, present: example.read("present"), signatures: example.read("signatures"),
+                boxes: example.read("boxes"))
             change(&request)
             return try device.sums.answer(Ask(sumID: "sum-1", agree: nil, open: request)).opened
         }
-        XCTAssertEqual(try opened { $0.signatures["1"] = nil }, ["refused": "3 members agreed to these devices, 4 must"])
-        XCTAssertEqual(try opened { $0.signatures["1"] = $0.signatures["3"] }, ["refused": "3 members agreed to these devices, 4 must"])
-        XCTAssertEqual(try opened { $0.present = [2, 0, 3, 4] }, ["refused": "these are not devices of the plan, each once and in order"])
-        XCTAssertEqual(try opened { $0.present = [-1, 0, 3, 5] }, ["refused": "these are not devices of the plan, each once and in order"])
-        XCTAssertEqual(try opened { $0.boxes[0] = $0.boxes[1] }, ["refused": "a box was closed with another key, or changed"])
+        XCTAssertEqual(
+            try opened { $0.signatures["1"] = nil }, ["refused": "3 members agreed to these devices, 4 must"])
+        XCTAssertEqual(
+            try opened { $0.signatures["1"] = $0.signatures["3"] },
+            ["refused": "3 members agreed to these devices, 4 must"])
+        XCTAssertEqual(
+            try opened { $0.present = [2, 0, 3, 4] },
+            ["refused": "these are not devices of the plan, each once and in order"])
+        XCTAssertEqual(
+            try opened { $0.present = [-1, 0, 3, 5] },
+            ["refused": "these are not devices of the plan, each once and in order"])
+        XCTAssertEqual(
+            try opened { $0.boxes[0] = $0.boxes[1] }, ["refused": "a box was closed with another key, or changed"])
         XCTAssertEqual(try opened { _ in }, ["shares": example.text("shares")])
     }
 }

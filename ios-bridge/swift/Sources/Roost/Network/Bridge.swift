@@ -76,7 +76,9 @@ struct Bridge: Sendable {
         request.httpMethod = "POST"
         request.httpBody = try JSONEncoder().encode(["token": invitation.token])
         let reply = try await send(request, by: transport)
-        guard let credentials = try? Credentials(payload: reply) else { throw Problem.away("what answers is no bridge") }
+        guard let credentials = try? Credentials(payload: reply) else {
+            throw Problem.away("what answers is no bridge")
+        }
         return Bridge(address: invitation.address, credentials: credentials, transport: transport)
     }
 

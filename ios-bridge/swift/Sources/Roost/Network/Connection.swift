@@ -31,6 +31,7 @@ actor Connection {
     private var goodbyeID: UInt16?
     private var lastHeard = ContinuousClock.now
     private var isReady = false
+    private var hasEnded = false
 
     init(to bridge: Bridge, id: String) {
         self.bridge = bridge
@@ -46,6 +47,7 @@ actor Connection {
 
     /// Connects. The events end when the connection does.
     func open() -> AsyncStream<Event> {
+        guard !hasEnded else { return events.stream }
         socket.resume()
         tasks = [run { try await $0.write() }, run { try await $0.read() }, run { try await $0.watch() }]
         return events.stream
@@ -58,17 +60,18 @@ actor Connection {
 
     /// Ends it, at once or when the goodbye has gone out.
     func close(within patience: Duration = .zero) async {
-        if let reading = tasks.dropFirst().first, patience > .zero {
-            tasks.append(run { _ in try await Task.sleep(for: patience) })
-            await reading.value
-        }
-        end()
+        guard isReady, !hasEnded else { return end() }
+        let timer = run { _ in try await Task.sleep(for: patience) }
+        tasks.append(timer)
+        await timer.value
     }
 
     private func end() {
-        guard !tasks.isEmpty else { return }
+        guard !hasEnded else { return }
+        hasEnded = true
+        // Foundation may drop the DISCONNECT that comes right before the WebSocket's end.
+        if socket.closeReason == Data("session taken over".utf8) { events.continuation.yield(.takenOver) }
         for task in tasks { task.cancel() }
-        tasks = []
         socket.cancel()
         events.continuation.finish()
     }
@@ -95,7 +98,8 @@ actor Connection {
                 lastPacketID = lastPacketID % .max + 1
                 if case .asleep = message { goodbyeID = lastPacketID }
                 let payload = try JSONEncoder().encode(message)
-                try await socket.send(.data(MQTT.publish(payload, on: "\(topics)/up/\(message.topic)", id: lastPacketID)))
+                try await socket.send(
+                    .data(MQTT.publish(payload, on: "\(topics)/up/\(message.topic)", id: lastPacketID)))
             }
         }
     }
@@ -115,7 +119,9 @@ actor Connection {
                 case .publish(let topic, let payload, let id):
                     if let id { outbox.continuation.yield(.packet(MQTT.acknowledge(id))) }
                     // What breaks the rules changes nothing (PHONE-001).
-                    if topic == orders, let order = try? Order(payload: payload) { events.continuation.yield(.order(order)) }
+                    if topic == orders, let order = try? Order(payload: payload) {
+                        events.continuation.yield(.order(order))
+                    }
                     if topic == asks, let ask = try? Ask(payload: payload) { events.continuation.yield(.ask(ask)) }
                 case .publishAcknowledged(let id) where id == goodbyeID:
                     return try await socket.send(.data(MQTT.disconnect))

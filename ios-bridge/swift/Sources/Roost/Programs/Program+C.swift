@@ -25,7 +25,8 @@ extension Program {
             }
             guard result.exit_code != 0 else { return }
             if result.was_refused_memory {
-                context.stop(Failure(.memoryLimit, "it asked for more than \(context.limits.memoryMB) MiB: raise memory_mb"))
+                context.stop(
+                    Failure(.memoryLimit, "it asked for more than \(context.limits.memoryMB) MiB: raise memory_mb"))
             }
             throw ExitCode(value: Int(result.exit_code))
         }
@@ -49,7 +50,9 @@ private func shouldStop(_ pointer: UnsafeMutableRawPointer?) -> Bool {
     (try? context(at: pointer).checkCancellation()) == nil
 }
 
-private func printBytes(_ pointer: UnsafeMutableRawPointer?, _ isError: Bool, _ bytes: UnsafePointer<CChar>?, _ count: Int) {
+private func printBytes(
+    _ pointer: UnsafeMutableRawPointer?, _ isError: Bool, _ bytes: UnsafePointer<CChar>?, _ count: Int
+) {
     let text = Data(bytes: bytes!, count: count)
     if isError { context(at: pointer).writeError(text) } else { context(at: pointer).write(text) }
 }

@@ -77,7 +77,9 @@ extension Program {
 
         /// Throws when the program shall stop: the phone rests or sleeps, the task is gone, or a limit is reached.
         public func checkCancellation() throws {
-            if let seconds = limits.seconds, elapsedSeconds > seconds { stop(Failure(.timeLimit, "it ran longer than it may")) }
+            if let seconds = limits.seconds, elapsedSeconds > seconds {
+                stop(Failure(.timeLimit, "it ran longer than it may"))
+            }
             if let failure = lock.withLock({ self.failure }) { throw failure }
         }
 
@@ -96,7 +98,9 @@ extension Program {
             }
             guard let lines else { return stop(Failure(.stdoutLimit, "it printed more than \(limits.printedMB) MiB")) }
             for line in lines where line.count <= 16_384 {
-                if let progress = try? JSON(payload: line), case .object = progress, progress.depth <= 64 { onProgress(progress) }
+                if let progress = try? JSON(payload: line), case .object = progress, progress.depth <= 64 {
+                    onProgress(progress)
+                }
             }
         }
 
@@ -114,7 +118,9 @@ extension Program {
             let file = outputs.appendingPathComponent(name)
             if FileManager.default.size(ofRegularFile: file) != nil { return try Data(contentsOf: file) }
             let printed = lock.withLock { self.printed }
-            if printed.isEmpty { throw Failure(.outputMissing, "it ended well, but wrote neither \(name) nor anything to stdout") }
+            if printed.isEmpty {
+                throw Failure(.outputMissing, "it ended well, but wrote neither \(name) nor anything to stdout")
+            }
             return printed
         }
 
@@ -134,14 +140,18 @@ extension Program {
                 outcome = Outcome(Failure(.exitCode, message))
                 outcome.exitCode = code
             }
-            let written = FileManager.default.files(in: outputs).compactMap(FileManager.default.size(ofRegularFile:)).reduce(0, +)
-            if written > limits.outputMB << 20 { stop(Failure(.outputLimit, "it wrote more than \(limits.outputMB) MiB to /out")) }
+            let written = FileManager.default.files(in: outputs).compactMap(FileManager.default.size(ofRegularFile:))
+                .reduce(0, +)
+            if written > limits.outputMB << 20 {
+                stop(Failure(.outputLimit, "it wrote more than \(limits.outputMB) MiB to /out"))
+            }
             do {
                 try checkCancellation()
             } catch {
                 outcome = Outcome(error)
             }
-            let tail = String(decoding: lock.withLock { errorTail }, as: UTF8.self).trimmingCharacters(in: .whitespacesAndNewlines)
+            let tail = String(decoding: lock.withLock { errorTail }, as: UTF8.self).trimmingCharacters(
+                in: .whitespacesAndNewlines)
             outcome.errorTail = tail.isEmpty ? nil : tail
             outcome.usage = .object(["wall_s": .number(elapsedSeconds), "out_bytes": .number(Double(written))])
             return outcome

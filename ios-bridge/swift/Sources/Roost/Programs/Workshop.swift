@@ -44,13 +44,17 @@ struct Workshop: Sendable {
         }
     }
 
-    private func finish(_ task: PhoneTask, seconds: Double, tell: @escaping @Sendable (Handset.Work) -> Void) async throws -> Outcome {
+    private func finish(_ task: PhoneTask, seconds: Double, tell: @escaping @Sendable (Handset.Work) -> Void)
+        async throws -> Outcome
+    {
         if let outcome = store.outcome(of: task.attempt) {
             tell(.began)  // it was finished before the app ended (PHONE-019)
             return outcome
         }
         let deadline = Date(timeIntervalSinceNow: seconds)
-        guard let program = programs.first(where: { $0.digest == task.image.digest }) else { throw refusal(of: task.image) }
+        guard let program = programs.first(where: { $0.digest == task.image.digest }) else {
+            throw refusal(of: task.image)
+        }
         let folders = try folders(for: task)
         let files = task.inputs + [task.sum?.plan].compactMap { $0 }
         store.removeFiles(except: files.map(\.digest))
@@ -63,10 +67,12 @@ struct Workshop: Sendable {
         ) { tell(.progressed($0)) }
         defer { context.removeFiles() }
         for input in task.inputs {
-            try FileManager.default.copyItem(at: store.file(input.digest), to: context.inputs.appendingPathComponent(input.name))
+            try FileManager.default.copyItem(
+                at: store.file(input.digest), to: context.inputs.appendingPathComponent(input.name))
         }
         for (name, folder) in folders {
-            try FileManager.default.createSymbolicLink(at: context.data.appendingPathComponent(name), withDestinationURL: folder)
+            try FileManager.default.createSymbolicLink(
+                at: context.data.appendingPathComponent(name), withDestinationURL: folder)
         }
         tell(.began)
         var outcome = await program.run(in: context)
@@ -79,7 +85,8 @@ struct Workshop: Sendable {
             let withheld = "details withheld, because what the task finds leaves this phone only inside a sum"
             outcome = outcome.reason.map { Outcome(reason: $0, message: withheld) } ?? Outcome(exitCode: 0)
             if let numbers = outputs[sum.file] {
-                outputs[sum.file] = try await sums.mask(numbers, for: sum, planText: Data(contentsOf: store.file(sum.plan.digest)))
+                outputs[sum.file] = try await sums.mask(
+                    numbers, for: sum, planText: Data(contentsOf: store.file(sum.plan.digest)))
             }
         }
         try Task.checkCancellation()

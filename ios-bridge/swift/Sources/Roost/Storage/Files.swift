@@ -32,6 +32,9 @@ extension Data {
             let descriptor = open(path, O_RDONLY)
             guard descriptor >= 0 else { throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO) }
             defer { close(descriptor) }
+            #if canImport(Darwin)
+            if fcntl(descriptor, F_FULLFSYNC) == 0 { continue }  // there fsync leaves it in the drive's cache
+            #endif
             guard fsync(descriptor) == 0 else { throw POSIXError(POSIXErrorCode(rawValue: errno) ?? .EIO) }
         }
     }

@@ -47,7 +47,9 @@ struct Secret: Sendable {
     }
 
     private func check(_ status: OSStatus, allowing other: OSStatus) throws {
-        if status != errSecSuccess && status != other { throw NSError(domain: NSOSStatusErrorDomain, code: Int(status)) }
+        if status != errSecSuccess && status != other {
+            throw NSError(domain: NSOSStatusErrorDomain, code: Int(status))
+        }
     }
 }
 #else

@@ -32,15 +32,13 @@ final class Store: Sendable {
     private var manager: FileManager { .default }
 
     init(directory: URL) throws {
-        var root = directory.appendingPathComponent("phone").absoluteURL
+        let root = directory.appendingPathComponent("phone").absoluteURL
         try FileManager.default.createFolder(root)
         #if canImport(Darwin)
         // A restored phone would have forgotten what it signed and masked since (SUM-053).
-        var values = URLResourceValues()
+        var (folder, values) = (root, URLResourceValues())
         values.isExcludedFromBackup = true
-        try root.setResourceValues(values)
-        #else
-        root.standardize()
+        try folder.setResourceValues(values)
         #endif
         let descriptor = open(root.path, O_RDONLY | O_CLOEXEC)
         guard flock(descriptor, LOCK_EX | LOCK_NB) == 0 else {
@@ -94,7 +92,9 @@ final class Store: Sendable {
     func makeWorkFolder() -> URL { path("work/\(UUID().uuidString)") }
 
     func keep(_ outcome: Outcome, outputs: [String: Data], of attempt: Attempt, until deadline: Date) throws {
-        for (name, bytes) in outputs { try bytes.writeDurably(to: folder(of: attempt).appendingPathComponent("out/\(name)")) }
+        for (name, bytes) in outputs {
+            try bytes.writeDurably(to: folder(of: attempt).appendingPathComponent("out/\(name)"))
+        }
         try JSONEncoder().encode(Finished(outcome: outcome, deadline: deadline))
             .writeDurably(to: folder(of: attempt).appendingPathComponent("outcome.json"))
     }
@@ -136,7 +136,9 @@ final class Store: Sendable {
 
     private func path(_ name: String) -> URL { root.appendingPathComponent(name) }
 
-    private func path(_ folder: String, hashing name: String) -> URL { path("\(folder)/\(Crypto.sha256(Data(name.utf8)).hex)") }
+    private func path(_ folder: String, hashing name: String) -> URL {
+        path("\(folder)/\(Crypto.sha256(Data(name.utf8)).hex)")
+    }
 
     private func folder(of attempt: Attempt) -> URL { path("finished", hashing: "\(attempt.taskID)#\(attempt.number)") }
 

@@ -80,7 +80,9 @@ enum Crypto {
         do {
             let der = Array(try encoded { i2d_ECDSA_SIG(parsed, $0) })
             try withKey(pointHeader + publicKey, d2i_PUBKEY) { key in
-                try withContext(key, EVP_PKEY_verify_init) { EVP_PKEY_verify($0, der, der.count, Array(sha256(text)), 32) }
+                try withContext(key, EVP_PKEY_verify_init) {
+                    EVP_PKEY_verify($0, der, der.count, Array(sha256(text)), 32)
+                }
             }
             return true
         } catch {
@@ -144,13 +146,17 @@ enum Crypto {
         }
     }
 
-    private static func withKey<Result>(_ der: Data, _ parse: Parse, _ body: (OpaquePointer) throws -> Result) throws -> Result {
+    private static func withKey<Result>(_ der: Data, _ parse: Parse, _ body: (OpaquePointer) throws -> Result) throws
+        -> Result
+    {
         let key = try decoded(der, parse)
         defer { EVP_PKEY_free(key) }
         return try body(key)
     }
 
-    private static func withContext(_ key: OpaquePointer, _ begin: (OpaquePointer?) -> Int32, _ body: (OpaquePointer?) -> Int32) throws {
+    private static func withContext(
+        _ key: OpaquePointer, _ begin: (OpaquePointer?) -> Int32, _ body: (OpaquePointer?) -> Int32
+    ) throws {
         let context = EVP_PKEY_CTX_new(key, nil)
         defer { EVP_PKEY_CTX_free(context) }
         try check(begin(context) == 1 && body(context) == 1)

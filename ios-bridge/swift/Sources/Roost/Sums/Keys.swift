@@ -57,7 +57,8 @@ struct Keys: Codable, Sendable {
 
     /// The key by which a plan knows this phone.
     func agreement(in plan: Plan, of device: String) -> Agreement {
-        guard let previous, plan.devices.contains(where: { $0.id == device && $0.keys.agree == previous.publicKeys.agree })
+        guard let previous,
+            plan.devices.contains(where: { $0.id == device && $0.keys.agree == previous.publicKeys.agree })
         else { return current }
         return previous
     }

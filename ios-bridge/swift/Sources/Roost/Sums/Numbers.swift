@@ -35,7 +35,8 @@ enum Numbers {
         if ["inf", "infinity"].contains(word) || word.hasPrefix("nan") || word.hasPrefix("snan") { throw beyond }
         let whole = rest.takeDigits()
         let fraction = rest.take(oneOf: ".") ? rest.takeDigits() : []
-        let (exponentSign, exponent): (Int64, [UInt8]) = rest.take(oneOf: "eE") ? (rest.takeSign(), rest.takeDigits()) : (1, [0])
+        let (exponentSign, exponent): (Int64, [UInt8]) =
+            rest.take(oneOf: "eE") ? (rest.takeSign(), rest.takeDigits()) : (1, [0])
         guard rest.isEmpty, !exponent.isEmpty, !(whole + fraction).isEmpty else {
             throw Failure(
                 .outputRefused,

@@ -51,7 +51,8 @@ struct Plan: Sendable {
         else { throw Untrue("this device is not in it with its own keys") }
         let (degree, pairs): (Double, Int) = devices.count <= 64 ? (64, 1) : devices.count <= 256 ? (42, 22) : (64, 41)
         guard self.sumID == sumID, members == Self.drawMembers(of: sumID, from: devices.map { ($0.id, $0.leaves) }),
-            need == 2 * members.count / 3 + 1, pairChance == min(1, degree / Double(devices.count - 1)), leastPairs == pairs
+            need == 2 * members.count / 3 + 1, pairChance == min(1, degree / Double(devices.count - 1)),
+            leastPairs == pairs
         else { throw Untrue("its members, or who shares masks with whom, were chosen") }
         if let wrong = devices.first(where: { !$0.keys.belongTogether }) {
             throw Untrue("the keys of \(wrong.id) do not belong together")
@@ -137,7 +138,9 @@ struct KeyStream {
             block = start
             for round in 0..<20 {
                 let slant = round % 2
-                for i in 0..<4 { quarterRound(i, 4 + (i + slant) % 4, 8 + (i + 2 * slant) % 4, 12 + (i + 3 * slant) % 4) }
+                for i in 0..<4 {
+                    quarterRound(i, 4 + (i + slant) % 4, 8 + (i + 2 * slant) % 4, 12 + (i + 3 * slant) % 4)
+                }
             }
         }
         return block[place % 16] &+ start[place % 16]

@@ -52,7 +52,8 @@ struct PrivateSums: Sendable {
         guard !numbers.isEmpty, numbers.count.isMultiple(of: 4) else {
             throw Failure(.outputRefused, "the output has no whole float32 numbers")
         }
-        let cover = try Cover(plan: plan, place: place, privateKey: keys.agreement(in: plan, of: device).privateKey, draw: draw)
+        let cover = try Cover(
+            plan: plan, place: place, privateKey: keys.agreement(in: plan, of: device).privateKey, draw: draw)
         let count = numbers.count / 4
         let form = plan.limit.map { "f32:\($0):\(Numbers.steps(limit: $0, devices: plan.devices.count))" } ?? "u32:0"
         let context = try Program.Context(
@@ -63,7 +64,8 @@ struct PrivateSums: Sendable {
         try Task.checkCancellation()
         guard outcome.reason == nil else { throw Failure(.outputRefused, outcome.errorTail ?? "it cannot be masked") }
         let boxes = cover.boxes.map { "\"\($0.hex)\"" }.joined(separator: ",")
-        let head = #"{"v":1,"plan":"\#(plan.digest.hex)","count":\#(count),"boxes":[\#(boxes)],"checks":"\#(cover.checks.hex)"}"#
+        let head =
+            #"{"v":1,"plan":"\#(plan.digest.hex)","count":\#(count),"boxes":[\#(boxes)],"checks":"\#(cover.checks.hex)"}"#
         return try Data("\(head)\n".utf8) + context.output(named: "masked")
     }
 
@@ -93,7 +95,8 @@ struct PrivateSums: Sendable {
     private func accept(_ text: Data, for sum: PhoneTask.Sum) throws -> (Plan, place: Int) {
         do {
             let plan = try Plan(text: text)
-            let place = try plan.verify(for: sum.id, device: device, keys: keys.agreement(in: plan, of: device).publicKeys)
+            let place = try plan.verify(
+                for: sum.id, device: device, keys: keys.agreement(in: plan, of: device).publicKeys)
             guard plan.atLeast >= sum.atLeast, plan.limit == sum.limit else {
                 throw Failure(.dataRefused, "the plan of this sum is for fewer devices, or other numbers")
             }
@@ -118,7 +121,8 @@ struct PrivateSums: Sendable {
 
     private func open(_ request: Ask.Open, of sumID: String) throws -> Data {
         let (plan, place) = try acceptedPlan(request.plan, of: sumID)
-        let shares = try plan.shares(for: request, place: place, privateKey: keys.agreement(in: plan, of: device).privateKey)
+        let shares = try plan.shares(
+            for: request, place: place, privateKey: keys.agreement(in: plan, of: device).privateKey)
         let opened = plan.statement(present: request.present) + request.boxes.flatMap(\.bytes)
         guard try store.commit("open \(plan.digest.hex)", to: Crypto.sha256(opened)) else {
             throw Untrue("it has opened other boxes for this sum")

@@ -1,0 +1,75 @@
+"""The Swift package as an app gets it, and as much of Apple's side as Linux can look at."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import swift_build
+from swift_build import ROOT, with_swift
+from swift_sources import GUEST
+
+from .world import WITH_SWIFT
+
+pytestmark = WITH_SWIFT
+PACKAGE = ROOT / "ios-bridge" / "swift"
+MANIFEST = """// swift-tools-version: 6.0
+import PackageDescription
+
+let package = Package(name: "App", platforms: [.macOS(.v13)],
+{})
+"""
+
+
+def test_an_app_takes_it_by_the_repositorys_address(tmp_path: Path) -> None:
+    """What is committed, with the page's own code and the example's words, in Swift 6 mode."""
+    page = (ROOT / "specs" / "swift.md").read_text()
+    lines, *blocks = re.findall(r"```swift\n(.*?)```", page, re.DOTALL)
+    address, sources = tmp_path / "roost", tmp_path / "app" / "Sources" / "App"
+    subprocess.run(["git", "clone", "--quiet", ROOT, address], check=True)
+    subprocess.run(["git", "checkout", "--quiet", "-B", "main"], cwd=address, check=True)
+    sources.mkdir(parents=True)
+    manifest = MANIFEST.format(lines.replace("URL", address.as_uri()))
+    (tmp_path / "app" / "Package.swift").write_text(manifest)
+    for number, text in enumerate([*blocks, (PACKAGE / "Example" / "Words.swift").read_text()]):
+        (sources / f"Part{number}.swift").write_text(text)
+    assert len(blocks) == 2
+    build = with_swift("swift", "build", "--jobs", 2, "--package-path", tmp_path / "app")
+    subprocess.run(build, check=True)
+
+
+def test_the_example_has_no_mistake_of_syntax() -> None:
+    """Swift parses what `#if canImport` leaves out, and checks no types there."""
+    subprocess.run(with_swift("swiftc", "-parse", *PACKAGE.glob("Example/*.swift")), check=True)
+
+
+def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
+    """With the headers of macOS, and without the fused operations that ARM has."""
+    compiler = [sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos", "-O2", "-Werror"]
+    listing = ""
+    for source in PACKAGE.glob("Sources/**/*.c"):
+        subprocess.run([*compiler, "-S", source, "-o", tmp_path / "one.s"], check=True)
+        listing += (tmp_path / "one.s").read_text()
+    assert "_roost_training_main:" in listing
+    assert re.search(r"\bfmul\b", listing)
+    assert re.findall(r"\b(?:fn?madd|fn?msub|fmla|fmls)\b", listing) == []
+
+
+def test_the_c_reaches_nothing_of_the_app() -> None:
+    """It defines no name that an app may have, and ends, allocates and opens through CRoost."""
+    built = swift_build.COMMAND.parent
+    objects = [*built.glob("CRoostTraining.build/generated/*.o"), built / "CRoost.build/masks.c.o"]
+    listed = subprocess.check_output(swift_build.with_swift("nm", "-gj", *objects), text=True)
+    harmless = re.compile(
+        r"_?(roost_\w+|_\w+|mem\w+|str(?!dup|ndup|tok$)\w+|v?(f|s|sn)printf|atol|qsort|pread|setvbuf"
+        r"|f(error|getc|putc|puts|read|seek|tell|write)|rewind|bcmp"
+        r"|(sqrt|ceil|floor|fabs|fmax|fmin|frexp|ldexp|l?rint)f?|)"
+    )
+    names = {line for line in listed.splitlines() if not line.endswith(":")}
+    assert "roost_exit" in {name.lstrip("_") for name in names}
+    assert sorted(name for name in names if not harmless.fullmatch(name)) == ["exp", "log"]
+    # These differ between C libraries in their last bit, which matters in all but noise.
+    users = [
+        path.name for path in GUEST.glob("*.c") if re.search(r"= .*\b(exp|log)\(", path.read_text())
+    ]
+    assert users == ["chance.c"]
