@@ -8,6 +8,7 @@ from pathlib import Path
 import httpx
 import pytest
 from roost.chassis.received import Received
+from roost.client.rounds import Policy, policy_fields
 from roost.dashboard.adapters.machine import Machine
 from roost.protocol.round.messages import ExperimentStart, ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_START
@@ -55,6 +56,14 @@ def test_unknown_fields_are_listed_or_refused(desk: Desk) -> None:
     inner = {"cron": "@daily", "task": {"image": "program:x", "outputs": [{"tpoic": "a"}]}}
     refused = desk.call("PUT", "/api/v1/schedules/s", json=inner, headers=STRICT)
     assert "task.outputs.0.tpoic" in refused.json()["detail"]
+
+
+def test_what_the_library_settles_is_known(desk: Desk) -> None:
+    """Regression: a private experiment listed its `epsilon` as ignored."""
+    schemas = desk.get("openapi.json")["components"]["schemas"]
+    fields = policy_fields(dict.fromkeys(Policy.__annotations__, ()))  # type: ignore[arg-type]
+    for order in ("RoundOrder", "ExperimentOrder"):
+        assert fields.keys() - schemas[order]["properties"].keys() == set()
 
 
 def test_refusals_have_the_right_status(desk: Desk) -> None:

@@ -36,6 +36,7 @@ from roost.protocol.round.messages import (
     ModelVersion,
 )
 from roost.protocol.round.model import parse_model
+from roost.protocol.round.privacy import shown
 from roost.protocol.round.topics import MODEL
 from roost.wire.refusal import Refused
 
@@ -162,9 +163,10 @@ def list_(call: Call) -> None:
     with call.wire() as wire:
         index = model_index(wire) or ModelIndex()
     rows = _rows(index)
-    is_tested = any(row["test"] for row in rows)
+    tested = ["test set"] if any(row["test"] for row in rows) else []
+    private = ["epsilon"] if any("epsilon" in row for row in rows) else []
     call.out.table(
-        (*_COLUMNS, "measured", *(["test set"] if is_tested else []), "while training"),
+        (*_COLUMNS, "measured", *tested, "while training", *private),
         rows if call.out.as_json else [_in_words(row) for row in rows],
         empty="no model yet; `roost model init --arch mlp --layers 64,32,10` makes one",
     )
@@ -346,6 +348,7 @@ def _rows(index: ModelIndex) -> list[Row]:
             "test": v.test,
             "topic": v.topic,
             "digest": v.digest,
+            **({"epsilon": v.privacy.epsilon} if v.privacy else {}),
         }
         for name, line in sorted(index.models.items())
         for best in [line.best]
@@ -366,6 +369,7 @@ def _in_words(row: Row) -> Row:
         "measured": evaluation_text(evaluation),
         "test set": evaluation_text(test),
         "while training": metrics_text(metrics),
+        "epsilon": shown(epsilon) if isinstance(epsilon := row.get("epsilon"), float) else "",
     }
 
 

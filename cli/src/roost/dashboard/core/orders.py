@@ -52,6 +52,11 @@ class RoundOrder(Order):
     model_type: Literal["F32", "I8"] | None = Field(
         default=None, description="I8: devices fetch a short copy of the model"
     )
+    epsilon: float | None = Field(
+        default=None,
+        description="0.1 to 100: train with noise, so that the model tells at most so much of any "
+        "one row (differential privacy)",
+    )
     task_wasm_image: str = ""
     participants: list[str] = []
     hyperparams: dict[str, Any] = {}
