@@ -12,14 +12,14 @@ from roost.chassis.effects import ClearTimer, Note, Publish, SetTimer
 from roost.chassis.received import Received
 from roost.manager.adapters.decode import decode
 from roost.manager.bindings import Bindings
+from roost.manager.core import ranking
 from roost.manager.core.binding_rules import check
-from roost.manager.core.capacity import Load
 from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsRead, Ordered
 from roost.manager.core.handle import ManagerCore
 from roost.manager.core.images import may_move
 from roost.manager.core.read_binding import read_binding
-from roost.manager.core.states import ENDED, LOAD, QUEUE, QUEUED
+from roost.manager.core.states import ENDED, LOAD, QUEUE, QUEUED, RANKED
 from roost.manager.core.task import Task
 from roost.manager.core.task_queues import queue_of
 from roost.protocol.task.state import TaskStatus
@@ -187,13 +187,13 @@ class World:
         tasks = self.states.get("task", {}).values()
         taking = [task for task in tasks if not (task.request.stays_up or task.preparing)]
         loads = Counter(map(holder, taking))
+        ranked = {id_: rank for rank in ranking.ranks(self) for id_ in ranking.of_rank(self, rank)}
+        assert ranked.keys() == self.all(RANKED).keys()
         for id_, proplet in self.all("proplet").items():
-            found = self.get(LOAD, id_) or Load()
-            assert found.tasks == loads[id_]
-            if found.tasks >= proplet.slots or not proplet.serves_now(self.at):
+            assert (self.get(LOAD, id_) or 0) == loads[id_]
+            if loads[id_] >= proplet.slots or not proplet.serves_now(self.at):
                 continue
-            assert found.level is not None
-            assert self.get(found.level, id_) is not None
+            assert ranked[id_] == ranking.rank_of(proplet, loads[id_])
             for queue in self.all(QUEUE).values():
                 request = self.get("task", queue.first).request
                 image = proplet.pick(request.images)
@@ -261,7 +261,8 @@ class World:
         card = {"load": 0.1, "memory_free_mb": more.pop("memory_free_mb", 100)}
         card["trouble"] = more.pop("trouble", None)
         card["ended"] = more.pop("ended", False)
-        card["readiness"] = more.pop("readiness", None)
+        for name in ("readiness", "battery", "on_power", "thermal"):
+            card[name] = more.pop(name, None)
         self.receive(f"proplets/{proplet}/telemetry", card, **more)
 
     def report(self, proplet: str, task: str, attempt: int, status: str, **more: Any) -> None:

@@ -131,6 +131,10 @@ _ROWS: dict[str, Row | Option] = {
     "memory_free_mb": Row(
         "--free-memory-mb", "Run the task on a proplet whose device has so much free memory now."
     ),
+    "cores": Row("--cores", "Run the task on a proplet with at least so many processor cores."),
+    "gpu": click.option(
+        "--gpu", "gpu", flag_value=True, default=None, help="Run the task on a proplet with a GPU."
+    ),
     "limits__wall_s": Row(
         "--wall-s", "Kill the program after this many seconds.", "until the deadline"
     ),

@@ -10,6 +10,7 @@ from roost.manager.core.events import (
     PresenceCleared,
     ReportArrived,
 )
+from roost.manager.core.strain import strain_of, why_resting
 from roost.protocol.task.presence import Presence, Telemetry
 from roost.protocol.task.report import Report
 from roost.protocol.task.topics import (
@@ -55,7 +56,8 @@ def decode(received: Received, at: float) -> Any:
         if received.retain:
             return None
         who, free_mb = ids["proplet_id"], feels.memory_free_mb
-        return LifeSign(at, who, free_mb, feels.trouble, feels.ended, feels.rests)
+        rests, strain = why_resting(feels), strain_of(feels)
+        return LifeSign(at, who, free_mb, feels.trouble, feels.ended, rests, strain)
     return Ordered(
         at,
         received.topic,

@@ -3,12 +3,13 @@
 Nothing of this is stored.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
-from typing import Any, Final, Protocol
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import replace
+from typing import Final, Protocol
 
+from roost.manager.core import ranking
 from roost.manager.core.proplet import Proplet
-from roost.manager.core.states import LEVELS, LOAD, PROPLET, SLOW
+from roost.manager.core.states import LOAD, PROPLET, SLOW
 from roost.manager.core.task import Task
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskStatus
@@ -17,20 +18,8 @@ FELT_EVERY_S: Final = 10.0
 """So often devices say how much memory they have."""
 
 
-class States(Protocol):
-    """What a decision sees and changes."""
-
-    def get(self, kind: str, id_: str) -> Any:
-        """Return the state of one entity, or None."""
-
-    def put(self, kind: str, id_: str, state: Any) -> None:
-        """Change or, with None, delete one entity."""
-
-    def all(self, kind: str) -> Mapping[str, Any]:
-        """Return all entities of a kind by id."""
-
-    def each(self, kind: str) -> Iterator[str]:
-        """Yield the ids of a kind; those that this decision changed come last."""
+class States(ranking.Entities, Protocol):
+    """The same, with tasks and proplets."""
 
     def tasks_at(self, place: str) -> Iterable[Task]:
         """Return the open tasks that are at a proplet or wait for it alone."""
@@ -39,52 +28,24 @@ class States(Protocol):
         """Return what is known of a proplet."""
 
 
-@dataclass(frozen=True, slots=True)
-class Load:
-    """How much a proplet has to do.
-
-    Attributes:
-        tasks: How many tasks are at it.
-        level: The kind among which it is found; None: it has no room.
-    """
-
-    tasks: int = 0
-    level: str | None = None
-
-
-_IDLE: Final = Load()
-
-
 def load(states: States, proplet_id: str) -> int:
     """Return how many tasks are at a proplet."""
-    found: Load = states.get(LOAD, proplet_id) or _IDLE
-    return found.tasks
+    return states.get(LOAD, proplet_id) or 0
 
 
 def count(states: States, proplet_id: str, change: int) -> None:
     """Count a task that came to a proplet, or left it."""
-    _note(states, proplet_id, load(states, proplet_id) + change)
+    states.put(LOAD, proplet_id, load(states, proplet_id) + change or None)
+    look_at(states, proplet_id)
 
 
 def look_at(states: States, proplet_id: str) -> None:
     """Follow what is known of a proplet."""
-    _note(states, proplet_id, load(states, proplet_id))
-
-
-def _note(states: States, proplet_id: str, tasks: int) -> None:
-    before: Load = states.get(LOAD, proplet_id) or _IDLE
-    proplet = states.proplet(proplet_id)
+    proplet, tasks, rank = states.proplet(proplet_id), load(states, proplet_id), None
     takes = proplet is not None and proplet.takes_tasks and not (proplet.silent or proplet.rests)
-    has_room = proplet is not None and takes and tasks < proplet.slots
-    level = LEVELS[min(tasks, len(LEVELS) - 1)] if has_room else None
-    now = Load(tasks, level)
-    if now == before:
-        return
-    if before.level is not None and before.level != level:
-        states.put(before.level, proplet_id, None)
-    if level is not None and before.level != level:
-        states.put(level, proplet_id, tasks)
-    states.put(LOAD, proplet_id, None if now == _IDLE else now)
+    if proplet is not None and takes and tasks < proplet.slots:
+        rank = ranking.rank_of(proplet, tasks)
+    ranking.follow(states, proplet_id, rank)
 
 
 def follow_slow(states: States, before: Task | None, task: Task) -> None:
@@ -118,32 +79,31 @@ def slow_to_get(states: States, images: Collection[str]) -> list[str]:
 
 
 def choose(
-    states: States, request: TaskRequest, tried: Collection[str], at: float
+    states: States, request: TaskRequest, tried: Collection[str | None], at: float
 ) -> Proplet | None:
-    """Return the online proplet with room for a task that runs the fewest, if there is one.
+    """Return the online proplet of the best rank that has room for a task, if there is one.
 
-    One on which the task has failed before comes last.
+    One on which the task was before comes last.
     """
     spare: Proplet | None = None
-    for level in LEVELS:
-        able = (
-            each
-            for each in _online(states, level, at)
-            if each.fits(request)
-            and may_begin(states, each, request)
-            and _has_memory(each, request, states.tasks_at)
-        )
-        is_last = level == LEVELS[-1]
-        for proplet in sorted(able, key=lambda each: load(states, each.id)) if is_last else able:
-            if proplet.id not in tried:
-                return proplet
-            spare = spare or proplet
+    for rank in ranking.ranks(states):
+        if -rank.minus_cores < (request.cores or 0) or (request.gpu and not rank.gpu):
+            continue
+        for proplet in _online(states, rank, at):
+            if (
+                proplet.fits(request)
+                and may_begin(states, proplet, request)
+                and _has_memory(proplet, request, states.tasks_at)
+            ):
+                if proplet.id not in tried:
+                    return proplet
+                spare = spare or proplet
     return spare
 
 
-def _online(states: States, level: str, at: float) -> Iterator[Proplet]:
-    """Yield the proplets of a level; one that has fallen silent is found again when it speaks."""
-    for proplet_id in states.each(level):
+def _online(states: States, rank: ranking.Rank, at: float) -> Iterator[Proplet]:
+    """Yield the proplets of a rank; one that has fallen silent is found again when it speaks."""
+    for proplet_id in ranking.of_rank(states, rank):
         proplet = states.proplet(proplet_id)
         assert proplet is not None  # it is looked at whenever that changes
         if proplet.online(at):

@@ -1,7 +1,6 @@
 """The changes that the manager gathers while it decides about one event."""
 
 from collections import defaultdict
-from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any, Final
 
@@ -88,14 +87,6 @@ class Changes(changes.Changes):
         if self._all_proplets is None:
             self._all_proplets = AllProplets(self.all(PROPLET).values(), at)
         return self._all_proplets
-
-    def each(self, kind: str) -> Iterator[str]:
-        """Yield the ids of a kind; those that this decision changed come last."""
-        changed = self._puts[kind]
-        for id_ in self._view.all(kind):
-            if id_ not in changed:
-                yield id_
-        yield from [id_ for id_, state in changed.items() if state is not None]
 
     def count(self, kind: str) -> int:
         """Return how many entities of a kind there were before this event."""

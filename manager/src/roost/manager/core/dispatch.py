@@ -140,6 +140,10 @@ def _lacks(request: TaskRequest, card: Presence) -> Iterator[str]:
         yield f"does not start programs again: {update}"
     if request.is_summed and not card.hides_numbers:
         yield f"cannot hide its numbers in a sum: {update}; a phone needs a page by HTTPS for it"
+    if request.gpu and not card.has_gpu:
+        yield f"tells of no GPU: {placement_reasons.GPU_CURE}"
+    if card.cores < (request.cores or 0):
+        yield f"tells of {card.cores} of the {request.cores} cores that the task wants"
     if request.health is not None and not card.checks_health:
         yield f"has no health checks: {update}"
 
@@ -189,7 +193,12 @@ def _target(changes: Changes, task: Task, at: float) -> Proplet | None:
     pinned = task.request.proplet
     if pinned is not None:
         return changes.proplet(pinned)
-    return capacity.choose(changes, task.request, {each.proplet for each in task.failures}, at)
+    return capacity.choose(changes, task.request, _tried(task), at)
+
+
+def _tried(task: Task) -> set[str | None]:
+    """Return where a task has failed, and where it was last."""
+    return {task.proplet, *(each.proplet for each in task.failures)}
 
 
 def _why_waiting(changes: Changes, task: Task, at: float) -> str:
@@ -337,6 +346,7 @@ def on_life_sign(changes: Changes, event: LifeSign) -> None:
         memory_free_mb=event.memory_free_mb,
         felt_at=event.at,
         rests=event.rests,
+        strain=event.strain,
     )
     _update(changes, feels, known, event.at)
     if feels.rests and not known.rests:
@@ -376,7 +386,7 @@ def _update(
     changes.put(PROPLET, proplet.id, replace(proplet, heard_at=at))
     absence.tell(changes, proplet, before, at)
     learnt = proplet.differs(before)
-    if learnt or proplet.serves_now(at) != before.serves_now(at):
+    if learnt or proplet.rests != before.rests or proplet.serves_now(at) != before.serves_now(at):
         _forget_why(changes)
     if not proplet.takes_tasks:
         if not proplet.draining and (before.presence is None or before.takes_tasks):
@@ -384,7 +394,8 @@ def _update(
             changes.emit(note("proplet.refused", "warning", reason, why=proplet.why_not))
         return
     met = before.presence is None and proplet.presence is not None
-    came = proplet.online(at) and (met or not before.online(at) or before.rests > proplet.rests)
+    woke = before.rests is not None and proplet.rests is None
+    came = proplet.online(at) and (met or woke or not before.online(at))
     reached = proplet.reachable(at) and not before.reachable(at)
     unnamed = proplet.presence is None  # nothing else may ever come of it
     if not (came or reached or again or learnt or unnamed):
@@ -457,9 +468,25 @@ def _look_at_lease(changes: Changes, task: Task, at: float, heard_at: float) -> 
     """Renew the lease if there were life signs, else give the task to another proplet."""
     quiet = quiet_since(changes.proplet(task.proplet or ""), changes.link)
     until = quiet + LEASE_S if changes.link.up else at + LEASE_S
-    if until > heard_at:
-        return changes.advance(task, LeaseKept(at, until))
-    return _lose(changes, task, at, f"proplet '{task.proplet}' shows no life")
+    if until <= heard_at:
+        return _lose(changes, task, at, f"proplet '{task.proplet}' shows no life")
+    if _is_better_elsewhere(changes, task, at, heard_at):
+        why = f"proplet '{task.proplet}' had not begun it after {LEASE_S:g} s"
+        return _lose(changes, task, at, why)
+    return changes.advance(task, LeaseKept(at, until))
+
+
+def _is_better_elsewhere(changes: Changes, task: Task, at: float, heard_at: float) -> bool:
+    """Tell whether a task has waited long at its proplet, while another one has room for it.
+
+    It moves once for this reason: a large image may take as long at each of them.
+    """
+    is_first = task.attempt == len(task.failures) + 1
+    waits = task.status is TaskStatus.DISPATCHED and task.since + LEASE_S <= heard_at
+    if not (is_first and waits and changes.link.up):
+        return False
+    other = capacity.choose(changes, task.request, _tried(task), at)
+    return other is not None and other.id not in _tried(task)
 
 
 def _lose(changes: Changes, task: Task, at: float, why: str) -> Task:

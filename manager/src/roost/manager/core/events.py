@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from roost.manager.core.binding import Bindings
+from roost.manager.core.strain import Strain
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.report import FailureReason, Report
 
@@ -64,7 +65,8 @@ class LifeSign:
     memory_free_mb: int | None = None
     trouble: str | None = None
     ended: bool = False
-    rests: bool = False
+    rests: str | None = None
+    strain: Strain = Strain.NONE
 
 
 @dataclass(frozen=True, slots=True)

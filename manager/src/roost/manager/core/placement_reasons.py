@@ -16,8 +16,10 @@ _NEW_DATA: Final = "a new folder is seen within 20 s"
 """Proplets look for data as often as they send telemetry, which is not more seldom."""
 _CURE: Final = ": the owner of a device allows a program there with `roost program allow`"
 
-Wanted: TypeAlias = tuple[tuple[tuple[str, str], ...], str, tuple[str, ...], bool, int | None]
-"""Labels, images, data folders and free memory of a task, and whether it reads topics."""
+GPU_CURE: Final = "if a device has one that Roost does not find, give it the label gpu=yes"
+
+Wanted: TypeAlias = tuple[object, ...]
+"""Labels, images, data folders and hardware of a task, and whether it reads topics."""
 
 
 class AllProplets:
@@ -26,16 +28,7 @@ class AllProplets:
     def __init__(self, proplets: Iterable[Proplet], at: float) -> None:
         """Take the proplets as they are at this time."""
         self._proplets, self._at = sorted(proplets, key=lambda each: each.id), at
-        self._able: dict[Wanted, dict[str, bool]] = {}
-        self._why_none: dict[Wanted, str] = {}
         self._who_can: dict[tuple[str, ...], str] = {}
-
-    def _takes(self, proplet: Proplet, request: TaskRequest) -> bool:
-        """Tell whether a proplet is there and can run a task; many may want the same."""
-        known = self._able.setdefault(wanted_by(request), {})
-        if proplet.id not in known:
-            known[proplet.id] = proplet.serves_now(self._at) and proplet.fits(request)
-        return known[proplet.id]
 
     def matching(self, request: TaskRequest) -> list[Proplet]:
         """Return the proplets that have what a task wants, online or not."""
@@ -43,23 +36,20 @@ class AllProplets:
 
     def why_none(self, request: TaskRequest) -> str:
         """Say why there is no such proplet."""
-        wanted = wanted_by(request)
-        if wanted not in self._why_none:
-            busy = any(self._takes(proplet, request) for proplet in self._proplets)
-            memory = request.memory_free_mb
-            lack = "" if memory is None else f" or have less than {memory} MB of free memory"
-            self._why_none[wanted] = (
-                f"all proplets that can run it are busy{lack}: it starts when one of them has room"
-                if busy
-                else self._what_is_missing(request)
-            )
-        return self._why_none[wanted]
+        if not any(each.serves_now(self._at) and each.fits(request) for each in self._proplets):
+            return self._what_is_missing(request)
+        memory = request.memory_free_mb
+        lack = "" if memory is None else f" or have less than {memory} MB of free memory"
+        return f"all proplets that can run it are busy{lack}: it starts when one of them has room"
 
     def _what_is_missing(self, request: TaskRequest) -> str:
         named = ", ".join(f"{label}={value}" for label, value in request.selector.items())
         serving = self._serving(request)
         able = [proplet for proplet in serving if proplet.pick(request.images)]
-        others, who = [*_turned_away(able, self._at)], "no proplet"
+        equipped = [proplet for proplet in able if _is_equipped(proplet, request)]
+        others, who = [*_turned_away(equipped, self._at)], f"no proplet{_hardware(request)}"
+        if able and not equipped:
+            others.extend(_what_they_have(able, request))
         if len(able) < len(serving):
             who += f" that can run {name(request.images)}"
             others.append(self.who_can(request.images))
@@ -119,7 +109,30 @@ def wanted_by(request: TaskRequest) -> Wanted:
     """Return what decides which proplets can run a task."""
     labels = tuple(request.selector.items())
     streams = request.stream is not None
-    return labels, request.image, request.mounts, streams, request.memory_free_mb
+    hardware = request.memory_free_mb, request.cores, request.gpu
+    return labels, request.image, request.mounts, streams, hardware
+
+
+def _is_equipped(proplet: Proplet, request: TaskRequest) -> bool:
+    card = proplet.presence
+    return card is None or card.has_hardware(request.cores, gpu=request.gpu)
+
+
+def _hardware(request: TaskRequest) -> str:
+    cores = [f"{request.cores} or more cores"] if request.cores else []
+    wanted = " and ".join([*(["a GPU"] if request.gpu else []), *cores])
+    return f" with {wanted}" if wanted else ""
+
+
+def _what_they_have(proplets: Iterable[Proplet], request: TaskRequest) -> Iterator[str]:
+    """Say how near these come to the hardware that a task wants."""
+    cards = [each.presence for each in proplets if each.presence is not None]
+    near = [card for card in cards if card.has_gpu or not request.gpu]
+    if near:
+        best = max(near, key=lambda card: card.cores)
+        yield f"{best.proplet_id} has the most cores: {best.cores}"
+    else:
+        yield GPU_CURE
 
 
 def _known_data(proplets: Iterable[Proplet]) -> str:
@@ -134,7 +147,7 @@ def _turned_away(proplets: Sequence[Proplet], at: float) -> Iterator[str]:
     drained = sorted(proplet.id for proplet in proplets if proplet.draining)
     if drained:
         yield f"being drained: {', '.join(drained[:_SHOWN])}"
-    resting = sorted(proplet.id for proplet in proplets if proplet.rests and proplet.online(at))
+    resting = sorted(f"{p.id} ({p.rests})" for p in proplets if p.rests and p.online(at))
     if resting:
         yield f"resting until battery and heat allow work: {', '.join(resting[:_SHOWN])}"
     others = [p for p in proplets if not p.draining and not p.takes_tasks]

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Final
 
+from roost.manager.core.strain import Strain
 from roost.manager.core.task_steps import LEASE_S
 from roost.protocol.task import versions
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -51,7 +52,8 @@ class Proplet:
         memory_free_mb: What its device had free when it said so last.
         felt_at: When that was.
         silent: Whether it was found to show no life for 30 s, and has shown none since.
-        rests: Whether it said last that it begins nothing now.
+        rests: Why it gets no task now that others could take; None: it does.
+        strain: What speaks against it, though it does.
     """
 
     id: str
@@ -62,7 +64,8 @@ class Proplet:
     memory_free_mb: int | None = None
     felt_at: float = 0.0
     silent: bool = False
-    rests: bool = False
+    rests: str | None = None
+    strain: Strain = Strain.NONE
 
     @property
     def online_status(self) -> bool:
@@ -149,10 +152,11 @@ class Proplet:
         return self.online(at) or self.presence.status is PresenceStatus.ASLEEP
 
     def fits(self, request: TaskRequest) -> bool:
-        """Whether it has what a task wants: labels, data, and what runs one of its images."""
+        """Whether it has what a task wants: labels, hardware, data, and what runs its image."""
         return (
             self.presence is not None
             and self.serves(request.selector)
+            and self.presence.has_hardware(request.cores, gpu=request.gpu)
             and self.presence.has_mounts(request.mounts)
             and (request.stream is None or self.presence.reads_topics)
             and self.pick(request.images) is not None

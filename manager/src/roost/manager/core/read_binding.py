@@ -62,6 +62,8 @@ SHAPE: Final[Mapping[str, Any]] = {
         "id": TEXT,
     },
     "memory_free_mb": NUMBER,
+    "cores": NUMBER,
+    "gpu": TEXT,
     "priority": NUMBER,
     "retries": NUMBER,
     "deadline_s": NUMBER,

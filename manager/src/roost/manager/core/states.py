@@ -58,9 +58,11 @@ QUEUED: Final = "queued"
 TICKET: Final = "ticket"
 """How many tasks have entered queues."""
 LOAD: Final = "load"
-"""How much each proplet has to do."""
-LEVELS: Final = tuple(f"room {tasks}" for tasks in range(8))
-"""Kinds of the proplets that run none, one, two … tasks; the last one is for all that run more."""
+"""How many tasks each proplet has."""
+RANK: Final = "rank"
+"""The proplets with room that are as good as each other."""
+RANKED: Final = "ranked"
+"""Each proplet's place among these."""
 SLOW: Final = "slow"
 """How many tasks are long in preparation, by their proplet and image."""
 
@@ -201,5 +203,5 @@ STORED: Final[Mapping[str, type[Any]]] = {
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
 LEARNT_AGAIN: Final = frozenset(
     {PROPLET, LINK, BINDINGS, CLOCK, PLACE, ORDER, PACE, WHY, FOLLOWERS, QUEUE, QUEUED, TICKET,
-     LOAD, SLOW, *LEVELS}
+     LOAD, SLOW, RANK, RANKED}
 )  # fmt: skip

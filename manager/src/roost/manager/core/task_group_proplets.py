@@ -6,6 +6,7 @@ from typing import Final
 from roost.chassis.effects import SetTimer
 from roost.manager.core.changes import Changes
 from roost.manager.core.proplet import Link
+from roost.manager.core.ranking import rank_of
 from roost.manager.core.states import LINK, THE
 from roost.manager.core.sums import part_of, too_few
 from roost.manager.core.task import Task, is_free, new_task
@@ -56,7 +57,7 @@ def choose(changes: Changes, task: Task, at: float) -> list[str] | Unmatched:
         now = [each for each in matching if each.takes_tasks and each.online(at)]
         chosen = [each.id for each in (matching if wanted == "all" else now)]
         if isinstance(wanted, int):
-            now.sort(key=lambda each: (each.rests, changes.load(each.id)))
+            now.sort(key=lambda each: (bool(each.rests), rank_of(each, changes.load(each.id))))
             chosen = [each.id for each in now[:wanted]]
             if len(chosen) < wanted:
                 text = f"{wanted} proplets are wanted, and only {len(now)} match and are online"

@@ -2,6 +2,7 @@
 
 import os
 import platform
+import shutil
 import sys
 import sysconfig
 from importlib.metadata import version
@@ -16,6 +17,8 @@ from roost.protocol.task.runtimes import WASM
 
 _MB: Final = 1024 * 1024
 _TEXT_CHARS: Final = 4096
+_GPUS: Final = ("nvidia[0-9]*", "nvgpu", "nvhost-gpu", "kfd", "dxg")
+"""Of NVIDIA, its Jetsons, AMD's ROCm, and Linux under Windows."""
 
 
 def resources(root: Path = Path("/")) -> Resources:
@@ -34,7 +37,16 @@ def resources(root: Path = Path("/")) -> Resources:
         cpus=cgroup.processors(root),
         memory_mb=max(1, min(memory, cgroup.memory_limit(root) or memory) // _MB),
         arch=platform.machine(),
+        gpu=_has_gpu(root) or None,
     )
+
+
+def _has_gpu(root: Path) -> bool:
+    """Tell whether there is one to compute with; nearly every board has one for its screen."""
+    if sys.platform == "linux":
+        return any(any((root / "dev").glob(each)) for each in _GPUS)
+    is_apples = sys.platform == "darwin" and platform.machine() == "arm64"
+    return is_apples or shutil.which("nvidia-smi") is not None
 
 
 def runtimes() -> tuple[str, ...]:

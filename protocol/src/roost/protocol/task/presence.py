@@ -37,6 +37,7 @@ class Resources(Part):
     cpus: int = Field(ge=1, le=MAX_WHOLE)
     memory_mb: int = Field(ge=1, le=MAX_WHOLE)
     arch: ShortText
+    gpu: bool | None = Field(default=None, description="true: it has a GPU to compute with")
 
 
 class RunningTask(Part):
@@ -50,6 +51,9 @@ class RunningTask(Part):
     shares: bool | None = Field(
         default=None, description="true: it reads messages now of which each goes to one device"
     )
+
+
+_NO: Final = ("no", "none", "false", "off", "0", "")
 
 
 class Presence(Message):
@@ -114,6 +118,22 @@ class Presence(Message):
     def has_labels(self, wanted: Mapping[str, str]) -> bool:
         """Tell whether it has all of these."""
         return wanted.items() <= self.selected_by.items()
+
+    @property
+    def cores(self) -> int:
+        """Its processor cores; 0 if it does not tell."""
+        return 0 if self.resources is None else self.resources.cpus
+
+    @property
+    def has_gpu(self) -> bool:
+        """Whether it has a GPU: as its owner says by the label `gpu`, else as it has found."""
+        if (said := self.labels.get("gpu")) is not None:
+            return said.lower() not in _NO
+        return self.resources is not None and bool(self.resources.gpu)
+
+    def has_hardware(self, cores: int | None, *, gpu: bool | None) -> bool:
+        """Tell whether it has at least so many cores, and a GPU if one is wanted."""
+        return self.cores >= (cores or 0) and (not gpu or self.has_gpu)
 
     def has_mounts(self, wanted: Iterable[str]) -> bool:
         """Tell whether it has all of these data folders; those with a `?` may be missing."""

@@ -221,6 +221,14 @@ class TaskRequest(Message, TaskSpec):
         description="run only on a proplet whose device has so much free memory now, in MiB; "
         "without meaning for a task with `proplet` or `proplets`",
     )
+    cores: Count | None = Field(
+        default=None, description="run only on a proplet that has at least so many processor cores"
+    )
+    gpu: bool | None = Field(
+        default=None,
+        strict=False,  # bindings fill in texts
+        description="true: run only on a proplet whose device has a GPU",
+    )
     priority: int = Field(
         default=0,
         ge=0,
