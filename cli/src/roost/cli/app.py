@@ -32,6 +32,7 @@ _COMMANDS = {
     "model": ("model", "group", "Make, publish, list, fetch and roll back model versions."),
     "task": ("task", "group", "Run programs on devices: once, in order, or for good."),
     "top": ("top", "top", "Show devices, running tasks and rounds in the terminal, live."),
+    "energy": ("energy", "energy", "Show the joules that experiments, rounds and tasks took."),
     "schedule": ("schedule", "group", "Run tasks at times of the day, as cron does."),
     "program": ("program", "group", "Say which commands of this machine tasks may run."),
     "proplet": ("proplet", "group", "List, invite, drain and revoke proplets."),

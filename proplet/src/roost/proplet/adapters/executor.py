@@ -16,6 +16,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.transport import Transport
 from roost.images.interrupt import Interrupt
 from roost.proplet.adapters.counted import Counted
+from roost.proplet.adapters.energy import Meter
 from roost.proplet.adapters.followers import Followers
 from roost.proplet.adapters.health import HealthWatch, ask
 from roost.proplet.adapters.inputs import fetch_inputs
@@ -74,6 +75,7 @@ class Executor:
         pause: Holds tasks back right after the proplet's start.
         unsettled: Outputs that the next commit makes durable.
         note: Hears what is about to leave.
+        meter: Measures the energy of runs.
     """
 
     folders: TaskFolders
@@ -90,6 +92,7 @@ class Executor:
     pause: RestartPause
     unsettled: Unsettled = field(default_factory=Unsettled)
     note: Callable[[Sent], None] = nobody
+    meter: Meter = field(default_factory=Meter)
     _warned: Warned = field(default_factory=Warned)
     _guard: threading.Lock = field(default_factory=threading.Lock)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -315,7 +318,7 @@ class Executor:
             if budgets := ready.guard.budgets:
                 ended = Counted(ready.runs, budgets, self.mounts.ledgers).run(run, stopper)
             else:
-                ended = ready.runs.run(run, stopper, heard)
+                ended = self.meter.measure(partial(ready.runs.run, run, stopper, heard))
         if watch is not None and watch.failure is not None:
             return Outcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
         if ended.stopped:

@@ -35,6 +35,13 @@ class FailureReason(StrEnum):
     INTERNAL = "internal"
 
 
+class EnergyMeter(StrEnum):
+    """What a device measures energy by."""
+
+    POWERCAP = "powercap"
+    BATTERY = "battery"
+
+
 class Usage(Part):
     """What a run took."""
 
@@ -42,6 +49,12 @@ class Usage(Part):
     cpu_s: Seconds | None = None
     memory_mb: float | None = Field(default=None, ge=0, description="peak of the worker process")
     out_bytes: Count | None = None
+    joules: float | None = Field(
+        default=None, ge=0, description="its share of what the device measured while it ran"
+    )
+    meter: EnergyMeter | None = Field(
+        default=None, description="`powercap` measures the processors, `battery` the whole device"
+    )
 
 
 class ReportStatus(StrEnum):
