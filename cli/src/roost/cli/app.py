@@ -41,6 +41,7 @@ _COMMANDS = {
         "group",
         "Set up a broker that devices reach: users, rights, certificates.",
     ),
+    "team": ("team", "group", "Share this site's broker among teams that cannot see each other."),
     "phone": ("phone", "group", "Invite, list, revoke and simulate phones."),
     "kafka": ("kafka", "group", "Reach devices and sites behind Apache Kafka."),
     "image": ("image", "group", "Push, pull, inspect and sign Wasm programs."),
@@ -59,7 +60,7 @@ _COMMANDS = {
     ),
 }
 #: Those that run or keep a whole Roost on this machine.
-_NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "backup", "restore"}
+_NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "team", "backup", "restore"}
 _ON_LINUX = {"doctor"}
 
 

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from roost.cli.errors import NoBroker, UsageProblem
 from roost.cli.planning import Wishes, plan_site
 from roost.cli.ports import holder_of
 from roost.client.errors import RoostError
+from roost.client.finding import is_open
 from roost.site.acl import BRIDGE, SERVICES
 from roost.site.folder import BrokerFolder
 from roost.site.mosquitto import release_of
@@ -62,11 +63,49 @@ def host(wishes: Wishes, plan: BrokerPlan, root: Path, proplets: Mapping[str, Pa
     release = release_of(plan.argv[0])
     now = datetime.now(UTC)
     folder.setup(site, now, release)
-    credentials = folder.service_environments((*SERVICES, BRIDGE))
-    credentials |= folder.local_devices(list(proplets))
-    vouch_here(folder.paths, proplets, now)
     about = "\n".join(filter(None, [_about(site), release.forgets]))
-    return Hosted(site.url, about, credentials, [_join_program(folder)])
+    return Hosted(site.url, about, _credentials(folder, proplets, now), [_join_program(folder)])
+
+
+def broker_of_team(root: Path) -> BrokerPlan:
+    """Return the site's broker, as the operator of the team with this folder reaches it.
+
+    Raises:
+        NoBroker: it does not run.
+    """
+    site = BrokerFolder(root).site()
+    if not is_open(site.hosts[0], site.people_port, timeout_s=3):
+        raise NoBroker(
+            f"nothing answers at {site.people_url}: a team uses its site's broker, so start "
+            f"`roost up --listen {site.listen}:{site.port}` first"
+        )
+    about = f"broker: the site's, below {site.prefix}"
+    return BrokerPlan("external", site.people_url, site.hosts[0], site.people_port, (), about)
+
+
+def host_team(root: Path, workloads: Path, proplets: Mapping[str, Path]) -> Hosted:
+    """Let the services and local proplets of a team connect, with rights for these bindings.
+
+    Args:
+        root: The team's folder within the broker's.
+        workloads: Folder of its workload bindings.
+        proplets: Those of this machine, with the folders of their state.
+    """
+    folder = BrokerFolder(root)
+    team = folder.team()
+    assert team is not None  # commands refuse one that is not there
+    folder.setup_team(replace(team, workloads=str(workloads)))
+    url = folder.site().url
+    about = f"devices of other machines: {url}; `roost proplet invite --team {team.name}` adds one"
+    return Hosted(url, about, _credentials(folder, proplets, datetime.now(UTC)), [])
+
+
+def _credentials(
+    folder: BrokerFolder, proplets: Mapping[str, Path], now: datetime
+) -> dict[str, dict[str, str]]:
+    found = folder.service_environments((*SERVICES, BRIDGE)) | folder.local_devices(list(proplets))
+    vouch_here(folder.paths, proplets, now)
+    return found
 
 
 def why_closed(root: Path) -> str | None:

@@ -19,7 +19,7 @@ from roost.cli.children import Program
 from roost.cli.dashboard import DASHBOARD, Door, folders, open_door
 from roost.cli.errors import INTERRUPTED, OK
 from roost.cli.forked import load
-from roost.cli.hosting import Hosted, host, why_closed
+from roost.cli.hosting import Hosted, broker_of_team, host, host_team, why_closed
 from roost.cli.logs import LogSink
 from roost.cli.output import Output
 from roost.cli.phone_bridge import BRIDGE, FIRST_PHONE, bridge_settings, ports_of
@@ -121,7 +121,10 @@ class LocalRoost:
             NoBroker: there is no broker to be had.
         """
         with self.state.locked():
-            plan = plan_broker(self.broker, self.port, self.state, proplets=self.proplets)
+            if self.state.site is None:
+                plan = plan_broker(self.broker, self.port, self.state, proplets=self.proplets)
+            else:
+                plan = broker_of_team(self.state.broker)
             upstream = Upstream(self.state)
             upstream.choose(self.upstream, self.site)
             hosted = self._host(plan)
@@ -165,6 +168,8 @@ class LocalRoost:
     def _host(self, plan: BrokerPlan) -> Hosted | None:
         """Open the broker to devices of other machines, if asked for."""
         states = {name: self.state.proplet(name) / "state" for name in self.proplets}
+        if self.state.site is not None:
+            return host_team(self.state.broker, self.workloads, states)
         if self.listen is None:
             for each in states.values():
                 SumKeys(each / "sums").drop()  # here nobody else has a card

@@ -1,4 +1,4 @@
-"""What all commands share: `--json`, `--state`, `--broker`, `--timeout`."""
+"""What all commands share: `--json`, `--state`, `--team`, `--broker`, `--timeout`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
+from roost.cli.as_team import acting
 from roost.cli.errors import CliError, UsageProblem, WaitedTooLong
 from roost.cli.output import Output
 from roost.cli.state import StateDir
@@ -123,6 +124,9 @@ _STATE = click.option(
     metavar="DIR",
     help="State folder of the local Roost.",
 )
+_TEAM = click.option(
+    "--team", envvar="ROOST_TEAM", metavar="NAME", help="Act for this team of the local Roost."
+)
 _BROKER = click.option(
     "--broker",
     metavar="URL",
@@ -183,9 +187,11 @@ def local(command: Command) -> Callable[..., Any]:
 
     @_JSON
     @_STATE
+    @_TEAM
     @functools.wraps(command)
-    def called(as_json: bool, state: str, **options: Any) -> Any:
-        return command(Call(Output(as_json=as_json), StateDir.at(state)), **options)
+    def called(as_json: bool, state: str, team: str | None, **options: Any) -> Any:
+        with acting(StateDir.at(state), team) as meant:
+            return command(Call(Output(as_json=as_json), meant), **options)
 
     return called
 
@@ -195,14 +201,22 @@ def remote(command: Command) -> Callable[..., Any]:
 
     @_JSON
     @_STATE
+    @_TEAM
     @_BROKER
     @_TIMEOUT
     @functools.wraps(command)
-    def called(as_json: bool, state: str, broker: str | None, wait_s: float, **options: Any) -> Any:
+    def called(
+        as_json: bool,
+        state: str,
+        team: str | None,
+        broker: str | None,
+        wait_s: float,
+        **options: Any,
+    ) -> Any:
         source = click.get_current_context().get_parameter_source("wait_s")
         said = source is not click.core.ParameterSource.DEFAULT
-        call = Call(Output(as_json=as_json), StateDir.at(state), broker, wait_s, said)
-        return command(call, **options)
+        with acting(StateDir.at(state), team) as meant:
+            return command(Call(Output(as_json=as_json), meant, broker, wait_s, said), **options)
 
     return called
 

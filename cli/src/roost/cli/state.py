@@ -8,6 +8,7 @@
     releases/         packages of the Roost that boards run, offered as well
     workloads/        workload bindings, where Roost was installed as a package
     programs.toml     commands that tasks may run on this machine's proplets
+    teams/NAME/       the state folder of each team that shares the broker
     logs/             one file a service
     roost.json        the running instance: pid, broker, port
     lock              held while an instance runs
@@ -40,6 +41,7 @@ from roost.updater import SETTINGS
 SERVICES = names(always_started())
 
 RELEASES = "releases"
+_TEAMS = "teams"
 BOARD = Path("/var/lib/roost")
 
 #: 100 is as many as `roost up` runs.
@@ -69,7 +71,23 @@ class StateDir:
     @property
     def broker(self) -> Path:
         """The broker's configuration and store."""
-        return self.root / "broker"
+        return (
+            self.root / "broker"
+            if self.site is None
+            else self.site.broker / _TEAMS / self.root.name
+        )
+
+    @property
+    def site(self) -> StateDir | None:
+        """If this is the folder of a team: that of the site whose broker it uses."""
+        is_team = (
+            self.root.parent.name == _TEAMS and (self.root.parents[1] / "broker" / _TEAMS).is_dir()
+        )
+        return StateDir(self.root.parents[1]) if is_team else None
+
+    def team(self, name: str) -> StateDir:
+        """The state folder of one of this site's teams."""
+        return StateDir(self.root / _TEAMS / name)
 
     @property
     def images(self) -> Path:

@@ -12,4 +12,5 @@ Everything lies in one folder, written by `roost broker setup` and by nothing el
     services/NAME.env  people/NAME.env    settings of those who connect, with their passwords
     links.pem          newer authorities as signed by older ones
     invites/           one file an invitation, named by the hash of its token
+    teams/NAME/        team.json, and that team's own users, rights, settings and invitations
 """

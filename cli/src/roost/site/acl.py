@@ -68,6 +68,7 @@ def mosquitto_acl(
     viewers: Iterable[str] = (),
     sensors: Iterable[str] = (),
     anonymous: bool = False,
+    user_prefix: str = "",
 ) -> str:
     """Return the text of mosquitto's ``acl_file``.
 
@@ -80,10 +81,11 @@ def mosquitto_acl(
         sensors: Users whose OwnTracks app tells the bridge of their phones' batteries.
         anonymous: Whether who connects without a name may do everything: for a listener that
             takes such connections from this machine alone.
+        user_prefix: What goes before each user's name at the broker, as for those of a team.
     """
     users = _service_rights(workloads)
     users |= dict.fromkeys(operators, _operator_rights(workloads))
-    users |= {name: _viewer_rights(name, workloads) for name in viewers}
+    users |= {name: _viewer_rights(user_prefix + name, workloads) for name in viewers}
     users |= {name: _Rights(write=[_owntracks_of(name)]) for name in sensors}
     names = list(proplets)
     users |= {name: _named(_proplet_rights(workloads), name) for name in names}
@@ -93,7 +95,7 @@ def mosquitto_acl(
     if anonymous:
         lines += ["# Without a name: only from this machine.", "topic readwrite #", ""]
     for user, rights in users.items():
-        lines += [f"user {user}", *_topic_lines(rights, prefix), ""]
+        lines += [f"user {user_prefix}{user}", *_topic_lines(rights, prefix), ""]
     return "\n".join(lines)
 
 

@@ -120,7 +120,7 @@ class Board:
         private_folder(self.root)
         settings = {
             "ROOST_BROKER": joined.broker,
-            "ROOST_USERNAME": joined.name,
+            "ROOST_USERNAME": joined.user or joined.name,
             "ROOST_PASSWORD": password,
             "ROOST_CA_FILE": str(self.authority),
             "ROOST_PROPLET_ID": joined.name,

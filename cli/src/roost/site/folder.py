@@ -4,6 +4,8 @@
 from them. One process at a time changes them. Mosquitto reads passwords, ACL and certificates
 again at SIGHUP: who was added may connect, who was taken away is disconnected, and nobody else
 notices (ADR 0015).
+
+The folder of a team is used in the same way. Its passwords and rights are appended to the site's.
 """
 
 import os
@@ -24,12 +26,14 @@ from roost.site.mosquitto import ANY_RELEASE, Release
 from roost.site.paths import SitePaths
 from roost.site.running import started_pid
 from roost.site.settings import Site, present_hosts
+from roost.site.team import Team
 from roost.site.trust import ensure_certificates, is_due
 from roost.site.users import MEANT_FOR, NEWER, Role, User, Users, hash_password, new_password
 from roost.site.workloads import WorkloadTopics, topics_of
 
 _PASSWORD = "ROOST_PASSWORD"  # noqa: S105 - the name of a variable
 _SECOND_USER = {MANAGER: (FORWARDER, "FORWARDER"), BRIDGE: (PHONES, "PHONE")}
+_LONGEST = 64
 _TAKEN = "Roost has a service of that name"
 
 
@@ -56,13 +60,33 @@ class BrokerFolder:
             RoostError: the file is damaged.
         """
         try:
-            return Site.parse(self.paths.site.read_text())
+            site = Site.parse(self.paths.site.read_text())
         except FileNotFoundError:
             raise UsageProblem(
                 f"no broker that other machines reach is set up in {self.paths.root}: end "
                 "`roost up` and start `roost up --listen 0.0.0.0`; for a mosquitto of your own, "
                 "see `roost broker setup --help`"
             ) from None
+        team = self.team()
+        return site if team is None else replace(site, prefix=team.prefix, workloads=team.workloads)
+
+    def team(self) -> Team | None:
+        """Whose folder this is; None: the site's own.
+
+        Raises:
+            RoostError: the file is damaged.
+        """
+        return Team.parse(self.paths.team.read_text()) if self.paths.of_team else None
+
+    def teams(self) -> list["BrokerFolder"]:
+        """The folders of this site's teams, by name."""
+        found = (BrokerFolder(root) for root in sorted(self.paths.teams.glob("*")))
+        return [each for each in found if each.paths.of_team]
+
+    def user_name(self, name: str) -> str:
+        """What the broker knows a user of this folder by."""
+        team = self.team()
+        return name if team is None else team.user_prefix + name
 
     def users(self) -> Users:
         """Who may connect.
@@ -76,7 +100,13 @@ class BrokerFolder:
             return Users()
 
     def prepare(self, site: Site) -> None:
-        """Make the folders."""
+        """Make the folders.
+
+        Raises:
+            UsageProblem: this is a team's.
+        """
+        if self.paths.of_team:
+            raise UsageProblem("the broker is the site's, and no team sets it up: leave --team out")
         private_folder(self.paths.root, passable=site.run_as is not None)
         private_folder(self.paths.store, owner=site.run_as)
         private_folder(self.paths.invites)
@@ -108,6 +138,18 @@ class BrokerFolder:
             self._write_rights(site, users, workloads)
         self.reload()
 
+    def setup_team(self, team: Team) -> None:
+        """Write everything of a team into its folder; users that are there already stay.
+
+        Raises:
+            UsageProblem: the workload bindings cannot be read.
+        """
+        _topics_in(team.workloads)
+        private_folder(self.paths.invites)
+        write_private(self.paths.team, team.dump())
+        with self.changing() as store:
+            store(self._with_everyone(self.site()))
+
     @contextmanager
     def changing(self) -> Iterator[Callable[[Users], None]]:
         """Let nobody else change users meanwhile; call what is yielded with the new ones.
@@ -116,7 +158,7 @@ class BrokerFolder:
             UsageProblem: it was never set up, or the workload bindings cannot be read.
         """
         self.site()  # else there is nothing to lock
-        with locked(self.paths.root):
+        with locked(self.paths.shared):
             site = self.site()
             workloads = workload_topics(site)
 
@@ -142,6 +184,8 @@ class BrokerFolder:
         Raises:
             RoostError: the folder cannot be used, or mosquitto belongs to another user.
         """
+        if self.paths.of_team:
+            return BrokerFolder(self.paths.shared).keep_up(now)
         self.site()  # else there is nothing to lock
         with locked(self.paths.root):
             before = self.site()
@@ -161,6 +205,9 @@ class BrokerFolder:
         Raises:
             UsageProblem: the name is taken or is none.
         """
+        if role is Role.VIEWER and len(name) <= _LONGEST < len(self.user_name(name)):
+            most = _LONGEST - len(self.user_name(""))  # its replies come below the whole name
+            raise UsageProblem(f"a viewer of this team has a name of {most} letters at most")
         with self.changing() as store:
             store(self.users().adding(User(name, role, hash_password(password))))
 
@@ -205,7 +252,9 @@ class BrokerFolder:
     def environment(self, name: str, password: str, url: str) -> dict[str, str]:
         """Settings of one who connects from this machine, or takes `ca.pem` along."""
         site = self.site()
-        found = {"ROOST_BROKER": url, "ROOST_USERNAME": name, _PASSWORD: password}
+        if self.paths.of_team and url == site.service_url:
+            url = site.url  # only there is the client id one that other teams cannot guess
+        found = {"ROOST_BROKER": url, "ROOST_USERNAME": self.user_name(name), _PASSWORD: password}
         if url.startswith("mqtts:"):
             found["ROOST_CA_FILE"] = str(self.paths.authority)
         if site.prefix:
@@ -238,7 +287,7 @@ class BrokerFolder:
             settings = self.environment(name, password, url)
             if name in _SECOND_USER:  # one process that connects as two users
                 other, prefix = _SECOND_USER[name]
-                settings[f"ROOST_{prefix}_USERNAME"] = other
+                settings[f"ROOST_{prefix}_USERNAME"] = self.user_name(other)
                 settings[f"ROOST_{prefix}_PASSWORD"] = passwords[other]
             self.write_environment(self._settings_of(name).parent.name, name, settings)
         return users
@@ -276,14 +325,16 @@ class BrokerFolder:
         return self.paths.settings("people" if name == OPERATOR else "services", name)
 
     def _write_rights(self, site: Site, users: Users, workloads: WorkloadTopics) -> None:
-        everyone = tuple(Role)
+        everyone, user_prefix = tuple(Role), self.user_name("")
+        teams = [each.paths for each in self.teams()]
         listeners = {
             "everyone": everyone,
             "devices": (Role.SERVICE, Role.DEVICE, Role.VIEWER, Role.SENSOR),
             "people": (Role.OPERATOR, Role.BRIDGE),
         }
         for name, roles in listeners.items():
-            text = users.password_file(*roles)
+            text = users.password_file(*roles, user_prefix=user_prefix)
+            text += _joined(each.passwords(name) for each in teams)
             write_private(self.paths.passwords(name), text, owner=site.run_as)
         acl = mosquitto_acl(
             workloads,
@@ -292,9 +343,18 @@ class BrokerFolder:
             operators=users.named(Role.OPERATOR),
             viewers=users.named(Role.VIEWER),
             sensors=users.named(Role.SENSOR),
-            anonymous=site.loopback_port is not None,
+            anonymous=site.loopback_port is not None and not self.paths.of_team,
+            user_prefix=user_prefix,
         )
-        write_private(self.paths.acl, acl, owner=site.run_as)
+        write_private(self.paths.acl, acl + _joined(each.acl for each in teams), owner=site.run_as)
+        if self.paths.of_team:
+            whole = BrokerFolder(self.paths.shared)
+            whole._write_rights(whole.site(), whole.users(), workload_topics(whole.site()))
+
+
+def _joined(files: Iterable[Path]) -> str:
+    """Return what teams have generated; one that is being made has nothing yet."""
+    return "".join(file.read_text() for file in files if file.exists())
 
 
 def workload_topics(site: Site) -> WorkloadTopics:
@@ -303,8 +363,12 @@ def workload_topics(site: Site) -> WorkloadTopics:
     Raises:
         UsageProblem: the bindings cannot be read.
     """
+    return _topics_in(site.workloads)
+
+
+def _topics_in(folder: str) -> WorkloadTopics:
     try:
-        return topics_of(load(Path(site.workloads)))
+        return topics_of(load(Path(folder)))
     except BindingsInvalid as problem:
         raise UsageProblem(
             f"rights follow from the workload bindings, and those are refused:\n{problem}"

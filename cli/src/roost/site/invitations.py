@@ -128,6 +128,10 @@ class Invitations:
             raise JoinRefused("this invitation has ended: ask for another one")
         return found
 
+    def has(self, token: str) -> bool:
+        """Whether this token was made here, good still or not."""
+        return self._file(token).exists()
+
     def withdraw(self, name: str) -> bool:
         """Let nobody become this user any more; whether somebody could have."""
         mine = [file for file in self.folder.glob("*.json") if _is_of(file, name)]

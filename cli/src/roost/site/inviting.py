@@ -168,7 +168,7 @@ def _goodbye(site: Site, name: str) -> list[Publish]:
     """Say for a proplet that it is gone: the manager forgets nobody who seems to be there."""
     if site.loopback_port is None:
         return []
-    with _nameless(site) as wire:
+    with nameless(site) as wire:
         card = kept(wire, PRESENCE, Presence, proplet_id=name)
     if card is None:
         return []
@@ -184,7 +184,7 @@ def _forget(folder: BrokerFolder, name: str) -> bool:
     presence, telemetry, keys, state = (
         topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS, PROPLET_STATE)
     )
-    with _nameless(site) as wire:
+    with nameless(site) as wire:
         if not retained_sizes(wire, [presence, state]):
             return False
         clear(
@@ -198,11 +198,12 @@ def _clear_all(site: Site, name: str) -> None:
     """Clear what a proplet had the broker retain; only the nameless may read all of that."""
     if site.loopback_port is None:
         return
-    with _nameless(site) as wire:
+    with nameless(site) as wire:
         clear(wire, retained_sizes(wire, topics_of_its_own(name, workload_topics(site))))
 
 
-def _nameless(site: Site) -> AbstractContextManager[Wire]:
+def nameless(site: Site) -> AbstractContextManager[Wire]:
+    """Connect at the loopback listener, with all rights below the prefix of a site or team."""
     return Wire.connect_as(
         BrokerSettings(
             broker=site.service_url, username=None, password=None, topic_prefix=site.prefix

@@ -220,6 +220,7 @@ def serve(folder: BrokerFolder) -> None:
     from roost.chassis.discovery import Advertiser  # noqa: PLC0415 - a large library
 
     configure("join", "info", "console")
+    folder = BrokerFolder(folder.paths.shared)  # one port for the site and its teams
     server = JoinServer(folder, _now)
     server.log.info("join.listening", at=folder.site().join_address)
     Upkeep(folder, _now).start()

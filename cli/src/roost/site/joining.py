@@ -52,6 +52,7 @@ class Joined(BaseModel):
     model_config = ConfigDict(extra="ignore", strict=True, frozen=True)
 
     name: _Word
+    user: _Word = Field(default="", description="at the broker, if that is not its name")
     broker: _Word
     topic_prefix: _Word = ""
     labels: dict[_Word, _Word] = Field(default_factory=dict)
@@ -78,6 +79,8 @@ def redeem(folder: BrokerFolder, request: JoinRequest, now: datetime) -> Joined:
     Raises:
         JoinRefused: the token is not known, has ended, or was used by another board.
     """
+    invited = (e for e in folder.teams() if Invitations(e.paths.invites).has(request.token))
+    folder = next(invited, folder)
     with folder.changing() as store:
         invitation = Invitations(folder.paths.invites).find(request.token, now)
         users = folder.users()
@@ -96,6 +99,7 @@ def redeem(folder: BrokerFolder, request: JoinRequest, now: datetime) -> Joined:
     site = folder.site()
     return Joined(
         name=invitation.name,
+        user=folder.user_name(invitation.name) if folder.paths.of_team else "",
         broker=site.url,
         topic_prefix=site.prefix,
         labels=dict(invitation.labels),
@@ -117,7 +121,7 @@ def renew_card(folder: BrokerFolder, request: CardRequest, now: datetime) -> Car
         JoinRefused: it is not this board.
         RoostError: the folder cannot be used.
     """
-    known = _require_device(folder, request)
+    folder, known = _require_device(folder, request)
     if known.key == request.key:
         return CardAnswer(card=_card(folder, request.name, request.key, now))
     if known.asked != request.key:
@@ -139,14 +143,17 @@ def let_go(folder: BrokerFolder, request: LeaveRequest) -> None:
     """
     from roost.site.inviting import revoke  # noqa: PLC0415 - not for boards that join
 
-    _require_device(folder, request)
+    folder, _ = _require_device(folder, request)
     revoke(folder, request.name)
 
 
-def _require_device(folder: BrokerFolder, request: LeaveRequest) -> User:
-    known = folder.users().by_name.get(request.name)
-    if known is None or known.role is not Role.DEVICE:
-        raise JoinRefused(f"there is no proplet {request.name} here")
-    if not matches_hash(request.password, known.password_hash):
-        raise JoinRefused(f"{request.name} has another password")
-    return known
+def _require_device(site: BrokerFolder, request: LeaveRequest) -> tuple[BrokerFolder, User]:
+    """Find a board by its password: the site and each of its teams may have one of that name."""
+    why = f"there is no proplet {request.name} here"
+    for folder in (site, *site.teams()):
+        known = folder.users().by_name.get(request.name)
+        if known is not None and known.role is Role.DEVICE:
+            if matches_hash(request.password, known.password_hash):
+                return folder, known
+            why = f"{request.name} has another password"
+    raise JoinRefused(why)

@@ -136,10 +136,12 @@ class Users:
         """Names of those who have one of these roles."""
         return sorted(name for name, user in self.by_name.items() if user.role in roles)
 
-    def password_file(self, *roles: Role) -> str:
+    def password_file(self, *roles: Role, user_prefix: str = "") -> str:
         """The text of a `password_file` for those who have one of these roles."""
         names = self.named(*roles)
-        return "".join(f"{name}:{self.by_name[name].password_hash}\n" for name in names)
+        return "".join(
+            f"{user_prefix}{name}:{self.by_name[name].password_hash}\n" for name in names
+        )
 
 
 def new_password() -> str:

@@ -1,5 +1,6 @@
 """`roost up`: a whole Roost on this machine."""
 
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from roost.cli.options import Call, broker_hosts, local
 @click.option(
     "--proplets",
     type=click.IntRange(min=0, max=100),
-    show_default="as many as the state folder has, else 3",
+    show_default="as many as the state folder has, else 3; for a team 0",
     help="Number of proplets to run.",
 )
 @click.option(
@@ -105,9 +106,20 @@ def up(call: Call, **options: Any) -> int:
         URL=options.pop("alert_url"),
         AFTER_MIN=options.pop("alert_after"),
     )
+    if call.state.site is not None:
+        _refuse_for_teams(options)
+        options["proplets"] = options["proplets"] or 0
     wanted = LocalRoost.plan(call.state, **options, alerts=alerts)
     allow_many()
     return wanted.run(call.out)
+
+
+def _refuse_for_teams(options: Mapping[str, Any]) -> None:
+    """Raise UsageProblem for what only the site's own Roost has."""
+    said = {**options, "host": options["hosts"], "broker": options["broker"] != "auto"}
+    for name in ("listen", "host", "port", "broker", "phones", "upstream", "backups"):
+        if said[name]:
+            raise UsageProblem(f"--{name} is for the site's own Roost, and not for a team's")
 
 
 def _alerts(**options: object) -> dict[str, str]:

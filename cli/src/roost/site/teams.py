@@ -1,0 +1,72 @@
+"""On the broker's machine: make a team, and take it away again."""
+
+import shutil
+
+from roost.client.clearing import clear, retained_sizes
+from roost.client.errors import RoostError, UsageProblem
+from roost.site.files import locked, private_folder
+from roost.site.folder import BrokerFolder, workload_topics
+from roost.site.inviting import nameless
+from roost.site.running import running_pid
+from roost.site.team import TOPICS, Team, require_name
+
+
+def folder_of(site: BrokerFolder, name: str) -> BrokerFolder:
+    """Return the folder of a team.
+
+    Raises:
+        UsageProblem: there is no such team.
+    """
+    folder = BrokerFolder(site.paths.teams / require_name(name))
+    if not folder.paths.of_team:
+        known = ", ".join(each.paths.root.name for each in site.teams()) or "none"
+        raise UsageProblem(
+            f"there is no team {name} in {site.paths.root} (teams there: {known}): `roost team "
+            "add` makes one on the broker's machine; elsewhere use an operator's settings instead"
+        )
+    return folder
+
+
+def add(site: BrokerFolder, team: Team) -> BrokerFolder:
+    """Let a team's services and its first operator connect from now on.
+
+    Raises:
+        UsageProblem: there is such a team, or no site, or the site's topics would be among its own.
+    """
+    if (prefix := site.site().prefix).startswith(TOPICS):
+        raise UsageProblem(
+            f"topics below {TOPICS} are for teams, and this site's own prefix is {prefix}: give it "
+            "another one"
+        )
+    workload_topics(site.site())  # what would be refused later leaves nothing behind
+    root = site.paths.teams / team.name
+    with locked(site.paths.root):
+        if BrokerFolder(root).paths.of_team:
+            raise UsageProblem(f"there is a team {team.name} already")
+        private_folder(site.paths.teams)
+        private_folder(root)
+    folder = BrokerFolder(root)
+    folder.setup_team(team)
+    return folder
+
+
+def remove(site: BrokerFolder, name: str) -> None:
+    """End all connections of a team for good, and clear what the broker keeps of it.
+
+    Raises:
+        UsageProblem: there is no such team.
+        RoostError: its messages could not be cleared, so that a later team would read them.
+    """
+    folder = folder_of(site, name)
+    own = folder.site()
+    if own.loopback_port is not None and running_pid(site.paths) is None:
+        raise RoostError(
+            f"the broker does not run, and keeps the messages of {name}: start it, then try again"
+        )
+    with site.changing() as store:
+        folder.paths.team.unlink()
+        store(site.users())
+        shutil.rmtree(folder.paths.root)
+    if own.loopback_port is not None:
+        with nameless(own) as wire:
+            clear(wire, retained_sizes(wire, ["#"]))

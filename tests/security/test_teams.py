@@ -1,0 +1,235 @@
+"""Teams on one mosquitto: none reaches another one's topics, and each is a whole Roost."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+from roost.cli import app
+from roost.client.errors import NoBroker
+from roost.site import board, inviting, teams
+from roost.site.folder import BrokerFolder
+from roost.site.joining import CardRequest, renew_card
+from roost.site.login import log_in
+from roost.site.team import Team
+from roost.site.users import Role, new_password
+
+from .boards import DEADLINE_S
+from .conftest import NOT_AUTHORIZED, NOW, WORKLOADS, Client, Secured, Serve, invited
+from .test_two_hosts import Host, hosts  # noqa: F401 - a fixture
+
+PAGE = Path(__file__).parents[2] / "specs" / "teams.md"
+Connect = Callable[..., Client]
+_PEOPLES = (Role.OPERATOR, Role.BRIDGE)
+
+
+def team(site: BrokerFolder, name: str) -> BrokerFolder:
+    """Make one."""
+    return teams.add(site, Team.new(name, str(WORKLOADS)))
+
+
+def everybody(secured: Secured, folder: BrokerFolder, connect: Connect) -> dict[str, Client]:
+    """Connect a user of each kind that a team or site has, by their names at the broker."""
+    passwords = {"operator": folder.read_environment("people", "operator")["ROOST_PASSWORD"]}
+    for name in folder.users().named(Role.SERVICE, Role.BRIDGE):
+        passwords[name] = folder.read_environment("services", name)["ROOST_PASSWORD"]
+    for name, role in (("eye", Role.VIEWER), ("owl", Role.SENSOR), ("attic", Role.DEVICE)):
+        passwords[name] = new_password()
+        folder.add(name, role, passwords[name])
+    site = secured.site
+    log_in(folder.environment("attic", passwords["attic"], site.url))
+    found = {}
+    for name, user in folder.users().by_name.items():
+        port, known_as = (
+            site.people_port if user.role in _PEOPLES else site.port,
+            folder.user_name(name),
+        )
+        found[known_as] = connect(secured, known_as, password=passwords[name], port=port)
+        assert found[known_as].accepted, known_as
+    return found
+
+
+def in_use(folder: BrokerFolder) -> list[str]:
+    """Return a topic for each right that somebody of a team or site has."""
+    rights = re.findall(r"^topic (?:read|write) (.+)$", folder.paths.acl.read_text(), re.MULTILINE)
+    return sorted({re.sub(r"[+#]", "x", each) for each in rights})
+
+
+@pytest.mark.system
+@pytest.mark.slow
+def test_nobody_reads_or_writes_outside_its_team(secured: Secured, connect: Connect) -> None:
+    """Each kind of user tries each kind of topic of the others (BROKER-070).
+
+    One team's name begins like the other's, and the site has no prefix.
+    """
+    folders = [secured.folder, team(secured.folder, "red"), team(secured.folder, "red-2")]
+    users = [everybody(secured, each, connect) for each in folders]
+    topics = [in_use(each) for each in folders]
+    topics[0] = [each for each in topics[0] if not each.startswith("teams/")]
+    root = connect(secured, None, port=secured.site.loopback_port)
+    for topic in (topic for each in topics for topic in each):
+        assert root.publish(topic, retain=True) != NOT_AUTHORIZED
+    for own, clients in zip(topics, users, strict=True):
+        foreign = [topic for each in topics if each is not own for topic in each]
+        assert len(foreign) > 100
+        heard: set[str] = set()
+        for name, client in clients.items():
+            client.subscribe("#")
+            assert {client.publish(topic) for topic in foreign} == {NOT_AUTHORIZED}, name
+            while not client.inbox.empty():  # what is retained came before these answers
+                heard.add(client.inbox.get().topic)
+        assert heard <= set(own)
+        assert len(heard) > len(own) / 2, "what is their own they do read"
+
+
+@pytest.mark.system
+def test_an_operator_cannot_end_another_teams_connections(
+    secured: Secured, connect: Connect
+) -> None:
+    """Not by any id that follows from names (BROKER-071)."""
+    red, blue = team(secured.folder, "red"), team(secured.folder, "blue")
+    manager = red.read_environment("services", "manager")
+    other = blue.read_environment("people", "operator")
+    log_in(other)
+    assert manager["ROOST_BROKER"] == secured.site.url
+    victim = connect(
+        secured, manager["ROOST_USERNAME"], password=manager["ROOST_PASSWORD"],
+        client_id="teams/red/manager",
+    )  # fmt: skip
+    login = {"password": other["ROOST_PASSWORD"], "port": secured.site.people_port}
+    for guess in ("teams/red/manager", "red.manager", "red" + blue.user_name("manager")[4:]):
+        assert connect(secured, other["ROOST_USERNAME"], client_id=guess, **login).accepted
+    assert victim.publish("teams/red/tasks/t/state") != NOT_AUTHORIZED
+    assert victim.ended.empty()
+
+
+@pytest.mark.system
+def test_boards_of_one_name_come_and_go_apart(
+    secured: Secured, serve: Serve, tmp_path: Path
+) -> None:
+    """All at the site's one port for joining (BROKER-072)."""
+    site = secured.folder
+    folders = {"site": site, "red": team(site, "red"), "blue": team(site, "blue")}
+    serve(site)
+    places = {name: board.Board(tmp_path / name) for name in folders}
+    joined = {n: board.enrol(places[n], invited(each, "attic"))[1] for n, each in folders.items()}
+    prefixes = [each.get("ROOST_TOPIC_PREFIX") for each in joined.values()]
+    assert prefixes == [None, "teams/red/", "teams/blue/"]
+    key, password = places["blue"].sum_keys.public.sign, joined["blue"]["ROOST_PASSWORD"]
+    assert renew_card(site, CardRequest(name="attic", password=password, key=key), NOW).card
+    board.leave(joined["red"], secured.authority.read_bytes())
+    assert [each.users().named(Role.DEVICE) for each in folders.values()] == [
+        ["attic"],
+        [],
+        ["attic"],
+    ]
+    assert inviting.revoke(folders["blue"], "attic") is inviting.Revoked.DISCONNECTED
+    log_in(joined["site"])
+    for name in ("red", "blue"):
+        with pytest.raises(NoBroker):
+            log_in(joined[name], within_s=0)
+
+
+@pytest.mark.system
+def test_a_removed_team_leaves_nothing_at_the_broker(secured: Secured, connect: Connect) -> None:
+    """The others stay connected, also when the site is set up again (BROKER-073)."""
+    red = everybody(secured, team(secured.folder, "red"), connect)
+    blue = everybody(secured, team(secured.folder, "blue"), connect)
+    root = connect(secured, None, port=secured.site.loopback_port)
+    for topic in ("teams/red/x", "teams/blue/x", "x"):
+        root.publish(topic, retain=True)
+    teams.remove(secured.folder, "red")
+    assert all(client.ended.get(timeout=DEADLINE_S) for client in red.values())
+    root.subscribe("#")
+    root.publish("end")
+    assert sorted(root.until("end")) == ["teams/blue/x", "x"]
+    assert all(client.ended.empty() for client in blue.values())
+    rights = secured.folder.paths.acl.read_text()
+    secured.folder.setup(secured.site, NOW)
+    assert secured.folder.paths.acl.read_text() == rights
+
+
+@pytest.mark.parametrize(
+    ("words", "said"),
+    [
+        ("team add red", "there is a team red already"),
+        ("team add ../x", "cannot be a team's name"),
+        ("team add a/#", "cannot be a team's name"),
+        ("team remove blue", "there is no team blue"),
+        ("team remove red", "the broker does not run"),
+        ("task list --team rde", "(teams there: red)"),
+        ("up --team red --phones", "--phones is for the site's own Roost"),
+        ("up --team red", "a team uses its site's broker"),
+        ("broker setup --listen 192.0.2.7 --team red", "leave --team out"),
+        (f"broker user add {'a' * 50} --role viewer --team red", "47 letters at most"),
+    ],
+)
+def test_a_slip_is_named(
+    folder: BrokerFolder, capsys: pytest.CaptureFixture[str], words: str, said: str
+) -> None:
+    """And the team's settings do not outlast the command."""
+    at, before = ["--state", str(folder.paths.root.parent)], dict(os.environ)
+    assert app.main(["team", "add", "red", *at]) == 0
+    assert app.main([*words.split(), *at]) != 0
+    assert said in capsys.readouterr().err
+    assert dict(os.environ) == before
+
+
+@contextmanager
+def background(argv: list[str], until: str) -> Iterator[None]:
+    """Let a command run; go on once it has printed something."""
+    said = ""
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as run:
+        try:
+            assert run.stdout is not None
+            while until not in said:
+                line = run.stdout.readline()
+                assert line, said
+                said += line
+            yield
+        finally:
+            run.send_signal(signal.SIGTERM)
+            run.communicate(timeout=DEADLINE_S)
+
+
+@pytest.mark.system
+@pytest.mark.slow
+def test_the_page_as_printed(
+    hosts: dict[str, Host],  # noqa: F811 - a fixture
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """On three hosts; then the team's board learns, and neither site nor other team sees it."""
+    marked = re.findall(r"<!-- run: (\w+).*? -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    blocks, (hub, attic, laptop) = dict(marked), hosts.values()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+    sh = ("sh", "-ec")
+    with ExitStack() as stack:
+
+        def start(host: Host, code: str, until: str) -> None:
+            stack.enter_context(background(host.argv(*sh, f"exec {code}"), until))
+
+        start(hub, f"{blocks['site'].strip()} --host {hub.address}", "Roost is up")
+        hub.run(*sh, blocks["add"])
+        start(hub, blocks["up"], "Roost is up")
+        line = re.findall(r"'roost-join://\S+'", hub.run(*sh, blocks["invite"]))[0]
+        Path("t.csv").write_text("a,kind\n0.9,pear\n1.0,pear\n0.2,apple\n0.3,apple\n")
+        attic.run(*sh, "roost data import t.csv --label kind --mount fruit --data attic/data")
+        join = blocks["join"].replace("'roost-join://…'", f"{line} --dir attic")
+        start(attic, join, "broker.connected")
+        hub.run(*sh, blocks["person"])
+        learn = "roost experiment start --data fruit --participants attic --rounds 1"
+        assert "completed, 1 of 1 rounds" in laptop.run(*sh, blocks["use"] + learn)
+        seen = "roost proplet list {0}; roost model list {0}"
+        assert re.search("attic.*fruit", hub.run(*sh, seen.format("--team red")), re.DOTALL)
+        others = hub.run(*sh, f"{seen.format('')}; roost proplet list --team blue")
+        assert not re.search("attic|fruit", others)
+        assert re.search(r"red +teams/red/ +running +1 +2 +http", hub.run(*sh, blocks["list"]))
