@@ -4,8 +4,10 @@ import json
 from typing import Any
 
 import pytest
+from roost.manager.core import capacity
 from roost.manager.core.events import Ordered
 from roost.manager.core.handle import ManagerCore
+from roost.manager.core.states import FITTING
 
 from .test_scale import Watched
 from .world import IMAGE, World, make_world, starts, stops
@@ -192,4 +194,28 @@ def test_one_more_task_costs_the_same_in_any_fleet(wanted: dict[str, Any]) -> No
         decision = ManagerCore().handle(Ordered(world.at, "tasks/launch", request.encode()), view)
         assert (decision.puts["task", "t"].proplet == "pc") == bool(wanted)
         costs.append((len(view.reads), len(decision.puts)))
+    assert costs[0] == costs[1]
+
+
+def test_a_rare_label_is_looked_for_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """And anew when a proplet tells something new; what is noted stays small (TASK-029)."""
+    monkeypatch.setattr(capacity, "MANY", 3)
+    costs, attic = [], {"room": "attic"}
+    for size in (5, 25):
+        world = make_world()
+        for number in range(size):
+            world.presence(f"p{number}", resources=has(16))
+        for name, cores in (("a", 1), ("b", 2)):
+            world.presence(name, labels=attic, resources=has(cores), slots=2)
+        assert order_of(world, 3, selector=attic) == ["b", "a", "b"]
+        request = json.dumps({"task_id": "t", "image": IMAGE, "selector": attic}).encode()
+        view = Watched(world)
+        ManagerCore().handle(Ordered(world.at, "tasks/launch", request), view)
+        costs.append(len(view.reads))
+        world.presence("p0", labels=attic)
+        world.launch("next", selector=attic)
+        assert starts(world) == [("p0", 1)]
+        for number in range(10):
+            world.launch(f"u{number}", selector={"room": str(number)})
+        assert 0 < len(world.all(FITTING)) <= 3
     assert costs[0] == costs[1]

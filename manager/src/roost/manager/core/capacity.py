@@ -8,12 +8,14 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from roost.manager.core import ranking
+from roost.manager.core.placement_reasons import wanted_by
 from roost.manager.core.proplet import Proplet
-from roost.manager.core.states import LOAD, PROPLET, SLOW
+from roost.manager.core.states import FITTING, LOAD, PROPLET, SLOW
 from roost.manager.core.task import Task
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import TaskStatus
 
+MANY: Final = 64
 FELT_EVERY_S: Final = 10.0
 """So often devices say how much memory they have."""
 
@@ -86,30 +88,55 @@ def choose(
     One on which the task was before comes last.
     """
     spare: Proplet | None = None
-    for rank in ranking.ranks(states):
-        if -rank.minus_cores < (request.cores or 0) or (request.gpu and not rank.gpu):
-            continue
-        for proplet in _online(states, rank, at):
-            if (
-                proplet.fits(request)
-                and may_begin(states, proplet, request)
-                and _has_memory(proplet, request, states.tasks_at)
-            ):
-                if proplet.id not in tried:
-                    return proplet
-                spare = spare or proplet
+    for proplet in _fitting(states, request):
+        if not proplet.online(at):  # it is found again when it speaks
+            states.put(PROPLET, proplet.id, replace(proplet, silent=True))
+        elif may_begin(states, proplet, request) and _has_memory(proplet, request, states.tasks_at):
+            if proplet.id not in tried:
+                return proplet
+            spare = spare or proplet
     return spare
 
 
-def _online(states: States, rank: ranking.Rank, at: float) -> Iterator[Proplet]:
-    """Yield the proplets of a rank; one that has fallen silent is found again when it speaks."""
-    for proplet_id in ranking.of_rank(states, rank):
-        proplet = states.proplet(proplet_id)
-        assert proplet is not None  # it is looked at whenever that changes
-        if proplet.online(at):
+def _fitting(states: States, request: TaskRequest) -> Iterator[Proplet]:
+    """Yield the proplets with room that have what a task wants, best first; some may come again.
+
+    Where many must be passed over, those that fit are noted. The next such task passes over no
+    more than there are of these, and then looks at them alone.
+    """
+    wanted, passed = repr(wanted_by(request)), 0
+    noted: tuple[str, ...] | None = states.get(FITTING, wanted)
+    for proplet_id in _with_hardware(states, request):
+        proplet: Proplet = states.get(PROPLET, proplet_id)
+        if proplet.fits(request):
             yield proplet
-        else:
-            states.put(PROPLET, proplet_id, replace(proplet, silent=True))
+            continue
+        passed += 1
+        if noted is None and passed >= MANY:
+            noted = _note_fitting(states, wanted, request)
+        if noted is not None and passed >= len(noted):
+            yield from (states.get(PROPLET, each) for each in ranking.in_order(states, noted))
+            return
+
+
+def _with_hardware(states: States, request: TaskRequest) -> Iterator[str]:
+    for rank in ranking.ranks(states):
+        if -rank.minus_cores >= (request.cores or 0) and (rank.gpu or not request.gpu):
+            yield from ranking.of_rank(states, rank)
+
+
+def _note_fitting(states: States, wanted: str, request: TaskRequest) -> tuple[str, ...]:
+    if len(states.all(FITTING)) >= MANY:
+        forget_fitting(states)
+    found = tuple(id_ for id_, each in states.all(PROPLET).items() if each.fits(request))
+    states.put(FITTING, wanted, found)
+    return found
+
+
+def forget_fitting(states: States) -> None:
+    """Drop what was noted of who fits: a proplet has told something new."""
+    for wanted in states.all(FITTING):
+        states.put(FITTING, wanted, None)
 
 
 def free_mb(proplet: Proplet, tasks: Iterable[Task]) -> int:

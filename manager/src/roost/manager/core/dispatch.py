@@ -235,7 +235,10 @@ def _why_nobody(changes: Changes, request: TaskRequest, at: float) -> str:
     return told[1]
 
 
-def _forget_why(changes: Changes) -> None:
+def _forget_answers(changes: Changes, *, learnt: bool) -> None:
+    """Drop why tasks wait; and who fits them, if a proplet has told something new."""
+    if learnt:
+        capacity.forget_fitting(changes)
     for wanted in changes.all(WHY):
         changes.put(WHY, wanted, None)
 
@@ -387,7 +390,7 @@ def _update(
     absence.tell(changes, proplet, before, at)
     learnt = proplet.differs(before)
     if learnt or proplet.rests != before.rests or proplet.serves_now(at) != before.serves_now(at):
-        _forget_why(changes)
+        _forget_answers(changes, learnt=learnt)
     if not proplet.takes_tasks:
         if not proplet.draining and (before.presence is None or before.takes_tasks):
             reason = PROTOCOL_VERSION.name

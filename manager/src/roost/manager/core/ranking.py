@@ -4,7 +4,7 @@ Those of one rank stand in a list in which each names its neighbours. There are 
 kinds of hardware, strains and loads, however large the fleet is. Nothing of this is stored.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple, Protocol
 
@@ -89,6 +89,12 @@ def of_rank(states: Entities, rank: Rank) -> Iterator[str]:
         after = states.get(RANKED, proplet_id).after
         yield proplet_id
         proplet_id = after
+
+
+def in_order(states: Entities, proplet_ids: Iterable[str]) -> list[str]:
+    """Return those of these that have room, best first."""
+    places = ((states.get(RANKED, each), each) for each in proplet_ids)
+    return [each for _, each in sorted((place.rank, each) for place, each in places if place)]
 
 
 def _id(rank: Rank) -> str:

@@ -63,6 +63,8 @@ RANK: Final = "rank"
 """The proplets with room that are as good as each other."""
 RANKED: Final = "ranked"
 """Each proplet's place among these."""
+FITTING: Final = "fitting"
+"""The proplets that have what tasks want, where many others have not."""
 SLOW: Final = "slow"
 """How many tasks are long in preparation, by their proplet and image."""
 
@@ -203,5 +205,5 @@ STORED: Final[Mapping[str, type[Any]]] = {
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
 LEARNT_AGAIN: Final = frozenset(
     {PROPLET, LINK, BINDINGS, CLOCK, PLACE, ORDER, PACE, WHY, FOLLOWERS, QUEUE, QUEUED, TICKET,
-     LOAD, SLOW, RANK, RANKED}
+     LOAD, SLOW, RANK, RANKED, FITTING}
 )  # fmt: skip
