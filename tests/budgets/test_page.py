@@ -1,5 +1,6 @@
 """specs/budgets.md as printed, with a real broker and a real proplet."""
 
+import json
 import os
 import re
 import subprocess
@@ -10,12 +11,15 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
 import pytest
 from roost.cli.state import StateDir, holder
 from roost.proplet.adapters.ledgers import Ledgers
+from roost.train.files import write_model
 
 from tests.cli.conftest import kill_outright, up
 from tests.ports import free_port
+from tests.train.test_private import printed_script
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -40,7 +44,7 @@ class Owner:
     def types(self, code: str, shell: tuple[str, ...] = ("bash", "-e")) -> tuple[int, str]:
         """Return how it ended, and what it printed."""
         if os.geteuid() == 0:  # nobody else may read pytest's folders
-            code = code.replace("program allow count", "program allow count --user root")
+            code = re.sub(r"program allow \w+", r"\g<0> --user root", code)
         path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         ended = subprocess.run(
             [*shell, "-c", code], cwd=self.home, env={**os.environ, "PATH": path}, text=True,
@@ -74,7 +78,7 @@ def owner(tmp_path: Path) -> Owner:
     """Return one who has saved the page's program, and set the budget."""
     (tmp_path / "count.py").write_text(COUNT)
     found = Owner(tmp_path)
-    found.does(SHELL["budget"])
+    found.does(f"roost data digits --proplets 1\n{SHELL['budget']}{SHELL['budget for rounds']}")
     return found
 
 
@@ -94,9 +98,47 @@ def test_the_page_with_a_proplet_that_is_killed(owner: Owner) -> None:
     code, printed = owner.types(SHELL["spend"])
     assert (code, REFUSAL in printed) == (1, True), printed
     task = re.compile(r"t-[\w-]+")
-    assert task.sub("", owner.does(SHELL["spent"])) == task.sub("", SPENT) + "\n"
+    assert (
+        task.sub("", owner.does(SHELL["spent"].strip() + " --mount patients"))
+        == task.sub("", SPENT) + "\n"
+    )
     assert re.fullmatch(r"2\.48\d+ False\n", owner.types(LEFT, (sys.executable,))[1])
     assert "patients: epsilon 2.49 of 3 is spent" in owner.does("roost proplet list")
+
+
+@pytest.mark.usefixtures("site")
+def test_a_budget_of_3_refuses_the_round_that_would_make_it_3_1(owner: Owner) -> None:
+    """Over two orders, and whoever ordered reads why; a plain one gets nothing (BUDGET-012)."""
+    owner.does("roost model init --arch mlp --layers 64,10")
+    noise = {"noise": 2.905, "rate": 1, "steps": 1, "clip": 1, "count_noise": 1000,
+             "input": "private_model", "delta": 1e-5}  # fmt: skip
+    order = f"--hyperparams '{json.dumps({'dp_sgd': noise})}'"
+    assert "adds no noise: order it with --epsilon" in owner.types("roost round start")[1]
+    owner.does(f"roost round start {order}")
+    code, printed = owner.types(f"roost experiment start --fresh --rounds 5 {order}")
+    assert (code, "2 of 5 rounds" in printed) == (1, True), printed
+    assert "2.64 is spent, and this task would make it 3.1." in printed
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("site")
+def test_a_script_is_held_to_the_budget(owner: Owner) -> None:
+    """The one of train/README.md: the device counts what the experiment says (BUDGET-010)."""
+    pytest.importorskip("opacus", reason="SKIPPED LOUDLY: `make torch` installs Opacus")
+    (owner.home / "train.py").write_text(printed_script())
+    zeros = {"0.weight": np.zeros((2, 20), np.float32), "0.bias": np.zeros(2, np.float32)}
+    write_model(owner.home / "first", zeros)
+    owner.does(
+        "roost program allow own --stay -- python -m roost.train train.py\n"
+        "roost data allow --proplet proplet-1 --mount train --image program:own\n"
+        "roost model push first --name own"
+    )
+    until(lambda: "own" in owner.does("roost proplet list"))
+    start = "roost experiment start --program own --rounds 2"
+    assert "adds no noise: order it with --epsilon" in owner.types(start)[1]
+    assert "2 of 2 rounds, epsilon 2\n" in owner.does(f"{start} --epsilon 2")
+    assert json.loads(owner.does("roost data budget --mount train --json"))["spent"] == 2
+    assert "this task would make it" in owner.types(f"{start} --epsilon 3 --fresh")[1]
 
 
 @pytest.mark.thorough

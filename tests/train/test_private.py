@@ -118,7 +118,7 @@ def test_a_script_says_its_cost_before_it_reads(tmp_path: Path, words: tuple[str
     first = private(tmp_path / "c", None, env=asked)
     task = first.folder / "task.json"
     task.write_text(task.read_text().replace("ROUND_ID", "A").replace("MODEL_URI", "B"))
-    assert "`roost model push`" in ask(first).stderr
+    assert "`roost model push FILE" in ask(first).stderr
     assert outputs(plain) == outputs(first) == set()
 
 

@@ -15,7 +15,7 @@ from roost.train.tasks import Task
 _PLAIN = "this order adds no noise: order it with --epsilon"
 _FIRST = (
     "a script's first model may be made from the data: publish one that is not, with `roost model "
-    "push`"
+    "push FILE --name PROGRAM`"
 )
 
 

@@ -48,9 +48,9 @@ class Counted:
             TaskStopped: before it got any.
         """
         if self.ledgers is None:
-            raise self._refusal("this device keeps no ledger")
+            raise self._refusal("is on a device without a ledger")
         if isinstance(self.runs, Program) and self.runs.entry.script:
-            raise self._refusal("it runs whatever script a task brings, so its word is not taken")
+            raise self._refusal("runs whatever script a task brings, so its word is not taken")
         most, took_s = self._ask(run, stopper)
         entry = Entry(
             id=uuid.uuid4().hex,
@@ -71,7 +71,7 @@ class Counted:
             said = _said(run.out)
         if said is None or not said.is_within(most):
             if ended.reason is None:
-                raise self._refusal("afterwards it named no cost, or more than before")
+                raise self._refusal("named no cost afterwards, or more than before: nothing leaves")
         elif said != most:
             with suppress(OSError):
                 self.ledgers.correct(self.limits, entry.model_copy(update={"cost": said}))
@@ -110,11 +110,11 @@ class Counted:
         told = (
             f": {why[:_WHY_CHARS]}" if self.runs.keeps_apart else ". Does the order ask for noise?"
         )
-        raise self._refusal(f"it does not say what it may cost{told}")
+        raise self._refusal(f"names no cost{told}")
 
     def _refusal(self, why: str) -> NotCounted:
         names = ", ".join(f"'{name}'" for name in self.limits)
-        return NotCounted(f"mount {names} has a budget, and the program is refused: {why}", "")
+        return NotCounted(f"mount {names} has a budget, and the program {why}", "")
 
 
 def _ended_itself(ended: GuestOutcome) -> bool:
