@@ -64,7 +64,8 @@ def launched(round_id: str, who: str, status: str | None = "running", **more: ob
     name = f"{round_id}:{who}"
     if status is None:
         return told(tasks.STATE, None, task_id=name)
-    launch = Launch(topic=learning.ROUND_START.template, sha256="a" * 64, key=round_id)
+    topic = learning.ROUND_EVALUATE if round_id.endswith(".last") else learning.ROUND_START
+    launch = Launch(topic=topic.template, sha256="a" * 64, key=round_id)
     return task(name, status, proplet=who, launch=launch, **more)
 
 

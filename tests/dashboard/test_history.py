@@ -2,7 +2,9 @@
 
 from roost.protocol.phone.messages import BridgeCard, BridgeStatus
 from roost.protocol.phone.topics import CARD
+from roost.protocol.round.privacy import Spent
 from roost.protocol.round.topics import MODEL_INDEX
+from roost.protocol.task.budgets import Budget
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import PrivateSum, TaskOutput
 from roost.protocol.task.state import Durations
@@ -122,7 +124,7 @@ def test_what_leaves_a_device_follows_what_it_has_sent(desk: Desk) -> None:
     desk.tell(launched("r1", "p", "succeeded", **MASKED))
     assert "private sum of at least 5 devices" in said()
     assert "What was learned" not in said()
-    desk.tell(launched("r0", "p", "succeeded", **PLAIN))
+    desk.tell(*(launched(name, "p", "succeeded", **PLAIN) for name in ("r0", "r0.last")))
     desk.tell(task("t", "succeeded", proplet="p", stdout_tail="7"))
     for words in ("(in 1 round, lately 10 KB each)", "What 1 other task put out", "all else"):
         assert words in said()
@@ -144,6 +146,15 @@ def test_what_an_owner_insists_on_and_what_a_phone_lacks(desk: Desk) -> None:
         assert ("anybody in its network" in found["readers"]) == is_open
 
 
+def test_what_leaves_under_a_budget(desk: Desk) -> None:
+    """No progress; and what is spent is never rounded down."""
+    budget = Budget(epsilon=3.0, delta=1e-5, spent=1.201)
+    desk.tell(presence("p", mounts=("wards",), guarded=("wards",), budgets={"wards": budget}))
+    said = str(desk.get("proplets/p/history")["leaves"])
+    assert "Of “wards” only numbers with noise, which blurs each row: epsilon 1.21 of 3" in said
+    assert "Progress while" not in said
+
+
 def test_what_leaves_the_participants_of_an_experiment(desk: Desk) -> None:
     """As its order says."""
     desk.tell(experiment("e", done=1, order={}), launched("e:0001", "p", "succeeded", **PLAIN))
@@ -155,3 +166,20 @@ def test_what_leaves_the_participants_of_an_experiment(desk: Desk) -> None:
     found = desk.get("experiments/e")["leaves"]
     assert found["leaves"][0] == "Masked numbers for a private sum of at least 3 devices"
     assert "nobody can read more than the total" in found["readers"]
+
+
+def test_epsilon_is_passed_on(desk: Desk) -> None:
+    """By experiment, round, curve and version; and what leaves says what it means."""
+    spent = Spent(epsilon=2.401, delta=1e-5, gaussian=())
+    order = {"hyperparams": {"dp_sgd": {"epsilon": 3}}}
+    desk.tell(experiment("e", done=1, order=order, privacy=spent))
+    desk.tell(ended("e:0001", model_topic=model(2), privacy=spent))
+    desk.tell(listing(version(0), version(2, "e:0001", parent=0, privacy=spent)))
+    for path in ("experiments/e", "rounds/e:0001", "models/m/versions/2/about"):
+        assert desk.get(path)["epsilon"] == 2.401
+    assert desk.get("experiments/e/curve")["epsilon"] == [2.401]
+    assert desk.get("models/m/versions/0/about")["promise"] is None
+    found = desk.get("experiments/e")["leaves"]
+    assert "all of it with noise" in found["leaves"][0]
+    assert found["caution"].startswith(desk.get("models/m/versions/2/about")["promise"])
+    assert found["caution"].startswith("Epsilon 2.41 means")

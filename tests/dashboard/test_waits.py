@@ -7,10 +7,13 @@ from roost.chassis.received import Received
 from roost.client.read_model import Change, Kind, Site
 from roost.dashboard.core.now import SHOWN, look
 from roost.dashboard.core.progress import SHOWN as BARS
+from roost.proplet.core.ledger import demand_room
+from roost.proplet.errors import DataRefused
 from roost.protocol.phone.messages import PhoneLine, PhonesState, Wakefulness
 from roost.protocol.phone.topics import PHONES
 from roost.protocol.round.messages import MeasureOn
 from roost.protocol.task import versions
+from roost.protocol.task.budgets import Budget, Cost, Gaussian
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 from roost.protocol.task.proplet_state import PropletState
@@ -139,6 +142,15 @@ def test_refused_data_is_told_in_the_words_of_its_device(desk: Desk) -> None:
     (hand,) = desk.get("now")["needs_a_hand"]
     assert (hand["what"], hand["cure"]) == ("p refuses its data to this task", "ask its owner")
     assert desk.get("tasks/r:p")["waits"]["reason"] == "data_refused"
+
+
+def test_a_budget_that_is_used_up(desk: Desk) -> None:
+    """Told by the words in which a proplet refuses."""
+    cost = Cost(gaussian=(Gaussian(noise=0.5, rate=1.0, steps=1),))
+    with pytest.raises(DataRefused) as refusal:
+        demand_room("wards", Budget(epsilon=1.0, delta=1e-5), cost)
+    desk.tell(task("t", "failed", reason="data_refused", message=str(refusal.value)))
+    assert desk.get("tasks/t")["waits"]["text"] == "has too little of its privacy budget left"
 
 
 def test_readers_hear_when_a_reason_comes_or_goes() -> None:

@@ -10,6 +10,9 @@ from typing import Final, NamedTuple, Self, TypeAlias
 
 from roost.client.waits import Wait
 from roost.protocol.round.messages import CurvePoint, MeasureOn, RoundComplete
+from roost.protocol.round.privacy import Spent
+from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
+from roost.protocol.task.state import TaskState
 
 Name: TypeAlias = tuple[tuple[int, str], ...]
 Place: TypeAlias = tuple[float, Name, str]
@@ -31,6 +34,7 @@ class Result(NamedTuple):
         traffic: Bytes that travelled.
         evaluation: How good the model that it made is, if a round did nothing but measure it.
         test: The same on a test set.
+        epsilon: What was spent up to it under differential privacy; None: nothing is promised.
     """
 
     base: str | None
@@ -43,6 +47,7 @@ class Result(NamedTuple):
     traffic: int
     evaluation: Mapping[str, float]
     test: Mapping[str, float]
+    epsilon: float | None
 
     @classmethod
     def of(cls, told: RoundComplete | CurvePoint) -> Self:
@@ -55,7 +60,7 @@ class Result(NamedTuple):
         )
         return cls(
             told.base_model, told.model_topic, measured, trained, told.updates, told.samples,
-            told.duration_s, told.traffic, evaluation, test,
+            told.duration_s, told.traffic, evaluation, test, epsilon_of(told.privacy),
         )  # fmt: skip
 
 
@@ -70,6 +75,7 @@ class Line:
         proplet: Of a task: where it runs.
         group: Of a task on one of several devices: the task for all of them.
         is_of_round: Of a task: whether a round launched it.
+        measures: Of a task: whether that round only measures.
         began_at: When it was first heard of; None: it was there before.
         since: When its status last changed; None: before the dashboard looked.
         result: Of a round that has ended: what curves are drawn of.
@@ -84,12 +90,29 @@ class Line:
     proplet: str | None = None
     group: str | None = None
     is_of_round: bool = False
+    measures: bool = False
     began_at: float | None = None
     since: float | None = None
     result: Result | None = None
     waits: Wait | None = None
     cpu_s: float | None = None
     summed: bool | None = None
+
+    @classmethod
+    def of_task(cls, id_: str, task: TaskState) -> Self:
+        """Take what a task's state says; when that came, others know."""
+        launched_by = None if task.launch is None else task.launch.topic
+        summed = [each.sum is not None for each in task.outputs or ()]
+        return cls(
+            id_,
+            task.state,
+            proplet=task.proplet,
+            group=task.group,
+            is_of_round=launched_by in (ROUND_START.template, ROUND_EVALUATE.template),
+            measures=launched_by == ROUND_EVALUATE.template,
+            cpu_s=(task.usage.cpu_s or 0.0) if task.state.final and task.usage else None,
+            summed=all(summed) if summed else (False if task.stdout_tail else None),
+        )
 
     @cached_property
     def place(self) -> Place:
@@ -144,6 +167,11 @@ class Lines(Mapping[str, Line]):
         """Yield the lines from the last one on, or from the one before a place."""
         end = len(self._places) if after is None else bisect_left(self._places, after)
         return (self._by_id[self._places[n][2]] for n in range(end - 1, -1, -1))
+
+
+def epsilon_of(spent: Spent | None) -> float | None:
+    """Return the epsilon that is spent; None: nothing is promised."""
+    return None if spent is None else spent.epsilon
 
 
 def place(ended_at: float, id_: str) -> Place:

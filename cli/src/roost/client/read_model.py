@@ -70,7 +70,6 @@ class Kind(StrEnum):
     SCHEDULE = "schedule"
 
 
-_OF_ROUNDS: Final = (learning.ROUND_START.template, learning.ROUND_EVALUATE.template)
 SOURCES: Final = (
     (tasks.PRESENCE, Kind.PROPLET),
     (tasks.TELEMETRY, Kind.PROPLET),
@@ -117,18 +116,10 @@ class Kept:
 
 
 class _Sketch(NamedTuple):
-    """What a thing's messages say that goes into its line; `last` is the topic of its last word."""
+    """A thing's line as far as its messages say it, and the topic of its last word if it ended."""
 
-    status: str
+    line: Line
     last: str | None = None
-    proplet: str | None = None
-    group: str | None = None
-    is_of_round: bool = False
-    result: Result | None = None
-    since: float | None = None
-    waits: Wait | None = None
-    cpu_s: float | None = None
-    summed: bool | None = None
 
 
 class Site:
@@ -420,48 +411,42 @@ class Site:
             return None
         before = self._lines[kind].get(id_)
         happened = news.at if news is not None and news.is_live else None
-        return Line(
-            id_,
-            sketch.status,
-            ended_at=self._end_by(sketch.last, KEPT_S if kind is Kind.TASK else self._kept_s),
-            proplet=sketch.proplet,
-            group=sketch.group,
-            is_of_round=sketch.is_of_round,
+        line, last = sketch
+        return replace(
+            line,
+            ended_at=self._end_by(last, KEPT_S if kind is Kind.TASK else self._kept_s),
             began_at=happened if before is None else before.began_at,
-            since=sketch.since
-            or (before.since if before and before.status == sketch.status else happened),
-            result=sketch.result,
-            waits=sketch.waits,
-            cpu_s=sketch.cpu_s,
-            summed=sketch.summed,
+            since=line.since
+            or (before.since if before and before.status == line.status else happened),
         )
 
     def _sketch(self, kind: Kind, id_: str) -> _Sketch | None:
         """Read what matters for lists."""
         if kind is Kind.PROPLET and (presence := self.presence(id_)):
-            return self._sketch_device(presence)
+            return _Sketch(self._line_of_device(id_, presence))
         if kind is Kind.TASK and (task := self.read(tasks.STATE, TaskState, id_)):
-            return _sketch_task(id_, task)
+            last = topic_of(tasks.STATE, id_) if task.state.final else None
+            return _Sketch(Line.of_task(id_, task), last)
         if kind is Kind.SCHEDULE and (
             planned := self.read(tasks.SCHEDULE_STATE, ScheduleState, id_)
         ):
-            return _Sketch("paused" if planned.paused else "planned")
+            return _Sketch(Line(id_, "paused" if planned.paused else "planned"))
         if kind is Kind.EXPERIMENT and (
             found := self.read(learning.EXPERIMENT_STATE, ExperimentState, id_)
         ):
             last = topic_of(learning.EXPERIMENT_STATE, id_) if found.state.final else None
-            return _Sketch(found.state, last)
+            return _Sketch(Line(id_, found.state), last)
         if kind is Kind.ROUND:
             return self._sketch_round(id_)
         return None
 
-    def _sketch_device(self, presence: Presence) -> _Sketch:
+    def _line_of_device(self, id_: str, presence: Presence) -> Line:
         """Since when a device is as it is, its manager may know."""
-        id_ = presence.proplet_id
         state = self.read(tasks.PROPLET_STATE, PropletState, id_)
         since = state.since if state is not None and state.status == presence.status else None
         feels = self.read(tasks.TELEMETRY, Telemetry, id_)
-        return _Sketch(
+        return Line(
+            id_,
             presence.status,
             since=unix_seconds(since) if since else None,
             waits=waits.of_device(presence, feels, state, self._phones.get(id_)),
@@ -470,13 +455,12 @@ class Site:
     def _sketch_round(self, id_: str) -> _Sketch | None:
         if outcome := self.read(learning.ROUND_COMPLETE, RoundComplete, id_):
             last = topic_of(learning.ROUND_COMPLETE, id_)
-            return _Sketch(outcome.outcome, last, result=Result.of(outcome))
+            return _Sketch(Line(id_, outcome.outcome, result=Result.of(outcome)), last)
         state = self.read(learning.ROUND_STATE, RoundState, id_)
         if state is None:
             return None
-        return _Sketch(
-            state.state, topic_of(learning.ROUND_STATE, id_) if state.state.final else None
-        )
+        last_state = topic_of(learning.ROUND_STATE, id_) if state.state.final else None
+        return _Sketch(Line(id_, state.state), last_state)
 
     def _end_by(self, last: str | None, kept_s: float) -> float:
         """Return when a thing ended: its last word leaves the broker a known time after that."""
@@ -484,19 +468,6 @@ class Site:
             return inf
         kept = self._kept[last]
         return kept.at if kept.until is None else min(kept.at, kept.until - kept_s)
-
-
-def _sketch_task(id_: str, task: TaskState) -> _Sketch:
-    summed = [each.sum is not None for each in task.outputs or ()]
-    return _Sketch(
-        task.state,
-        topic_of(tasks.STATE, id_) if task.state.final else None,
-        task.proplet,
-        task.group,
-        is_of_round=task.launch is not None and task.launch.topic in _OF_ROUNDS,
-        cpu_s=(task.usage.cpu_s or 0.0) if task.state.final and task.usage else None,
-        summed=all(summed) if summed else (False if task.stdout_tail else None),
-    )
 
 
 def _is_unfinished(line: Line) -> bool:

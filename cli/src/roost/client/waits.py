@@ -32,6 +32,7 @@ class Cause(StrEnum):
     TOO_NEW = "too_new"
     BUSY = "busy"
     DATA_REFUSED = "data_refused"
+    BUDGET = "budget"
     NO_DATA = "no_data"
     FAILED = "failed"
 
@@ -74,6 +75,8 @@ _ASLEEP: Final = Wait(
 )
 _FULL: Final = ("disk is full", "No space left", "quota exceeded", "; 0 MB are free", "no inodes")
 """How SQLite, the system and a proplet say that there is no room."""
+_OVER_BUDGET: Final = " is spent, and this task would make it "
+"""A proplet refuses that by the same name as all else that its owner forbids."""
 _HOLDS_UP: Final = frozenset(
     {Cause.OFFLINE, Cause.ASLEEP, Cause.HEAT, Cause.BATTERY, Cause.LOW_POWER} | {Cause.DISK_FULL}
 )
@@ -127,6 +130,8 @@ def of_task(task: TaskState, device: Wait | None, others: int) -> Wait | None:
     """
     if task.state is TaskStatus.FAILED:
         reason, text = _FAILURES.get(task.reason, (Cause.FAILED, "failed"))
+        if reason is Cause.DATA_REFUSED and _OVER_BUDGET in (task.message or ""):
+            reason, text = Cause.BUDGET, "has too little of its privacy budget left"
         return Wait(reason, text, task.message or task.reason or "", _moment(task.since))
     if task.state.final:
         return None

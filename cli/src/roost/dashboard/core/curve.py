@@ -8,7 +8,7 @@ from typing import Final, TypeVar
 from pydantic import Field
 from roost.client.read_model import Kind, Site
 from roost.dashboard.core import results
-from roost.dashboard.core.items import Item, Verdict
+from roost.dashboard.core.items import Epsilon, Item, Verdict
 from roost.dashboard.core.steps import Step, model_of, of_experiment, of_model
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
@@ -36,6 +36,7 @@ class Curve(Item):
     training_loss: tuple[float | None, ...]
     models: tuple[str | None, ...] = Field(description="topics")
     traffic: tuple[int | None, ...] = Field(description="bytes that travelled in the round")
+    epsilon: tuple[Epsilon, ...]
     breaks: tuple[int, ...] = Field(
         description="no column: the places of rows, from 0, whose version does not descend from "
         "that of the row before; no line joins the two"
@@ -115,6 +116,7 @@ def _drawn(steps: Sequence[Step], points: int, verdict: Verdict) -> Curve:
         training_loss=tuple(each.trained.get("loss") for each in shown),
         models=tuple(each.topic for each in shown),
         traffic=tuple(None if each.result is None else each.result.traffic for each in shown),
+        epsilon=tuple(each.epsilon for each in shown),
         breaks=tuple(sorted({bisect_left(places, place) for place in _breaks(steps)} - {0})),
         verdict=verdict,
     )

@@ -19,6 +19,13 @@ Moment = Annotated[
         "too early with the embedded broker"
     ),
 ]
+Epsilon = Annotated[
+    float | None,
+    Field(
+        description="spent so far under differential privacy, with all ancestors: round it up, "
+        "never down. null: nothing is promised"
+    ),
+]
 
 
 class Item(BaseModel):
@@ -182,6 +189,7 @@ class RoundItem(Item):
     worse_than: int | None = None
     samples: int = 0
     traffic: int = Field(default=0, description="bytes that travelled")
+    epsilon: Epsilon = None
     metrics: Mapping[str, float] = {}
     base_evaluation: Mapping[str, int | float] = {}
     measure_on: MeasureOn | None = Field(
@@ -245,6 +253,7 @@ class ExperimentItem(Item):
     cpu_s: float | None = Field(
         default=None, description="processor seconds of the devices that tell them"
     )
+    epsilon: Epsilon
     settings: Mapping[str, str] = Field(description="what its order set, in words, by label")
     differs: Mapping[str, str] = Field(
         description="the settings in which it is not as more than half of the experiments are"

@@ -11,6 +11,7 @@ from roost.dashboard.core.items import Leaves
 from roost.protocol.phone.messages import BridgeCard
 from roost.protocol.phone.topics import CARD
 from roost.protocol.round.messages import ExperimentState, UpdateType
+from roost.protocol.round.privacy import meaning, shown
 from roost.protocol.task.presence import Presence
 from roost.wire.ids import derive
 from roost.wire.names import some
@@ -35,6 +36,9 @@ _SUMMED: Final = (
 _ALSO: Final = "Whoever runs this Roost can read all else that leaves."
 _NO_HTTPS: Final = "Its page has no HTTPS, so anybody in its network can read it, too."
 _GIVES_AWAY: Final = "What was learned can give away something about the data it was learned from."
+_ROWS_ALONE: Final = (
+    "That holds for one row, not for a person with many, and not for what was told of a table."
+)
 _MODEL_TELLS: Final = "The model can still give away something about the data of all devices."
 
 
@@ -43,15 +47,22 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     order: Mapping[str, Any] | None = state.order
     if order is None:
         return None
-    data = (order.get("hyperparams") or {}).get("dataset", "train")
-    stays = (f"Each row of its data “{data}”",)
-    if order.get("update_type") != UpdateType.SUM:
+    hyperparams = order.get("hyperparams") or {}
+    stays = (f"Each row of its data “{hyperparams.get('dataset', 'train')}”",)
+    is_noised = "dp_sgd" in hyperparams
+    if order.get("update_type") == UpdateType.SUM:
+        leaves = [_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TABLE, _TOOK_PART]
+        readers, caution = f"{_SUMMED} {_ALSO}", _MODEL_TELLS
+    else:
         last = site.parts(Kind.TASK, derive(state.experiment_id, f"{state.rounds_completed:04d}"))
         most = _most_bytes(site, sorted(last))
-        leaves = (_learned(f" ({size(most)} a round)" if most else ""), _TABLE, _PROGRESS)
-        return Leaves(stays=stays, leaves=leaves, readers=_PLAIN, caution=_GIVES_AWAY)
-    leaves = (_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TABLE, _TOOK_PART)
-    return Leaves(stays=stays, leaves=leaves, readers=f"{_SUMMED} {_ALSO}", caution=_MODEL_TELLS)
+        leaves = [_learned(f" ({size(most)} a round)" if most else ""), _TABLE, _PROGRESS]
+        readers, caution = _PLAIN, _GIVES_AWAY
+    if is_noised:
+        leaves[0] += "; all of it with noise, which blurs each row"
+    if is_noised and state.privacy is not None:
+        caution = f"{meaning(state.privacy.epsilon)} {_ROWS_ALONE}"
+    return Leaves(stays=stays, leaves=tuple(leaves), readers=readers, caution=caution)
 
 
 def of_device(site: Site, presence: Presence) -> Leaves:
@@ -63,9 +74,12 @@ def of_device(site: Site, presence: Presence) -> Leaves:
     summed = [each for each in sent if each.summed]
     others = len(sent) - len(plain) - len(summed)
     only_sums = bool(presence.mounts) and set(presence.mounts) <= set(presence.sums_of)
+    only_noised = bool(presence.mounts) and set(presence.mounts) <= set(presence.budgets)
     is_plain, is_summed = bool(plain) or not (summed or only_sums), bool(summed) or only_sums
     leaves = [
-        *([_learned(_so_far(site, plain)), _PROGRESS] if is_plain else []),
+        *([_learned(_so_far(site, [e for e in plain if not e.measures]))] if is_plain else []),
+        *([_PROGRESS] if is_plain and not only_noised else []),
+        *_budgets(presence),
         *([_masked(_least(site, presence, summed)), _TOOK_PART] if is_summed else []),
         *([f"What {counted(others, 'other task')} put out or printed"] if others else []),
         *([] if only_sums else [_TABLE]),
@@ -112,6 +126,12 @@ def _least(site: Site, presence: Presence, summed: Sequence[Line]) -> int:
     outputs = (site.task(summed[0].id).outputs or ()) if summed else ()
     asked = [each.sum.at_least for each in outputs if each.sum is not None]
     return min(asked or presence.sums_of.values())
+
+
+def _budgets(presence: Presence) -> Iterator[str]:
+    for name, budget in islice(presence.budgets.items(), _NAMED):
+        spent = f"epsilon {shown(budget.spent)} of {budget.epsilon:g} is spent"
+        yield f"Of “{name}” only numbers with noise, which blurs each row: {spent}"
 
 
 def _stays(presence: Presence) -> Iterator[str]:

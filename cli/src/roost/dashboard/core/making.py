@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from math import inf
 from typing import Any, Final
 
-from roost.client.lines import Line
+from roost.client.lines import Line, epsilon_of
 from roost.client.read_model import Kind, Site
 from roost.client.waits import Cause
 from roost.dashboard.core import leaving, results
@@ -69,7 +69,12 @@ def _round(site: Site, line: Line) -> Fields:
     started_at = line.began_at
     if started_at is None and found.outcome is not None:
         started_at = line.ended_at - found.outcome.duration_s
-    return {**found.fields, "experiment_id": experiment_of(line.id), "started_at": started_at}
+    return {
+        **found.fields,
+        "experiment_id": experiment_of(line.id),
+        "started_at": started_at,
+        "epsilon": epsilon_of(found.fields.get("privacy")),
+    }
 
 
 def is_part(site: Site, task_id: str) -> bool:
@@ -95,6 +100,7 @@ def _experiment(site: Site, line: Line) -> Fields:
     return {
         **vars(state),
         **results.figures(site, state),
+        "epsilon": epsilon_of(state.privacy),
         "settings": settings(site, line.id),
         "differs": differs(site, line.id),
         "leaves": leaving.of_experiment(site, state),

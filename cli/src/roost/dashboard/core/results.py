@@ -33,7 +33,7 @@ _UNMEASURED: Final = (
 def figures(site: Site, state: ExperimentState) -> dict[str, Any]:
     """Return what readers get of an experiment beside its state."""
     steps = of_experiment(site, state.experiment_id)
-    newest = next((_judged(each) for each in reversed(steps) if _judged(each)), {})
+    newest = next((each for each in map(_judged, reversed(steps)) if measure_of([each])), {})
     best, left_s = best_of(steps), _time_left_s(site, state)
     until = (state.order or {}).get("until")
     goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}

@@ -5,7 +5,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from roost.client.evaluations import evaluations
-from roost.client.lines import Result
+from roost.client.lines import Result, epsilon_of
 from roost.client.read_model import Kind, Site
 from roost.protocol.round.messages import ModelIndex
 from roost.wire.ids import DERIVED_SEPARATOR
@@ -25,6 +25,7 @@ class Step(NamedTuple):
         evaluation: How good it is on samples that nobody trains on.
         test: How good it is on a test set.
         trained: What its participants saw while they trained.
+        epsilon: What was spent for it under differential privacy.
         result: What came of the round; None: only the index knows the version.
     """
 
@@ -36,6 +37,7 @@ class Step(NamedTuple):
     evaluation: Numbers
     test: Numbers
     trained: Numbers
+    epsilon: float | None
     result: Result | None
 
 
@@ -80,7 +82,7 @@ def of_model(site: Site, name: str) -> list[Step]:
     found = {
         each.version: Step(
             each.version, each.topic, each.version, each.parent, None, each.evaluation, each.test,
-            each.metrics, None,
+            each.metrics, epsilon_of(each.privacy), None,
         )
         for line in index.models.values()
         for each in line.versions
@@ -109,5 +111,5 @@ def _step(
     topic = result.made or ""
     return Step(
         number, topic, version_of(topic) or 0, version_of(result.base), round_id,
-        measured.get(topic, {}), result.test, result.trained, result,
+        measured.get(topic, {}), result.test, result.trained, result.epsilon, result,
     )  # fmt: skip

@@ -6,15 +6,16 @@ from typing import Final, NamedTuple
 
 from pydantic import Field
 from roost.client.lateness import ACCEPTED
-from roost.client.lines import Result, natural
+from roost.client.lines import Result, epsilon_of, natural
 from roost.client.read_model import Kind, Site
 from roost.client.trend import measure_of, said, samples_of
 from roost.client.words import counted
-from roost.dashboard.core.items import Item
+from roost.dashboard.core.items import Epsilon, Item
 from roost.dashboard.core.making import experiment_of
 from roost.dashboard.core.steps import model_of, version_of
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
+from roost.protocol.round.privacy import meaning
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.wire.ids import DERIVED_SEPARATOR, derive
 
@@ -39,6 +40,8 @@ class About(Item):
     loss: float | None
     is_best: bool
     quality: str = Field(description="how good it is, in words")
+    epsilon: Epsilon
+    promise: str | None = Field(description="what that epsilon means, in words")
     made: str = Field(description="what made it, in words")
     round_id: str | None = Field(description="null: no round made it, or that is forgotten")
     experiment_id: str | None
@@ -79,6 +82,8 @@ def about(site: Site, name: str, number: int) -> About | None:
         loss=numbers.get("loss"),
         is_best=line.best is found,
         quality=_quality(found),
+        epsilon=epsilon_of(found.privacy),
+        promise=found.privacy and meaning(found.privacy.epsilon),
         made=_made(origins[number]),
         round_id=outcome and outcome.round_id,
         experiment_id=origins[number].experiment,
