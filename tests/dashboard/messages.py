@@ -109,8 +109,8 @@ def listing(*versions: ModelVersion) -> Received:
 
 
 def index(*numbers: int) -> Received:
-    """An index with the versions of these numbers, of which it says nothing else."""
-    return listing(*map(version, numbers))
+    """An index with the versions of these numbers, which the experiment `e` made."""
+    return listing(*(version(number, f"e:{number:04d}") for number in numbers))
 
 
 def learned(

@@ -8,12 +8,16 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from roost.client.read_model import Site
 from roost.client.trend import trend
 from roost.client.words import about, size
+from roost.dashboard.core.steps import of_experiment
 from roost.protocol.task.report import Usage
 
+from tests.versions import version
+
 from .conftest import Desk
-from .messages import ended, experiment, index, launched, learned, model, running
+from .messages import ended, experiment, index, launched, learned, listing, model, running
 
 #: Of 142 held-out digits, how many a real experiment got right after each of its first 39 rounds.
 RIGHT = (
@@ -171,6 +175,22 @@ def test_what_it_took_is_added_up(desk: Desk) -> None:
         (found,) = desk.get("experiments")["items"]
         assert (found["duration_s"], found["traffic"], found["cpu_s"]) == (4.5, 120_000, 1.5)
         desk.tell(launched(round_id, who, None))
+
+
+def test_figures_are_made_anew_only_for_the_experiment_that_changed() -> None:
+    """Regression: each round of one made the page go through all rounds of all."""
+    site = Site()
+    for each in (*learned("e", DIGITS, "completed"), index(39, 40)):
+        site.apply(each, 1.0)
+    steps = of_experiment(site, "e")
+    kept = site.index.models["m"].versions
+    for each in (experiment("f"), ended("f:0001"), listing(*kept, version(41, "f:0001"))):
+        site.apply(each, 2.0)
+    assert of_experiment(site, "e") is steps
+    site.apply(listing(version(40, "e:0040", evaluation={"accuracy": 0.99})), 3.0)
+    assert of_experiment(site, "e")[-1].evaluation == {"accuracy": 0.99}
+    site.apply(ended("e:0040", base_model=model(39), model_topic=model(40)), 4.0)
+    assert of_experiment(site, "e")[-1].round_id == "e:0040"
 
 
 def test_the_list_says_what_was_set_differently(desk: Desk) -> None:

@@ -21,10 +21,11 @@ from roost.protocol.task.state import Durations
 from roost.protocol.task.topics import PROPLET_STATE
 
 from .conftest import Desk
-from .messages import launched, presence, running, task, telemetry, told
+from .messages import ended, experiment, launched, presence, running, task, telemetry, told
 
 THEN, THEN_S = "1970-01-01T00:01:40+00:00", 100.0
 LEFT = "epoch 1,000 of 4,000, about 30 seconds left"
+ON_BATTERY = telemetry("p", readiness="standby", on_power=False)
 FULL = "cannot write to /var (database or disk is full; 0 MB are free): make room there"
 
 
@@ -55,6 +56,7 @@ def of_round(who: str, status: str, **more: object) -> Received:
     ("messages", "text", "since"),
     [
         ([presence("p"), phone("not_charging")], "waits for its charger", None),
+        ([presence("p"), ON_BATTERY], "waits for its charger", None),
         ([presence("p"), phone("heat")], "is too warm, and rests", None),
         ([presence("p"), phone("low_battery")], "has a low battery, and rests", None),
         ([presence("p"), phone("low_power")], "is in Low Power Mode, and rests", None),
@@ -142,6 +144,24 @@ def test_refused_data_is_told_in_the_words_of_its_device(desk: Desk) -> None:
     (hand,) = desk.get("now")["needs_a_hand"]
     assert (hand["what"], hand["cure"]) == ("p refuses its data to this task", "ask its owner")
     assert desk.get("tasks/r:p")["waits"]["reason"] == "data_refused"
+
+
+def test_a_failure_is_told_by_what_its_devices_say(desk: Desk) -> None:
+    """Regression: it was "quorum_unreachable", with "exit_code", "verdicts" and "k_of_n"."""
+    order = {"hyperparams": {"dataset": "nope"}}
+    desk.tell(experiment("e", "failed", message="round e:0001: failed, quorum_unreachable"))
+    desk.tell(ended("e:0001", "failed", order=order), presence("z", "asleep"), presence("y"))
+    for name in "abcd":
+        desk.tell(presence(name, mounts=("train",)))
+        desk.tell(launched("e:0001", name, "failed", stderr_tail="no data at /data/nope"))
+    desk.tell(launched("e:0001", "x", "failed", stderr_tail="epoch 1\nit diverged.\n"))
+    desk.tell(launched("e:0001", "y", "cancelled"), launched("e:0001", "z", "cancelled"))
+    why = "a, b, c and 1 more: has no data “nope”; it has train. x: it diverged. z: is asleep."
+    found = desk.get("experiments/e")
+    assert (found["far"], found["verdict"]["detail"]) == ("failed after 0 of 10 rounds", why)
+    assert [each["why"] for each in desk.get("now")["needs_a_hand"]] == [why]
+    desk.tell(launched("e:0001", "x", "failed", reason="data_refused"))
+    assert "x: refuses its data" in desk.get("experiments/e")["verdict"]["detail"]
 
 
 def test_a_budget_that_is_used_up(desk: Desk) -> None:

@@ -8,7 +8,7 @@ messages when somebody asks.
 """
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cache, lru_cache
@@ -41,7 +41,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.wire.ids import derive
+from roost.wire.ids import DERIVED_SEPARATOR, derive
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
 from roost.wire.refusal import Refused
@@ -51,12 +51,15 @@ KEPT_S: Final = 7 * 86_400.0
 """So long after its end the broker keeps a task's state, and unless told otherwise a round's."""
 ROUNDS_KEPT: Final = 200
 """As many as a coordinator remembers, unless it is told otherwise."""
+ALL: Final = ""
+"""No id, but all experiments."""
 _HELD_UP: Final = 100
 """Of so many tasks of a device it is told that they change with what keeps it from work."""
 _ONLINE: Final = PresenceStatus.ONLINE
 _MARK: Final = BYTE_ORDER_MARK.encode()
 
 AnyMessage = TypeVar("AnyMessage", bound=Message)
+Made = TypeVar("Made")
 
 
 class Kind(StrEnum):
@@ -127,7 +130,6 @@ class Site:
 
     Attributes:
         time: When it was told anything last, in Unix seconds.
-        changes: How often things of each kind have changed: what was made of them holds till then.
     """
 
     def __init__(self, kept_s: float = KEPT_S, *, keeps_read: bool = False) -> None:
@@ -138,13 +140,13 @@ class Site:
             keeps_read: Whether to keep each message as it was read, too: for who shows all of them.
         """
         self.time = 0.0
-        self.changes = dict.fromkeys(Kind, 0)
         self._kept_s = kept_s
         self._kept: dict[str, Kept] = {}
         self._lines = {kind: Lines() for kind in Kind}
         self._belonging = {kind: Belonging() for kind in (Kind.TASK, Kind.ROUND)}
         self._histories: dict[str, DeviceHistory] = {}
         self._curves: dict[str, dict[int, Result]] = {}
+        self._derived: dict[str, dict[str, Any]] = {}
         self._phones: dict[str, PhoneLine] = {}
         self._index = ModelIndex()
         self._lateness: Lateness | None = None
@@ -244,6 +246,26 @@ class Site:
     def history(self, proplet: str) -> DeviceHistory:
         """Return what happened to a device that is listed."""
         return self._histories[proplet]
+
+    def derived(self, experiment_id: str, name: str, make: Callable[[], Made]) -> Made:
+        """Return what is made of an experiment, made once until its rounds or versions change.
+
+        Args:
+            experiment_id: Which one; `ALL`: it is made of the states of all.
+            name: What it is.
+            make: Makes it.
+        """
+        if experiment_id != ALL and experiment_id not in self._lines[Kind.EXPERIMENT]:
+            return make()
+        known = self._derived.setdefault(experiment_id, {})
+        if name not in known:
+            known[name] = make()
+        found: Made = known[name]
+        return found
+
+    def _outdate(self, id_: str) -> None:
+        """Forget what was made of the experiment with which this id begins."""
+        self._derived.pop(id_.partition(DERIVED_SEPARATOR)[0], None)
 
     def read(self, topic: Topic, message: type[AnyMessage], id_: str = "") -> AnyMessage | None:
         """Return what is kept on a topic; None: nothing."""
@@ -354,7 +376,10 @@ class Site:
             return
         if (belonging := self._belonging.get(kind)) is not None:
             belonging.replace(before, line)
-        self.changes[kind] += 1
+        if kind is Kind.EXPERIMENT:
+            self._derived.pop(ALL, None)
+        if kind is Kind.EXPERIMENT or any(each and each.result for each in (before, line)):
+            self._outdate(id_)
         yield Change(kind, id_)
         if kind is Kind.PROPLET:
             yield from self._follow_device(id_, before, line)
@@ -387,6 +412,7 @@ class Site:
         else:
             points = ExperimentCurve.model_validate_json(kept.payload).points
             self._curves[topic] = {each.round: Result.of(each) for each in points}
+        self._outdate(experiment_id)
         if experiment_id in self._lines[Kind.EXPERIMENT]:
             yield Change(Kind.EXPERIMENT, experiment_id)
 
@@ -398,6 +424,13 @@ class Site:
         for name in sorted({*before, *now}):
             if before.get(name) == now.get(name):
                 continue
+            was, is_ = (
+                {each.version: each for each in lines[name].versions} if name in lines else {}
+                for lines in (before, now)
+            )
+            for number, each in (*was.items(), *is_.items()):
+                if was.get(number) != is_.get(number):
+                    self._outdate(each.publish_id)
             if name in now:
                 self._lines[Kind.MODEL].put(Line(name, str(now[name].latest)))
             else:

@@ -70,6 +70,9 @@ _RESTS: Final[Mapping[str, Wait]] = {
         Cause.LOW_POWER, "is in Low Power Mode, and rests", "It goes on when that is turned off."
     ),
 }
+_LAPTOP: Final = replace(
+    _RESTS[Why.NOT_CHARGING], cure="Connect its charger, or start `roost work` with `--on-battery`."
+)
 _ASLEEP: Final = Wait(
     Cause.ASLEEP, "is asleep", "Open Roost on it, tap Start, and keep the screen on."
 )
@@ -115,9 +118,14 @@ def of_device(
             f"`roost proplet drain {presence.proplet_id} --undo` lets it take new tasks again.",
             _moment(known.drained_since),
         )
-    if phone is None or (phone.why == Why.NOT_CHARGING and telemetry and telemetry.running):
-        return None  # a phone ends without its charger what it has begun
-    return _RESTS.get(phone.why)
+    return _of_power(telemetry or Telemetry(), phone)
+
+
+def _of_power(feels: Telemetry, phone: PhoneLine | None) -> Wait | None:
+    """Without its charger a device ends what it has begun."""
+    if phone is None:
+        return _LAPTOP if feels.rests and feels.on_power is False and not feels.running else None
+    return None if phone.why == Why.NOT_CHARGING and feels.running else _RESTS.get(phone.why)
 
 
 def of_task(task: TaskState, device: Wait | None, others: int) -> Wait | None:

@@ -54,9 +54,8 @@ def curve(site: Site, experiment_id: str, points: int = POINTS) -> Curve:
     """
     steps = of_experiment(site, experiment_id)
     state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
-    if state is None:
-        return _drawn(steps, points, results.going(steps, "after round"))
-    return _drawn(steps, points, results.verdict_on(site, state, steps))
+    verdict = results.verdict_on(site, state) if state else results.going(steps, "after round")
+    return _drawn(steps, points, verdict)
 
 
 def curve_of_model(site: Site, name: str, points: int = POINTS) -> Curve:

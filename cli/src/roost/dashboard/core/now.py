@@ -11,7 +11,7 @@ from roost.client.read_model import Kind, Site, topic_of
 from roost.client.waits import Cause, Wait
 from roost.dashboard.core.items import ExperimentItem, Item, TaskItem, WholeRound, Working
 from roost.dashboard.core.making import is_part, item
-from roost.dashboard.core.progress import AtWork, at_work, workers
+from roost.dashboard.core.progress import AtWork, at_work, why_failed, workers
 from roost.protocol.round.messages import CoordinatorState, RoundStatus
 from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.protocol.task.presence import PresenceStatus
@@ -312,10 +312,10 @@ def _of_last_round(site: Site) -> Iterator[Trouble]:
     for line in islice(over, 1):
         found = site.round(line.id)
         if found.status is RoundStatus.FAILED:
-            told = found.fields
+            told = why_failed(site, line.id) or found.fields["message"]
             yield Trouble(
                 what=f"Round {line.id} failed",
-                why=told["message"] or told.get("reason") or "The coordinator gave no reason.",
+                why=told or found.fields.get("reason") or "The coordinator gave no reason.",
                 cure="Mend what the reason names, and start another round.",
                 kind=Kind.ROUND,
                 id=line.id,

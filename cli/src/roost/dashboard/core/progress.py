@@ -1,4 +1,4 @@
-"""How far each device is in a round that runs."""
+"""How far each device is in a round that runs, or why it gave nothing to one that failed."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -6,12 +6,17 @@ from typing import Final
 from pydantic import Field
 from roost.client.lines import natural
 from roost.client.read_model import Kind, Site
+from roost.client.waits import Cause
 from roost.client.words import about, counted
 from roost.dashboard.core.items import Item, Working
+from roost.protocol.round.messages import RoundComplete
+from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.names import some
 
 SHOWN: Final = 24
+_NAMED: Final = 3
 _COUNTS: Final = (("epoch", "epochs"), ("step", "steps"), ("step", "of"))
 """How programs say how far they are, and how far they will go."""
 _TELLS_PACE_S: Final = 2.0
@@ -72,6 +77,39 @@ def working(site: Site, proplet: str, task: TaskState, *, measures: bool) -> Wor
     else:
         text = _ENDS.get(task.state) or f"waits: {task.message or 'the manager gave no reason'}"
     return Working(proplet=proplet, done=done, text=waits.text if waits else text, waits=waits)
+
+
+def why_failed(site: Site, round_id: str) -> str | None:
+    """Say what kept the devices of a round from their work; None: their tasks do not tell."""
+    outcome = site.read(ROUND_COMPLETE, RoundComplete, round_id)
+    hyperparams = ((outcome and outcome.order) or {}).get("hyperparams")
+    data = hyperparams.get("dataset", "train") if isinstance(hyperparams, dict) else "train"
+    who: dict[str, list[str]] = {}
+    for task in map(site.task, sorted(site.parts(Kind.TASK, round_id), key=natural)):
+        if (why := _hindered(site, task, str(data))) is not None:
+            who.setdefault(why, []).append(task.proplet or "")
+    most = sorted(who.items(), key=lambda each: -len(each[1]))[:_NAMED]
+    return " ".join(f"{some(names, _NAMED)}: {why}." for why, names in most) or None
+
+
+def _hindered(site: Site, task: TaskState, data: str) -> str | None:
+    """Say why a task gave nothing: by its own end, or else by how its device is now."""
+    device = site.lines(Kind.PROPLET).get(task.proplet or "")
+    if task.state is not TaskStatus.FAILED:
+        is_late = task.state is not TaskStatus.SUCCEEDED
+        return device.waits.text if is_late and device and device.waits else None
+    presence, waits = site.presence(task.proplet or ""), site.holds_up(task)
+    assert waits is not None
+    if waits.reason is not Cause.FAILED:
+        return waits.text
+    if (
+        presence is not None
+        and f"/data/{data}" in (task.stderr_tail or "")
+        and data not in presence.mounts
+    ):
+        return f"has no data “{data}”; it has {some(presence.mounts, _NAMED) or 'none'}"
+    last = (task.stderr_tail or "").strip().rpartition("\n")[2]
+    return (last or waits.cure or waits.text).removesuffix(".")
 
 
 def _running(task: TaskState, doing: str) -> tuple[float | None, str]:

@@ -7,9 +7,11 @@ from roost.client.read_model import Site, topic_of
 from roost.client.trend import SURE, figure, gain, measure_of, said, samples_of, trend
 from roost.client.words import about, counted, percent
 from roost.dashboard.core.items import BestVersion, Verdict
+from roost.dashboard.core.progress import why_failed
 from roost.dashboard.core.steps import Numbers, Step, model_of, of_experiment
 from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine
 from roost.protocol.round.topics import EXPERIMENT_STATE
+from roost.wire.ids import derive
 
 _HEADLINES: Final = {
     "early": "Too early to say",
@@ -28,19 +30,34 @@ _UNMEASURED: Final = (
     "No device held samples out, so nobody knows how good it is on new data. Unless told "
     "otherwise, a device holds out a tenth of its rows if it has 200 or more."
 )
+_TOO_FEW: Final = (
+    "Nobody has measured it: under differential privacy that takes many rows on each device, or a "
+    "device with a test set."
+)
 
 
 def figures(site: Site, state: ExperimentState) -> dict[str, Any]:
     """Return what readers get of an experiment beside its state."""
-    steps = of_experiment(site, state.experiment_id)
-    newest = next((each for each in map(_judged, reversed(steps)) if measure_of([each])), {})
-    best, left_s = best_of(steps), _time_left_s(site, state)
-    until = (state.order or {}).get("until")
-    goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}
+    fields = site.derived(state.experiment_id, "figures", lambda: _of_rounds(site, state))
+    left_s, (ran, cpu_s) = _time_left_s(site, state), site.spent(state.experiment_id)
     return {
+        **fields,
         "time_left_s": left_s,
         "far": _far(state, left_s),
-        "verdict": verdict_on(site, state, steps),
+        "verdict": verdict_on(site, state),
+        "cpu_s": round(cpu_s * max(1.0, fields["updates"] / ran), 3) if cpu_s else None,
+    }
+
+
+def _of_rounds(site: Site, state: ExperimentState) -> dict[str, Any]:
+    """In sums, rounds that are forgotten count as the mean of those that are known."""
+    steps = of_experiment(site, state.experiment_id)
+    newest = next((each for each in map(_judged, reversed(steps)) if measure_of([each])), {})
+    best, until = best_of(steps), (state.order or {}).get("until")
+    goals = {k: v for k, v in until.items() if v is not None} if isinstance(until, dict) else {}
+    results = [each.result for each in steps if each.result is not None]
+    scale = max(1.0, state.rounds_completed / max(1, len(results)))
+    return {
         "accuracy": newest.get("accuracy"),
         "loss": newest.get("loss"),
         "goal": " or ".join(say(goals[k]) for k, say in _GOALS.items() if k in goals) or None,
@@ -48,21 +65,28 @@ def figures(site: Site, state: ExperimentState) -> dict[str, Any]:
         "best": _to_take(site, steps),
         "best_accuracy": best and _judged(best).get("accuracy"),
         "best_loss": best and _judged(best).get("loss"),
-        **_cost(site, state, steps),
+        "updates": sum(each.updates for each in results) * scale,
+        "duration_s": round(sum(each.duration_s for each in results) * scale, 3),
+        "traffic": round(sum(each.traffic for each in results) * scale),
     }
 
 
-def verdict_on(site: Site, state: ExperimentState, steps: Sequence[Step]) -> Verdict:
+def verdict_on(site: Site, state: ExperimentState) -> Verdict:
     """Return where an experiment is going, or after its end what came of it."""
+    found = site.derived(state.experiment_id, "verdict", lambda: _on_model(site, state))
+    if state.state is not ExperimentStatus.FAILED:
+        return found
+    failed = derive(state.experiment_id, f"{state.rounds_completed + 1:04d}")
+    why = why_failed(site, failed) or state.message or "Nobody said why"
+    good = f" {found.detail}" if state.rounds_completed else ""
+    headline = f"It failed in round {state.rounds_completed + 1:,}"
+    return Verdict(tone="failed", headline=headline, detail=f"{why.removesuffix('.')}.{good}")
+
+
+def _on_model(site: Site, state: ExperimentState) -> Verdict:
+    steps = of_experiment(site, state.experiment_id)
     if not state.state.final:
         return going(steps, "after round")
-    if state.state is ExperimentStatus.FAILED:
-        good = f" {_best_text(site, steps, 'round')}" if best_of(steps) else ""
-        return Verdict(
-            tone="failed",
-            headline=f"It failed in round {state.rounds_completed + 1:,}",
-            detail=f"{_sentence(state.message or 'the coordinator gave no reason')}{good}",
-        )
     if state.measuring and best_of(steps) is None:
         return Verdict(tone="early", headline="Not measured yet", detail="Devices measure it now.")
     return result(site, steps, "round")
@@ -139,7 +163,7 @@ def _unmeasured(steps: Sequence[Step]) -> Verdict:
     return Verdict(
         tone="done",
         headline=_sentence(headline).removesuffix("."),
-        detail=f"Newest: version {last.version}. {_UNMEASURED}",
+        detail=f"Newest: version {last.version}. {_UNMEASURED if last.epsilon is None else _TOO_FEW}",
     )
 
 
@@ -148,7 +172,8 @@ def _best_text(site: Site, steps: Sequence[Step], thing: str) -> str:
     assert best is not None
     when = f", after round {best.number:,}" if thing == "round" else ""
     on = samples_of(_judged(best), is_test=bool(best.test))
-    text = f"Best: version {best.version}{when}. Measured on {on}."
+    noise = "" if best.epsilon is None or best.test else ", with noise"
+    text = f"Best: version {best.version}{when}. Measured on {on}{noise}."
     if any(each is best for each in kept):
         return text
     other = best_of(kept)
@@ -176,21 +201,6 @@ def _to_take(site: Site, steps: Sequence[Step]) -> BestVersion | None:
     )  # fmt: skip
 
 
-def _cost(site: Site, state: ExperimentState, steps: Sequence[Step]) -> Mapping[str, float | None]:
-    """Add up what its rounds took; what is forgotten counts as the mean of what is known."""
-    results = [each.result for each in steps if each.result is not None]
-    if not results:
-        return {}
-    scale = max(1.0, state.rounds_completed / len(results))
-    ran, cpu_s = site.spent(state.experiment_id)
-    updates = sum(each.updates for each in results) * scale
-    return {
-        "duration_s": round(sum(each.duration_s for each in results) * scale, 3),
-        "traffic": round(sum(each.traffic for each in results) * scale),
-        "cpu_s": round(cpu_s * max(1.0, updates / ran), 3) if cpu_s else None,
-    }
-
-
 def _time_left_s(site: Site, state: ExperimentState) -> float | None:
     """Count down while a round runs, but never into the rounds that follow it."""
     if not state.time_left_s:
@@ -203,7 +213,8 @@ def _time_left_s(site: Site, state: ExperimentState) -> float | None:
 def _far(state: ExperimentState, left_s: float | None) -> str:
     """How far it is, or how it ended, and why if that was not after its last round."""
     done, rounds = state.rounds_completed, state.rounds
-    why = f": {state.message}" if state.message not in (None, state.state) else ""
+    is_told = state.message in (None, state.state) or state.state is ExperimentStatus.FAILED
+    why = "" if is_told else f": {state.message}"
     if state.state.final:
         whole = counted(rounds, "round")
         return whole if done == rounds else f"{state.state} after {done:,} of {whole}{why}"

@@ -5,10 +5,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from typing import Any, Final
-from weakref import WeakKeyDictionary
 
 from roost.client.lines import natural
-from roost.client.read_model import Kind, Site, topic_of
+from roost.client.read_model import ALL, Kind, Site, topic_of
 from roost.client.words import image_text
 from roost.protocol.round.messages import ExperimentStart, ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
@@ -44,9 +43,6 @@ _PROGRAM: Final = _LABELS["task_wasm_image"]
 _USUAL_DATA: Final = ("hyperparams.dataset", "train")
 _NAMED, _LONGEST, _REMEMBERED = 3, 120, 4096
 
-_usual: Final[WeakKeyDictionary[Site, tuple[int, Mapping[str, str | None]]]] = WeakKeyDictionary()
-"""Of a site, as of which change: lists would count it anew for each row."""
-
 
 def settings(site: Site, experiment_id: str) -> dict[str, str]:
     """Return what an experiment's order set, by label; what has its default is left out.
@@ -77,20 +73,21 @@ def _ordered(site: Site, experiment_id: str) -> Mapping[str, str]:
 
 def _usual_of(site: Site) -> Mapping[str, str | None]:
     """Return by label what more than half of the experiments have; None: they do not agree."""
-    known = _usual.get(site)
-    if known is None or known[0] != site.changes[Kind.EXPERIMENT]:
-        orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := _ordered(site, each))]
-        counts: dict[str, Counter[str]] = {}
-        for order in orders:
-            for label, text in order.items():
-                counts.setdefault(label, Counter())[text] += 1
-        usual: dict[str, str | None] = {}
-        for label, count in counts.items():
-            count[_UNSET] += len(orders) - count.total()
-            ((text, most),) = count.most_common(1)
-            usual[label] = text if 2 * most > len(orders) else None
-        known = _usual[site] = site.changes[Kind.EXPERIMENT], usual
-    return known[1]
+    return site.derived(ALL, "usual", lambda: _usual(site))
+
+
+def _usual(site: Site) -> Mapping[str, str | None]:
+    orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := _ordered(site, each))]
+    counts: dict[str, Counter[str]] = {}
+    for order in orders:
+        for label, text in order.items():
+            counts.setdefault(label, Counter())[text] += 1
+    usual: dict[str, str | None] = {}
+    for label, count in counts.items():
+        count[_UNSET] += len(orders) - count.total()
+        ((text, most),) = count.most_common(1)
+        usual[label] = text if 2 * most > len(orders) else None
+    return usual
 
 
 @lru_cache(maxsize=_REMEMBERED)

@@ -53,10 +53,12 @@ def version_of(topic: str | None) -> int | None:
 
 
 def of_experiment(site: Site, experiment_id: str) -> list[Step]:
-    """Return the versions that an experiment made, in order.
+    """Return the versions that an experiment made, in order."""
+    return site.derived(experiment_id, "steps", lambda: _made_by(site, experiment_id))
 
-    Its curve outlives its rounds; a coordinator of before has no curves.
-    """
+
+def _made_by(site: Site, experiment_id: str) -> list[Step]:
+    """Its curve outlives its rounds; a coordinator of before has no curves."""
     rounds = dict(_results(site, site.parts(Kind.ROUND, experiment_id)))
     numbers = ((round_id.rpartition(DERIVED_SEPARATOR)[2], round_id) for round_id in rounds)
     ids = {int(number): round_id for number, round_id in numbers if number.isdecimal()}
