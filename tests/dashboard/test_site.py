@@ -252,6 +252,8 @@ def test_a_time_line_shows_how_late_an_update_was() -> None:
     assert [(bar.state, bar.from_, bar.to) for bar in found.devices[1].bars] == [
         ("fetching", 100.0, 101.0), ("training", 101.0, 109.0), ("sent", 109.0, 109.0)
     ]  # fmt: skip
+    site.apply(told(learning.ROUND_STATE, None, round_id="e:0001"), 112.0)
+    assert timeline(site, "e:0003") == found, "its task tells when a forgotten round began"
 
 
 def test_a_time_line_shows_who_was_slow() -> None:

@@ -158,12 +158,12 @@ def _unmeasured(steps: Sequence[Step]) -> Verdict:
     if not steps:
         return Verdict(tone="done", headline="No new version", detail="No round made one.")
     last = steps[-1]
-    measure = measure_of([last.trained])
+    measure, why = measure_of([last.trained]), _UNMEASURED if last.epsilon is None else _TOO_FEW
     headline = f"{said(last.trained, measure)} while it trained" if measure else "not measured"
     return Verdict(
         tone="done",
         headline=_sentence(headline).removesuffix("."),
-        detail=f"Newest: version {last.version}. {_UNMEASURED if last.epsilon is None else _TOO_FEW}",
+        detail=f"Newest: version {last.version}. {why}",
     )
 
 
