@@ -190,6 +190,7 @@ def test_programs_are_run_by_name(tmp_path: Path) -> None:
     assert (run("word-count"), run("disk")) == (new, "program:disk")
     assert "there are disk, word-count" in run("wordcount")
     bring(program(1))
+    desk.tell(presence("other", programs=("word-count",)))
     assert run("word-count") == old
 
     def planned(order: Received) -> Received:

@@ -45,8 +45,8 @@ class Programs(BaseModel):
 
 @router.get("/programs", summary="What can be run by name")
 def _programs(watch: Watched, machine: Here) -> Programs:
-    """A command that devices allow comes before Wasm files of its name, of those the newest."""
-    found = [*_commands(watch), *map(_item, _files(machine))]
+    """The newest Wasm file of a name comes first: no device can take a name away from it."""
+    found = [*map(_item, _files(machine)), *_commands(watch)]
     return Programs(items=sorted(found, key=lambda each: each.name), program_bytes=PROGRAM_BYTES)
 
 
@@ -91,18 +91,17 @@ def task_fields(watch: Watch, machine: Machine, order: TaskOrder) -> dict[str, A
         return fields
     if name is None:
         raise UsageProblem("name the image to run, such as blob:…, or a program of /programs")
-    commands, files = {each.name: each for each in _commands(watch)}, _files(machine)
-    if name in commands:
-        return {**fields, "image": commands[name].image}
-    kept = next((each for each in files if each.name == name), None)
-    if kept is None:
-        known = sorted({*commands, *(each.name for each in files)})
+    files = _files(machine)
+    if kept := next((each for each in files if each.name == name), None):
+        with watch.sharing.wire() as wire:  # the broker may have forgotten it
+            return {**fields, "image": image_reference(offer_image(wire, kept.file).sha256)}
+    known = sorted({each.name for each in _commands(watch)} | {each.name for each in files})
+    if name not in known:
         raise UsageProblem(
             f"there is no program {name!r}; "
             + (f"there are {some(known, _NAMED)}" if known else "add a Wasm file as one first")
         )
-    with watch.sharing.wire() as wire:  # the broker may have forgotten it
-        return {**fields, "image": image_reference(offer_image(wire, kept.file).sha256)}
+    return {**fields, "image": PROGRAM_SCHEME + name}
 
 
 def _files(machine: Machine) -> list[KeptImage]:
