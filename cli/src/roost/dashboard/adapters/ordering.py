@@ -12,7 +12,6 @@ from roost.client.ids import require_id
 from roost.client.read_model import Kind
 from roost.client.retained import online_proplets
 from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
-from roost.client.tasks import run_schedule
 from roost.client.troubles import quietly
 from roost.dashboard.adapters.answers import Wait, one, started
 from roost.dashboard.adapters.machine import Here
@@ -204,6 +203,8 @@ def _pause(watch: Watched, name: str, order: PauseSchedule | None = None) -> Res
 )
 def _run_schedule(watch: Watched, name: str, wait: Wait = 0) -> Response:
     """The planned runs stay as they are. The answer is the new task."""
+    from roost.client.tasks import run_schedule  # noqa: PLC0415 - loads NumPy
+
     with refusals(), watch.sharing.roost().wire() as wire:
         schedule_state(wire, name)
         task = run_schedule(wire, name, ANSWER_S)
