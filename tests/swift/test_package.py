@@ -1,8 +1,7 @@
-"""The Swift package as an app gets it, and as much of Apple's side as Linux can look at."""
+"""The Swift package as an app gets it, and what its C may reach."""
 
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 import swift_build
@@ -41,18 +40,6 @@ def test_an_app_takes_it_by_the_repositorys_address(tmp_path: Path) -> None:
 def test_the_example_has_no_mistake_of_syntax() -> None:
     """Swift parses what `#if canImport` leaves out, and checks no types there."""
     subprocess.run(with_swift("swiftc", "-parse", *PACKAGE.glob("Example/*.swift")), check=True)
-
-
-def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
-    """With the headers of macOS, and without the fused operations that ARM has."""
-    compiler = [sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos", "-O2", "-Werror"]
-    listing = ""
-    for source in PACKAGE.glob("Sources/**/*.c"):
-        subprocess.run([*compiler, "-S", source, "-o", tmp_path / "one.s"], check=True)
-        listing += (tmp_path / "one.s").read_text()
-    assert "_roost_training_main:" in listing
-    assert re.search(r"\bfmul\b", listing)
-    assert re.findall(r"\b(?:fn?madd|fn?msub|fmla|fmls)\b", listing) == []
 
 
 def test_the_c_reaches_nothing_of_the_app() -> None:

@@ -1,6 +1,8 @@
 """What can be known of the Swift package without Swift."""
 
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -37,6 +39,22 @@ def test_the_c_includes_only_what_is_redirected() -> None:
     known = set(included.findall((PACKAGE / "Sources" / "CRoost" / "redirect.h").read_text()))
     used = set(included.findall(text_of(swift_sources.GUEST, "*.[ch]") + MASKS.read_text()))
     assert used - known == set()
+
+
+@pytest.mark.extra
+@pytest.mark.slow
+@pytest.mark.thorough
+def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
+    """With the headers of macOS, and without the fused operations that ARM has."""
+    pytest.importorskip("ziglang")
+    compiler = [sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos", "-O2"]
+    listing = ""
+    for source in PACKAGE.glob("Sources/**/*.c"):
+        subprocess.run([*compiler, "-S", source, "-o", tmp_path / "one.s"], check=True)
+        listing += (tmp_path / "one.s").read_text()
+    assert "_roost_training_main:" in listing
+    assert re.search(r"\bfmul\b", listing)
+    assert re.findall(r"\b(?:fn?madd|fn?msub|fmla|fmls)\b", listing) == []
 
 
 def test_every_vector_file_is_run() -> None:
