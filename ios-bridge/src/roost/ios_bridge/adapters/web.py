@@ -284,7 +284,8 @@ async def _refused(_request: Request, error: Exception) -> Response:
 def _refusal(error: Refused, status: HTTPStatus) -> Response:
     refusal = error.refusal
     body = {"code": refusal.code, "name": refusal.name, "reason": str(error)}
-    headers = {"www-authenticate": "Basic"} if refusal is UNKNOWN_PHONE else {}
+    # Swift's Foundation on Linux crashes on a bare "Basic", and waits for ever after a realm.
+    headers = {"www-authenticate": 'Basic charset="UTF-8"'} if refusal is UNKNOWN_PHONE else {}
     return JSONResponse(body, status, {**_NO_STORE, **headers})
 
 
