@@ -5,7 +5,7 @@
     python swift_build.py build/swift/debug/roost-phone --help
 
 A Swift that is installed is taken. Else Debian 13's is fetched into .venv/swift, which takes root,
-450 MB of downloads and 4 GB of disk. Commands then run in that tree, with mounts that only they see
+450 MB of downloads and 3 GB of disk. Commands then run in that tree, with mounts that only they see
 and that end with them.
 """
 
