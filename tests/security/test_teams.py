@@ -12,7 +12,10 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+from roost.chassis.store import Store
 from roost.cli import app
+from roost.cli.state import StateDir
+from roost.cli.upkeep.restoring import MIGRATIONS
 from roost.client.errors import NoBroker
 from roost.site import board, inviting, teams
 from roost.site.folder import BrokerFolder
@@ -180,6 +183,26 @@ def test_a_slip_is_named(
     assert app.main([*words.split(), *at]) != 0
     assert said in capsys.readouterr().err
     assert dict(os.environ) == before
+
+
+def test_a_backup_of_the_site_brings_its_teams_back(
+    folder: BrokerFolder, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """With their users and states, but no private data."""
+    outside = tmp_path_factory.mktemp("outside")
+    file, restored = str(outside / "all.tar.gz"), StateDir(outside / "restored")
+    assert app.main(["team", "add", "red", "--state", str(tmp_path)]) == 0
+    red = StateDir(tmp_path).team("red")
+    for made in (red.service("manager"), red.mount("proplet-1", "secret")):
+        made.mkdir(parents=True)
+    (red.mount("proplet-1", "secret") / "x").write_text("private")
+    Store(red.service("manager") / "state.sqlite", {}, (), MIGRATIONS["manager"]).close()
+    assert app.main(["backup", file, "--state", str(tmp_path)]) == 0
+    assert app.main(["restore", file, "--state", str(restored.root)]) == 0
+    back = restored.team("red")
+    assert BrokerFolder(back.broker).users() == folder.teams()[0].users()
+    assert (back.service("manager") / "state.sqlite").exists()
+    assert not back.mount("proplet-1", "secret").exists()
 
 
 @contextmanager

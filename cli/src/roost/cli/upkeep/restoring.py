@@ -21,4 +21,5 @@ def refuse_newer_states(folder: Path) -> None:
         roost.chassis.errors.StateNewer: one was written by a newer Roost.
     """
     for path in sorted(folder.rglob(DATABASE)):
-        refuse_newer(path, MIGRATIONS.get(path.relative_to(folder).parts[0], ()))
+        parts = path.relative_to(folder).parts
+        refuse_newer(path, MIGRATIONS.get(parts[2] if parts[0] == "teams" else parts[0], ()))

@@ -116,6 +116,8 @@ def _starts(root: Path) -> Iterator[Path]:
 def _is_transient(folder: Path, with_data: bool) -> bool:
     parts = folder.parts
     match parts:
+        case ("teams", _, _, *_):
+            return _is_transient(Path(*parts[2:]), with_data)  # a state folder of its own
         case ("data",) | ("proplets", _, "data"):
             return not with_data
         case ("proplets", _, "state", "images" | "printed"):
