@@ -169,7 +169,9 @@ def _user() -> str:
     try:
         return getpass.getuser()
     except (KeyError, OSError):
-        return "" if sys.platform == "win32" else str(os.getuid())
+        if sys.platform == "win32":
+            raise
+        return str(os.getuid())
 
 
 def unit_text(board: Board, python: str, user: str) -> str:

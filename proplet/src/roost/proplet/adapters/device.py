@@ -72,7 +72,7 @@ def _feelings(root: Path) -> dict[str, float | str | None]:
 
     battery = psutil.sensors_battery()
     return {
-        "load": None if sys.platform == "win32" else os.getloadavg()[0],
+        "load": os.getloadavg()[0] if hasattr(os, "getloadavg") else None,
         "memory_free_mb": psutil.virtual_memory().available // _MB,
         "battery": None if battery is None else min(100.0, max(0.0, battery.percent)),
         "on_power": None if battery is None else battery.power_plugged,

@@ -5,6 +5,7 @@ the device's processor seconds, so that runs side by side are not counted twice.
 """
 
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -126,6 +127,8 @@ class Meter:
 
     def _busy_s(self) -> float:
         """Return the processor seconds of the whole device since its start."""
+        if sys.platform == "win32":
+            return 0.0
         try:
             with (self.root / "proc/stat").open() as lines:
                 ticks = lines.readline().split()
