@@ -13,7 +13,6 @@ from roost.client.words import counted
 from roost.dashboard.core.items import Epsilon, Item
 from roost.dashboard.core.making import experiment_of
 from roost.dashboard.core.steps import model_of, version_of
-from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.messages import ModelLine, ModelVersion, RoundComplete
 from roost.protocol.round.privacy import meaning
 from roost.protocol.round.topics import ROUND_COMPLETE
@@ -59,8 +58,14 @@ class _Origin(NamedTuple):
     result: Result | None = None
 
     @property
+    def is_rollback(self) -> bool:
+        from roost.protocol.round.label import is_of_rollback  # noqa: PLC0415 - it loads NumPy
+
+        return is_of_rollback(self.publish_id)
+
+    @property
     def experiment(self) -> str | None:
-        return None if is_of_rollback(self.publish_id) else experiment_of(self.publish_id)
+        return None if self.is_rollback else experiment_of(self.publish_id)
 
 
 def about(site: Site, name: str, number: int) -> About | None:
@@ -118,7 +123,7 @@ def _quality(version: ModelVersion) -> str:
 def _made(origin: _Origin) -> str:
     if origin.parent is None:
         return "It was published as it is: no round made it."
-    if is_of_rollback(origin.publish_id):
+    if origin.is_rollback:
         return (
             f"It is version {origin.parent} again: somebody, or an experiment, went back to that."
         )
@@ -152,7 +157,7 @@ def _by(origin: _Origin | None) -> str:
         return "which is forgotten"
     if origin.parent is None:
         return "the first one"
-    if is_of_rollback(origin.publish_id):
+    if origin.is_rollback:
         return f"a return to version {origin.parent}"
     experiment = origin.experiment
     return f"by the experiment {experiment}" if experiment else f"by the round {origin.publish_id}"
