@@ -224,6 +224,7 @@ def background(argv: list[str], until: str) -> Iterator[None]:
 
 @pytest.mark.system
 @pytest.mark.slow
+@pytest.mark.thorough
 def test_the_page_as_printed(
     hosts: dict[str, Host],  # noqa: F811 - a fixture
     tmp_path: Path,
@@ -233,6 +234,7 @@ def test_the_page_as_printed(
     marked = re.findall(r"<!-- run: (\w+).*? -->\n```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     blocks, (hub, attic, laptop) = dict(marked), hosts.values()
     monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("ROOST_DASHBOARD_PORT")
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
     sh = ("sh", "-ec")
     with ExitStack() as stack:
@@ -255,4 +257,7 @@ def test_the_page_as_printed(
         assert re.search("attic.*fruit", hub.run(*sh, seen.format("--team red")), re.DOTALL)
         others = hub.run(*sh, f"{seen.format('')}; roost proplet list --team blue")
         assert not re.search("attic|fruit", others)
-        assert re.search(r"red +teams/red/ +running +1 +2 +http", hub.run(*sh, blocks["list"]))
+        listed = hub.run(*sh, blocks["list"])
+        [page] = re.findall(r"red +teams/red/ +running +1 +2 +(http\S+)", listed)
+        get = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1]).read())"
+        assert "attic" in hub.run(sys.executable, "-c", get, f"{page}/api/v1/proplets")
