@@ -70,7 +70,7 @@ def configure(service: str, level: str, log_format: str) -> None:
     if log_format == "console":
         exception_text = []
         renderer = structlog.dev.ConsoleRenderer(
-            colors=sys.stderr.isatty(),
+            colors=sys.stderr.isatty() and sys.platform != "win32",  # it would want colorama
             pad_event_to=0,
             # Plain: a traceback with local variables would show private data.
             exception_formatter=structlog.dev.plain_traceback,

@@ -1,0 +1,57 @@
+"""Ways of Windows that `tests.elsewhere` cannot play."""
+
+import os
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+import structlog
+from roost.chassis import files, logs
+from roost.proplet.guest import folders
+
+WINDOWS = SimpleNamespace(platform="win32")
+
+
+def test_a_junction_is_removed_and_not_what_it_leads_to(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It passes for a folder there, and leads to the owner's data."""
+    junction, data = tmp_path / "run/data/ward", tmp_path / "ward"
+    junction.mkdir(parents=True)
+    (junction / "patients.csv").touch()
+
+    def lstat(path: str) -> SimpleNamespace:
+        return SimpleNamespace(st_reparse_tag=0xA0000003 if Path(path).name == "ward" else 0)
+
+    def unlink(path: str) -> None:
+        assert Path(path).name == "ward", "the owner's data was deleted"
+        Path(path).rename(data)
+
+    theirs = SimpleNamespace(**{**vars(os), "lstat": lstat, "unlink": unlink})
+    monkeypatch.setattr(folders, "os", theirs)
+    monkeypatch.setattr(folders, "sys", WINDOWS)
+    folders.remove(tmp_path / "run")
+    assert sorted(tmp_path.rglob("*")) == [data, data / "patients.csv"]
+
+
+def test_no_two_ids_have_one_folder(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nor one that Windows refuses; and the name of a folder that was found leads to it."""
+    monkeypatch.setattr(files, "sys", WINDOWS)
+    ids = ["a", "A", "a.", "r-1:pc", "R-1:pc", "aux", "NUL", "com1.x", ":".join(["x" * 64] * 4)]
+    names = [files.name_on_disk(each) for each in ids]
+    assert len({name.lower().rstrip(".") for name in names}) == len(ids)
+    assert [name for name in names if not name.startswith("_")] == ["a", "r-1+pc"]
+    assert [files.name_on_disk(name) for name in names] == names
+
+
+def test_logs_at_a_terminal_need_no_colorama(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without it structlog refuses colours there, and no command would run."""
+    terminal = SimpleNamespace(isatty=lambda: True, write=sys.stderr.write, flush=lambda: None)
+    monkeypatch.setattr(logs, "sys", SimpleNamespace(platform="win32", stderr=terminal))
+    asked: list[bool] = []
+    monkeypatch.setattr(structlog.dev, "ConsoleRenderer", lambda **how: asked.append(how["colors"]))
+    monkeypatch.setattr(structlog, "configure", lambda **_how: None)
+    monkeypatch.setattr(logs, "set_level", lambda _level: None)
+    logs.configure("test", "info", "console")
+    assert asked == [False]
