@@ -16,37 +16,19 @@ UNREACHABLE = re.compile(
     r"error sending request|dns error|Could not connect|timed out", re.IGNORECASE
 )
 
-#: Each names something that the system lacks, in functions that only a Roost itself calls.
-ON_LINUX = {
-    "darwin": {"cli/local.py"},
-    "win32": {
-        "chassis/blobs.py",
-        "chassis/disk_faults.py",
-        "chassis/state_lock.py",
-        "cli/children.py",
-        "cli/checks/machine.py",
-        "cli/checks/room.py",
-        "cli/commands/proplet.py",
-        "cli/forked.py",
-        "cli/local.py",
-        "cli/open_files.py",
-        "cli/phones.py",
-        "cli/planning.py",
-        "cli/ports.py",
-        "cli/programs.py",
-        "cli/supervisor.py",
-        "cli/upkeep/archive.py",
-        "cli/upkeep/snapshot.py",
-        "site/board.py",
-        "site/files.py",
-        "site/folder.py",
-        "site/mosquitto.py",
-        "site/registrar.py",
-        "site/running.py",
-        "site/settings.py",
-        "train/__main__.py",
-    },
-}
+#: Each names something that Windows lacks, in code that does not run there: that of the machine
+#: with the broker, of a board's update, and of a program that stays loaded.
+NOT_ON_WINDOWS = {
+    "cli/checks/machine.py", "cli/checks/room.py", "cli/children.py", "cli/forked.py",
+    "cli/open_files.py", "cli/phones.py", "cli/planning.py", "cli/supervisor.py",
+    "cli/upkeep/archive.py", "cli/upkeep/snapshot.py", "coordinator/adapters/tensor_files.py",
+    "manager/adapters/backlog.py", "proplet/runtimes/own/staging.py", "site/folder.py",
+    "site/mosquitto.py", "site/registrar.py", "site/settings.py", "train/__main__.py",
+}  # fmt: skip
+#: Tests of the proplet that need a sandbox, a symbolic link or /proc themselves.
+NEED_LINUX = (
+    "gets_no_data", "another_name", "keeps_is_not_there",
+)  # fmt: skip
 
 
 @pytest.mark.parametrize("system", SYSTEMS)
@@ -66,15 +48,15 @@ def test_all_that_roost_needs_has_wheels(system: str, python: str) -> None:
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_types_hold_on_other_systems(system: str) -> None:
     """Such as the attributes of `os` and `signal`, of which mypy knows what each system has."""
-    members = [f"{each}/src" for each in ("protocol", "chassis", "train", "cli")]
+    members = [each.parent / "src" for each in sorted(ROOT.glob("*/pyproject.toml"))]
     ended = subprocess.run(
         [Path(sys.executable).with_name("mypy"), "--platform", system,
          "--cache-dir", f".mypy_cache/{system}", *members],
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
     )  # fmt: skip
-    wrong = set(re.findall(r"/src/roost/(\S+?):\d+: error:", ended.stdout))
+    wrong = set(re.findall(r"src/roost/(\S+?):\d+: error:", ended.stdout))
     assert ended.returncode in (0, 1), ended.stderr
-    assert not wrong - ON_LINUX[system], ended.stdout
+    assert not wrong - (NOT_ON_WINDOWS if system == "win32" else set()), ended.stdout
 
 
 def test_tables_and_scripts_work_there(tmp_path: Path) -> None:
@@ -85,6 +67,21 @@ def test_tables_and_scripts_work_there(tmp_path: Path) -> None:
         [sys.executable, "-m", "tests.elsewhere", "win32", "pytest", "-q", "-p", "no:cacheprovider",
          "--basetemp", tmp_path / "tests", "-k", "not survives_the_loss_of_power",
          *(f"tests/{name}" for name in files)],
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+    )  # fmt: skip
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("system", SYSTEMS)
+def test_an_owners_rules_hold_there(system: str, tmp_path: Path) -> None:
+    """The proplet's own tests of budgets, of what leaves inside sums alone, and of these sums."""
+    files = ("test_budgets.py", "test_owner_sums.py", "test_private_sums.py")
+    ended = subprocess.run(
+        [sys.executable, "-m", "tests.elsewhere", system, "pytest", "-q", "-p", "no:cacheprovider",
+         "--basetemp", tmp_path / "tests", "-m", "not system",
+         "-k", " and ".join(f"not {name}" for name in NEED_LINUX),
+         *(f"tests/proplet/{name}" for name in files)],
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
     )  # fmt: skip
     assert ended.returncode == 0, ended.stdout + ended.stderr

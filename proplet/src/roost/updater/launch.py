@@ -20,9 +20,6 @@ from roost.updater import NOBODY, SETTINGS
 from roost.updater.folder import INSTALLED, Updates
 from roost.updater.record import Record, Switch
 
-if sys.platform == "linux":
-    import fcntl
-
 LAUNCHED: Final = "ROOST_LAUNCHED"
 """Environment: the version that was chosen."""
 STDERR: Final = "ROOST_STDERR"
@@ -134,6 +131,8 @@ def _alone(lock: Path) -> Iterator[bool]:
     """Tell whether no other process uses the state, and let none begin meanwhile."""
     if sys.platform != "linux":
         raise OSError("versions are changed on Linux alone")
+    import fcntl  # noqa: PLC0415 - Windows has none
+
     lock.parent.mkdir(parents=True, exist_ok=True)
     handle = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:

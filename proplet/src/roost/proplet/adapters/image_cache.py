@@ -16,11 +16,9 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.blobs import file_sha256
+from roost.chassis.locks import try_lock
 from roost.images.errors import ImageRefused
 from roost.proplet.guest.folders import sweep
-
-if sys.platform != "win32":
-    import fcntl
 
 SUFFIX: Final = ".wasm"
 PART: Final = ".part"
@@ -46,6 +44,8 @@ class Lock:
         self.handle = os.open(file, os.O_RDONLY)
         self.release = weakref.finalize(self, os.close, self.handle)
         if sys.platform != "win32":  # where nobody can remove a file that is open
+            import fcntl  # noqa: PLC0415 - Windows has none
+
             fcntl.flock(self.handle, fcntl.LOCK_SH)
 
 
@@ -204,12 +204,9 @@ def _evict(path: Path) -> bool:
     except FileNotFoundError:
         return True
     try:
-        fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        if not _same(path, handle):
-            return False  # replaced meanwhile: somebody may use the new one
+        if not try_lock(handle) or not _same(path, handle):
+            return False  # or replaced meanwhile: somebody may use the new one
         path.unlink()
-    except BlockingIOError:
-        return False
     except FileNotFoundError:
         return True  # evicted by another proplet
     finally:

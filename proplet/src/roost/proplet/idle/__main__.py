@@ -17,6 +17,8 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.proplet.feelings import feelings
 
+assert sys.platform == "linux"
+
 LOOK_S: Final = 1.0
 ENDS: Final = (signal.SIGTERM, signal.SIGINT)
 _CONNECT_S: Final = 10.0

@@ -20,6 +20,8 @@ import sys
 from roost.proplet.worker.entry import SIGKILL, go_first, tell
 from roost.proplet.worker.processes import Processes
 
+assert sys.platform == "linux"
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any

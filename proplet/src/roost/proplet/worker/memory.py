@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import ctypes
 import mmap
+import sys
 
 from roost.proplet.worker.capi import (
     FINALIZER,
@@ -24,6 +25,8 @@ from roost.proplet.worker.capi import (
     LinearMemory,
     MemoryCreator,
 )
+
+assert sys.platform == "linux"
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -18,6 +18,8 @@ import signal
 import stat
 import sys
 
+assert sys.platform == "linux"
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable

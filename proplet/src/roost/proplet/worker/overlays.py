@@ -9,6 +9,8 @@ import ctypes
 import os
 import sys
 
+assert sys.platform == "linux"
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -63,11 +63,10 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
 
 def allow_files(most: int) -> None:
     """Limit the open files; the proplet itself may have tens of thousands."""
-    if sys.platform == "win32":
-        return
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    unlimited = hard == resource.RLIM_INFINITY
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most if unlimited else min(most, hard), hard))
+    if sys.platform != "win32":
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        unlimited = hard == resource.RLIM_INFINITY
+        resource.setrlimit(resource.RLIMIT_NOFILE, (most if unlimited else min(most, hard), hard))
 
 
 def peak_kb() -> int:

@@ -21,6 +21,8 @@ import sys
 from roost.proplet.worker import capi, entry
 from roost.proplet.worker import runner as _runner  # noqa: F401 - else each worker would load it
 
+assert sys.platform == "linux"
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -12,9 +12,6 @@ from typing import Final
 from roost.proplet.errors import ImageRefused
 from roost.proplet.runtimes.program.entries import GPU, Entry
 
-if sys.platform != "win32":
-    import pwd
-
 # Where systemd takes the users of its dynamic services from: nobody has them for good.
 _FIRST_USER: Final = 61184
 _USERS: Final = 65519 - _FIRST_USER
@@ -66,6 +63,8 @@ def user_of(name: str, entry: Entry) -> User | None:
         number = int.from_bytes(hashlib.sha256(name.encode()).digest()[:4])
         own = _FIRST_USER + number % _USERS
         return User(f"roost-{name}", own, own, tuple(sorted(groups)))
+    import pwd  # noqa: PLC0415 - Windows has none
+
     try:
         known = pwd.getpwnam(entry.user)
     except KeyError:
@@ -91,6 +90,8 @@ def login_name() -> str:
     """Return the name of whom this process runs as, or its number."""
     if sys.platform == "win32":
         return getpass.getuser()
+    import pwd  # noqa: PLC0415 - Windows has none
+
     try:
         return pwd.getpwuid(os.geteuid()).pw_name
     except KeyError:
