@@ -1,7 +1,9 @@
 """`roost work` on Windows, for a Roost that runs on a Mac; `tests.elsewhere` plays both."""
 
+import asyncio
 import json
 import os
+import shlex
 import signal
 import sys
 from collections.abc import Iterator
@@ -15,14 +17,16 @@ from roost.chassis.files import write_whole
 from roost.cli.allowed import is_told
 from roost.cli.digits_data import deal_digits
 from roost.cli.state import StateDir
-from roost.client import connect
+from roost.client import RoostError, aio, connect
 from roost.client.site import Roost as Client
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.site.board import Board
 from roost.site.mosquitto import find_mosquitto
 
 from tests.computers import DEADLINE_S, Talking, going_on, said_on
 from tests.elsewhere import LAPTOP
 from tests.ports import free_port
+from tests.security.boards import answer
 
 from .conftest import Roost
 
@@ -195,6 +199,27 @@ def test_closed_in_a_round_it_takes_part_in_the_next(house: House) -> None:
 
 
 @site_test
+def test_asyncio_reaches_it_by_the_sites_name(
+    house: House, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Over TLS, at an address that the certificate does not have; a viewer gives no order."""
+    added = answer("broker", "user", "add", "eve", "--role", "viewer", "--state", house.state.root)
+    for line in Path(added["settings"]).read_text().splitlines():
+        name, _, value = line.partition("=")
+        monkeypatch.setenv(name, "".join(shlex.split(value)))
+    known = Board(house.desk / "roost").read()
+    monkeypatch.setenv("ROOST_SITE", known["ROOST_SITE"])
+
+    async def main() -> None:
+        roost = await aio.connect(known["ROOST_BROKER"].replace("127.0.0.1", "127.0.0.2"))
+        assert "pc" in [each.name for each in await roost.proplets()]
+        with pytest.raises(RoostError, match="eve may not publish tasks/launch"):
+            await roost.tasks.launch("program:turtle_count")
+
+    asyncio.run(main())
+
+
+@site_test
 def test_the_same_line_again_joins_no_second_time(house: House) -> None:
     """And a second one leaves the first its command."""
     again = said_on("win32", "work", house.line, "--dir", "roost", cwd=house.desk)
@@ -226,6 +251,6 @@ def test_without_a_sandbox_it_asks_first(words: tuple[str, ...], tmp_path: Path)
 )
 def test_wrong_words_name_the_cure(roost: Roost, words: tuple[str, ...], cure: str) -> None:
     """Before anything is written."""
-    answer = roost("work", "--dir", "here", *words)
-    assert (answer.code, cure in answer.err) == (2, True), answer
+    ended = roost("work", "--dir", "here", *words)
+    assert (ended.code, cure in ended.err) == (2, True), ended
     assert not Path("here").exists()

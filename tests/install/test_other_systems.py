@@ -24,6 +24,7 @@ NOT_ON_WINDOWS = {
     "cli/upkeep/archive.py", "cli/upkeep/snapshot.py", "coordinator/adapters/tensor_files.py",
     "manager/adapters/backlog.py", "proplet/runtimes/own/staging.py", "site/folder.py",
     "site/mosquitto.py", "site/registrar.py", "site/settings.py", "train/__main__.py",
+    "proplet/worker/processes.py",
 }  # fmt: skip
 #: Tests of the proplet that need a sandbox, a symbolic link or /proc themselves.
 NEED_LINUX = (

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import os
-import sys
 import time
 
 from roost.proplet.worker.entry import SIGKILL
-
-assert sys.platform == "linux"
 
 _PAGE = os.sysconf("SC_PAGE_SIZE")
 _TICK = os.sysconf("SC_CLK_TCK")
