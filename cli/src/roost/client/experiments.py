@@ -16,6 +16,7 @@ from roost.client.orders import Fields, complete, decode_order, naming_program
 from roost.client.retained import collect_each, experiment_states, model_index
 from roost.client.rounds import ANSWER_S, KNOWN_WITHIN_S, Connect, Policy, policy_fields, to_known
 from roost.client.table import Listed
+from roost.client.troubles import Tell
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.messages import (
     CurvePoint,
@@ -348,15 +349,16 @@ class Experiments:
         given = {name: value for name, value in said.items() if value is not None}
         return self.order({**policy_fields(policy), "rounds": rounds, **given})
 
-    def order(self, fields: Fields) -> Experiment:
+    def order(self, fields: Fields, tell: Tell | None = None) -> Experiment:
         """Start an experiment by the fields of its message, `fl/experiments/start`.
 
-        What is left out is chosen as `start` does, which raises the same.
+        What is left out is chosen as `start` does, which raises the same. `tell` gets what an
+        `epsilon` means and costs.
         """
         name = require_id("experiment", fields.get("experiment_id", fresh_id("e")))
         fields = {"rounds": _ROUNDS, **naming_program(fields), "experiment_id": name}
         with self._connect() as wire:
-            order = decode_order(ExperimentStart, complete(wire, fields))
+            order = decode_order(ExperimentStart, complete(wire, fields, tell=tell))
             if wire.retained(EXPERIMENT_STATE.format(experiment_id=name)) is not None:
                 raise RoostError(f"experiment {name} was started before: choose another id")
             subscribe_experiment(wire, name)
