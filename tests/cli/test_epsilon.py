@@ -1,0 +1,120 @@
+"""`--epsilon` on a running Roost: three devices with digits, and the training guest."""
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import numpy as np
+import pytest
+from roost.cli.ports import free_port
+from roost.cli.state import StateDir
+from roost.client import connect
+from roost.client.digits import Split, write_xy
+from roost.client.private_orders import LittleData
+
+from .conftest import Roost, Running, deal_digits, up
+
+pytestmark = [pytest.mark.system, pytest.mark.slow]
+ROOT = Path(__file__).parents[2]
+PROPLETS = ["proplet-1", "proplet-2", "proplet-3"]
+BINDING = "federated-learning.toml"
+MANY = ("--hyperparams", '{"dataset": "many"}')
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
+    """Each device has the demo's digits, and 5,000 points on two sides of a line."""
+    folder = tmp_path_factory.mktemp("up")
+    state = StateDir.at(folder / "state")
+    deal_digits(state, PROPLETS, 0)
+    for number, name in enumerate(PROPLETS):
+        x = np.random.default_rng(number).normal(size=(5000, 4)).astype(np.float32)
+        for mount in ("many", "guarded"):
+            write_xy(state.mount(name, mount), Split(x, (x[:, 0] > 0).astype(np.int64)))
+    (folder / "workloads").mkdir()
+    (folder / "workloads" / BINDING).write_text((ROOT / "workloads" / BINDING).read_text())
+    options = ["--proplets", 3, "--port", free_port(), "--workloads", folder / "workloads"]
+    with up(state, *options, "--dashboard-port", "off") as ready:
+        yield Running(state, ready)
+
+
+def new_model(roost: Roost, site: Running, name: str, layers: str = "4,2") -> tuple[object, ...]:
+    """Make a model, and return the options that train it."""
+    assert not roost(
+        "model", "init", "--arch", "mlp", "--layers", layers, "--name", name, *site.at
+    ).code
+    return "--model", name, *site.at
+
+
+def test_the_demos_digits_get_a_warning(roost: Roost, site: Running) -> None:
+    """By the command of the page; then what is spent grows to what was ordered (DP-010)."""
+    page = (ROOT / "specs/differential-privacy.md").read_text()
+    (command,) = re.findall(r"<!-- run: epsilon -->\n```sh\nroost (.*)\n", page)
+    new_model(roost, site, "global_model", "64,16,10")
+    done = roost(*shlex.split(command), *site.at)
+    assert done.code == 0, done.err
+    assert "is right at most 95.3 % of the time" in done.err
+    assert "not for whole devices" in done.err
+    assert re.search(r"warning: about \d+ rows on a device are few", done.err)
+    spent = [
+        float(each) for each in re.findall(r"^round .*epsilon ([\d.]+)$", done.out, re.MULTILINE)
+    ]
+    assert (len(spent), spent) == (5, sorted(set(spent)))
+    assert 2.95 < spent[-1] <= 3
+    assert "while training" not in done.out
+    again = roost("round", "start", "--epsilon", 3, *site.at)
+    assert (again.code, "leaves nothing of 3" in again.err) == (2, True)
+    with pytest.warns(LittleData, match="are few"):
+        connect(state=site.state.root).rounds.start(epsilon=1, model="fl/models/global_model_v0")
+
+
+def test_with_sums_a_model_learns_and_keeps_what_it_spent(roost: Roost, site: Running) -> None:
+    """Also under another name, until a round has no noise (DP-011)."""
+    order = ("experiment", "start", "--id", "e", "--rounds", 2, "--update-type", "sum", *MANY)
+    on = new_model(roost, site, "summed")
+    done = roost(*order, "--epsilon", 2, *on, "--json")
+    end = done.json[-1]
+    assert end["evaluation"]["accuracy"] > 0.9
+    assert "warning" not in done.err
+    assert 1.96 < end["privacy"]["epsilon"] <= 2
+    assert "was started before; this is" in roost(*order, "--epsilon", 2, *on).err
+    assert "epsilon was 2.0 and is now 1.0" in roost(*order, "--epsilon", 1, *on).err
+    assert "none can be redone" in roost("round", "verify", "e:0002", *site.at).out
+    rows = connect(state=site.state.root).experiments("e").rows()
+    assert 1 < rows[0]["epsilon"] < rows[1]["epsilon"] < end["privacy"]["epsilon"]  # type: ignore[operator]
+    roost("model", "pull", "latest", "--name", "summed", "-o", "m.safetensors", *site.at)
+    roost("model", "push", "m.safetensors", "--name", "copy", *site.at)
+    copy = ("round", "start", "--model", "copy", *MANY, *site.at)
+    assert "leaves nothing of 1" in roost(*copy, "--epsilon", 1).err
+    assert "privacy" not in roost(*copy, "--json").json[-1]
+    assert "has learned without noise" in roost(*copy, "--epsilon", 8).err
+
+
+def test_a_budget_of_3_allows_an_experiment_of_3(roost: Roost, site: Running) -> None:
+    """The device counts the same as the coordinator, and refuses the round that would make 3.1."""
+    allow = ("data", "allow", "--proplet", "proplet-1", "--mount", "guarded", "--epsilon", 3)
+    assert roost(*allow, *site.at).code == 0
+    order = ("--hyperparams", '{"dataset": "guarded"}', *new_model(roost, site, "guarded"))
+    end = roost("experiment", "start", "--rounds", 2, "--epsilon", 3, *order, "--json").json[-1]
+    assert (end["state"], end.get("message")) == ("completed", None)
+    (counted,) = roost("data", "budget", *site.at, "--json").json
+    assert counted["spent"] == pytest.approx(end["privacy"]["epsilon"], abs=0.011)
+    more = roost("round", "start", "--epsilon", 3.1, *order)
+    assert more.code == 1
+    assert "budget" in more.err + more.out
+
+
+def test_a_binding_of_before_gets_no_such_order(roost: Roost, site: Running) -> None:
+    """It would give the model to scripts that know no noise (DP-001)."""
+    file = site.state.root.parent / "workloads" / BINDING
+    today = file.read_text()
+    earlier = today.replace("{hyperparams.dp_sgd.input}", "model").replace('"hyperparams.dp', "#")
+    order = ("round", "start", "--epsilon", 3, *MANY, *new_model(roost, site, "earlier"))
+    try:
+        file.write_text(earlier)
+        assert roost("workload", "reload", *site.at).code == 0
+        assert "would let devices train without noise" in roost(*order).err
+    finally:
+        file.write_text(today)
+        roost("workload", "reload", *site.at)

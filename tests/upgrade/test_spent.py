@@ -1,0 +1,30 @@
+"""What an older Roost counted for a model stays counted."""
+
+import json
+from pathlib import Path
+
+import pytest
+from roost.chassis.bodies import Bodies
+from roost.coordinator.core.handle import CoordinatorCore
+from roost.coordinator.core.spending import spent
+from roost.model_server.core.handle import ModelServerCore
+from roost.protocol.round.label import read_label
+from roost.protocol.round.model import ModelForm
+
+#: The first round of a second experiment with noise, and its version. Recorded files stay for ever.
+KEPT = sorted((Path(__file__).parent / "spent").glob("*.json"))
+
+
+@pytest.mark.parametrize("recorded", KEPT, ids=lambda path: path.stem)
+def test_states_and_label_say_what_they_said(recorded: Path) -> None:
+    """And counted again it is the same epsilon (DP-010)."""
+    kept = json.loads(recorded.read_text())
+    said = read_label(ModelForm.SAFETENSORS, kept.pop("label")).dp_spent
+    bodies = Bodies({**ModelServerCore.kinds, **CoordinatorCore.kinds}, ())
+    states = {kind: bodies.state(kind, json.dumps(body).encode()) for kind, body in kept.items()}
+    assert said is not None
+    assert said == states["round"].privacy == states["version"].privacy
+    assert said.epsilon == pytest.approx(spent(said.gaussian, said.delta).epsilon)
+    assert said.epsilon < states["experiment"].privacy.epsilon <= 3
+    assert states["round"].carried
+    assert states["round"].policy.dp_sgd.epsilon == 3
