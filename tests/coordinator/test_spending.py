@@ -218,6 +218,7 @@ def test_a_count_of_rows_says_nothing_of_the_model() -> None:
         ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "unit": "device"}}}, "unit"),
         ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}}, "trains nothing"),
         ({"hyperparams": {**NOISE, "scaffold": 1}}, "scaffold devices remember"),
+        ({"hyperparams": {}, "epsilon": 3.0}, "adds no noise by itself"),
         ({"update_type": "topk:0.05"}, "topk:0.05 devices remember"),
     ],
 )

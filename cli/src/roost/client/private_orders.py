@@ -56,6 +56,7 @@ _PARTS: Final = {"clip": (1e-6, 1000), "delta": (1e-15, 1e-3)}
 _NOT_PROMISED: Final = (
     "It holds for single rows: not for a person with many rows, and not for whole devices."
 )
+_OLD_SCRIPT: Final = "A script needs `fl.private`, and a roost.train of this release."
 _SCHEMA: Final = "It does not cover the columns' means, spreads and words, which have no noise."
 
 
@@ -134,7 +135,7 @@ def with_noise(
         spent = shown(wish.spent())
         raise UsageProblem(
             f"epsilon {spent} is spent with {base.topic}, which leaves nothing of {epsilon:g}: it "
-            "counts all rounds of a model together. Say a larger one, or begin anew (--fresh)"
+            f"counts all rounds of a model together. Say a larger one, or {_anew(base)}"
         ) from None
     if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
         plan.hyperparams.pop("holdout", None)
@@ -207,12 +208,18 @@ def _base(wire: Wire, order: RoundStart | ExperimentStart) -> tuple[ModelVersion
         raise UsageProblem(f"there is no model {topic}; `roost model list` shows the versions")
     if base.sums is None:
         raise UsageProblem(
-            f"{topic} has learned without noise, so no epsilon holds for what is made of it: begin "
-            "with the model's first version (--fresh). If it learned from other data only, pull it "
-            "and push it under a new --name"
+            f"{topic} has learned without noise, so no epsilon holds for what is made of it: "
+            f"{_anew(base)}. If it learned from other data only, pull it and push it under a new "
+            "--name"
         )
     state = kept(wire, COORDINATOR_STATE, CoordinatorState)
     return base, (*base.sums, *(state.spent_beside.get(topic, ()) if state else ()))
+
+
+def _anew(base: ModelVersion) -> str:
+    if base.version == 0:
+        return "make a model of another name"
+    return f"begin anew, with --fresh or --model {base.topic.rpartition('_v')[0]}_v0"
 
 
 def _count_rows(
@@ -244,7 +251,8 @@ def _count_rows(
     wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
     assert isinstance(end, RoundComplete)
     if end.outcome is not RoundStatus.COMPLETED:
-        why = "\n".join([f"{end.message}", *fault_lines(wire, end)])
+        hint = [_OLD_SCRIPT] if PROGRAM_SCHEME in order.task_wasm_image else []
+        why = "\n".join([f"{end.message}", *fault_lines(wire, end), *hint])
         raise RoostError(f"devices did not tell, with noise, how many rows they have: {why}")
     if end.privacy is None:
         raise RoostError("the coordinator is of an earlier release, and counts no epsilon")
@@ -267,9 +275,7 @@ def _beforehand(order: RoundPolicy, plan: noise.Plan, rows: float) -> Iterator[s
 
 def _price(plan: noise.Plan, rows: float) -> str:
     about = f"about {float(f'{rows:.2g}'):,.0f} rows on a device"
-    lost = f"handwritten digits lose about {plan.points_lost} points of accuracy"
+    lost = f"MNIST loses about {plan.points_lost} points of accuracy, simpler tasks less"
     if not plan.leaves_little:
         return f"with {about} and this noise, {lost}"
-    return (
-        f"{about} are few for this epsilon: so {lost}. More rows or devices help, or a larger one"
-    )
+    return f"{about} are few for this epsilon: with as few {lost}. More devices would help"

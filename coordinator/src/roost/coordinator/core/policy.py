@@ -16,6 +16,10 @@ _ROUNDED = (
     "participants get a short copy of the model, whose rounding would be in the new one if they "
     "sent whole parameters: say with update_type how differences travel (F16, I8 or topk:0.05)"
 )
+_NOT_CHOSEN = (
+    "epsilon adds no noise by itself: order with `--epsilon`, the client library or the API, which "
+    "choose the hyperparameter dp_sgd for it"
+)
 _NOTHING_HELD_OUT = (
     "evaluate_every has participants measure on samples that they do not train on, and with the "
     "hyperparameter `holdout` 0 there are none: leave one of the two out, or name a device with a "
@@ -89,6 +93,8 @@ def noise_of(policy: RoundStart) -> DpSgd | None:
 
 def _noise_problem(policy: RoundStart | ExperimentStart) -> str | None:
     """Say why participants cannot train with the noise that an order asks for, or None."""
+    if policy.epsilon is not None:
+        return _NOT_CHOSEN
     try:
         dp_sgd = dp_sgd_of(policy.hyperparams)
     except ValueError as error:

@@ -126,6 +126,12 @@ class RoundPolicy(Part):
         le=2_000,
         description="with update_type sum: how many participants must be in it; absent: 3",
     )
+    epsilon: float | None = Field(
+        default=None,
+        description="for the API and the client library, which put the hyperparameter dp_sgd in "
+        "its place: train with noise, so that the last version tells at most so much of one row; "
+        "0.1 to 100. The coordinator refuses it",
+    )
 
 
 class RoundStart(Message, RoundPolicy):
