@@ -38,6 +38,7 @@ def draw(
     marks: Mapping[str, float] | None = None,
     *,
     are_shares: bool = True,
+    across: str = "round",
 ) -> str:
     """Return the picture of a curve for each name.
 
@@ -47,6 +48,7 @@ def draw(
         grey: Names to draw in grey.
         marks: Names and values of others' results, drawn as dashed lines.
         are_shares: Whether values are shown in per cent.
+        across: What grows from left to right.
     """
     colours = cycle(_COLOURS)
     drawn = [
@@ -58,6 +60,7 @@ def draw(
         drawn.append((name, [(0, value), (last, value)], "#333333", ' stroke-dasharray="2 4"'))
     grid = _grid(last, [value for _, points, *_ in drawn for _, value in points], are_shares)
     parts = [_text(_LEFT, 20, title, 'font-size="14" font-weight="bold"'), *_axes(grid, are_shares)]
+    parts.append(_text(_LEFT + _WIDTH / 2, _TOP + _HEIGHT + 34, across, 'text-anchor="middle"'))
     below = 0.0
     for name, points, colour, dashes in sorted(drawn, key=lambda each: -each[1][-1][1]):
         path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(grid.place, points))
@@ -100,7 +103,6 @@ def _axes(grid: _Grid, are_shares: bool) -> Iterator[str]:
     for number in sorted({round(grid.last * part / 5) for part in range(6)}):
         x, _ = grid.place((number, 0))
         yield _text(x, _TOP + _HEIGHT + 18, str(number), 'text-anchor="middle"')
-    yield _text(_LEFT + _WIDTH / 2, _TOP + _HEIGHT + 34, "round", 'text-anchor="middle"')
 
 
 def _text(x: float, y: float, text: str, style: str) -> str:
