@@ -13,7 +13,7 @@ from roost.client.table_models import first_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
 from roost.protocol.round.model import Model, ModelForm, digest, encode_model
 from roost.protocol.round.topics import MODEL_INDEX
-from roost.tables import Input, Output, Schema
+from roost.tables import Input, Output, Schema, encoded_record
 
 from .conftest import Desk
 from .messages import told
@@ -105,11 +105,30 @@ def test_a_model_answers(desk: Desk) -> None:
     assert (said["unit"], said["certainty"], "'mauve'" in said["notes"][0]) == ("€", None, True)
 
 
+def test_a_row_may_be_typed_as_the_table_had_it(desk: Desk) -> None:
+    """Regression: a cell with its unit was refused, though the import had taken it."""
+    typed = {
+        **ROWS[0],
+        "probabilities": "201,5 g",
+        "serial": "1,700,000,004",
+        "picked": "5 Oct 2024",
+    }
+    assert predict(desk, "kind", row=typed).json() == predict(desk, "kind", row=ROWS[0]).json()
+    price = Schema((Input("fee", unit="$"),), KINDS)
+    assert [encoded_record({"fee": each}, price) for each in ("$41.49", "$1,200.50")] == [
+        [41.49],
+        [1200.5],
+    ]
+
+
 @pytest.mark.parametrize(
     ("name", "body", "status", "words"),
     [
         ("kind", {"row": {**ROWS[0], "serial": "many"}}, 422, "serial is 'many'"),
         ("kind", {"row": {**ROWS[0], "serial": 1e300}}, 422, "too large"),
+        ("kind", {"row": {**ROWS[0], "probabilities": "0.2 kg"}}, 422, "a number in g"),
+        ("kind", {"row": {**ROWS[0], "probabilities": "1,200 g"}}, 422, "two ways"),
+        ("kind", {"row": {**ROWS[0], "picked": "03/04/26"}}, 422, "as 2026-12-31"),
         ("kind", {"numbers": [1]}, 422, "the columns colour,"),
         ("digits", {"numbers": [1]}, 422, "64 numbers, not 1"),
         ("digits", {}, 422, "either row or numbers"),
