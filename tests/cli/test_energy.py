@@ -69,6 +69,7 @@ def test_the_page_as_printed(roost: Roost, running: Running) -> None:
     assert re.search(r"^proplet-2 ", answers[2].out, re.MULTILINE)
     ids = [f"thrifty:0001:proplet-{n}" for n in (1, 2)]
     usages = [roost("task", "show", each, "--json", *at).json[0]["usage"] for each in ids]
+    assert re.search(r"energy .*J, (measured|estimated)", roost("task", "show", ids[0], *at).out)
     total = roost("energy", "thrifty:0001", "--watts", 2, "--json", *at).json[-1]
     assert total["measured_j"] + total["estimated_j"] == pytest.approx(
         sum(each.get("joules", each["cpu_s"] * 2) for each in usages)

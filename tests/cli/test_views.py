@@ -66,6 +66,7 @@ def test_a_task_tells_what_it_ran_and_what_failed_before() -> None:
         "  image program:disk",
         f"  succeeded at {local_time(str(state.since))}",
         "  waited 4.00 s for a device, 0.50 s to start",
+        "  energy about 10 J, estimated",
         "  attempt 1 failed on pi-1: 3",
     ]
 

@@ -8,6 +8,7 @@ from roost.cli.options import Call
 from roost.cli.tasks.text import reported, update_text
 from roost.cli.views import local_time
 from roost.client.connection import Wire
+from roost.client.energy import of_task
 from roost.client.follow import group_changes, printed_by, subscribe_group, subscribe_task
 from roost.client.retained import task_states
 from roost.client.table import LONGEST
@@ -265,6 +266,8 @@ def _story(state: TaskState) -> Iterator[str]:
     if state.attempt:
         spent = state.durations
         yield f"waited {spent.queued_s:.2f} s for a device, {spent.dispatched_s:.2f} s to start"
+    if (energy := of_task(state)).tasks:
+        yield f"energy {energy}"
     for failed in state.failures or ():
         why = failed.message or failed.reason
         yield f"attempt {failed.attempt} failed on {failed.proplet}: {why}"
