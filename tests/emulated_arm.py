@@ -28,6 +28,16 @@ exec chroot "$0" /usr/bin/env -i -C /roost PATH=/venv/bin:/usr/sbin:/usr/bin HOM
     LANG=C.UTF-8 ROOST_MDNS=off /bin/sh -c '"$@"; exit $?' sh "$@"
 """
 _TESTS = ("tests/chassis", "tests/agent", "tests/proplet")
+#: No bubblewrap works under the emulator, and without it root's programs are refused.
+_AS_A_USER = (
+    "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups",
+    "env", "HOME=/tmp", "HYPOTHESIS_STORAGE_DIRECTORY=/tmp/hypothesis",
+)  # fmt: skip
+_NOT_EMULATED = (
+    "test_guest.py::test_a_guest_that_prints_succeeds",  # would count the emulator's memory
+    "test_budgets.py::test_who_says_nothing_of_its_cost_gets_no_data",  # these need bubblewrap
+    "test_owner_sums.py::test_what_it_keeps_is_not_there_without_the_data",
+)
 _ROUNDS = 3
 _LEARNT = 0.8
 
@@ -97,7 +107,9 @@ def _install(root: Path) -> None:
 def tests(root: Path, words: Sequence[str]) -> bool:
     """The fast tests of chassis, agent, proplet and guest."""
     fast = ("-q", "--no-header", "--tb=short", "-m", "not slow and not system and not extra")
-    return on_board(root, _PYTHON, "-m", "pytest", *fast, *(words or _TESTS))[0] == 0
+    left_out = (f"--deselect=tests/proplet/{name}" for name in _NOT_EMULATED)
+    pytest = (_PYTHON, "-m", "pytest", "-p", "no:cacheprovider", *fast, *left_out)
+    return on_board(root, *_AS_A_USER, *pytest, *(words or _TESTS))[0] == 0
 
 
 def task(root: Path, _words: Sequence[str]) -> bool:
