@@ -91,7 +91,7 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
     """Answer once the coordinator has taken the order.
 
     What is left out is chosen as for a round. With `data` the devices are asked what columns their
-    tables have; `notes` in the answer say who is left out, and why.
+    tables have; `notes` in the answer say who is left out and why, and what an `epsilon` means.
     """
     roost, notes = watch.sharing.roost(), list[str]()
     with refusals():
@@ -99,7 +99,7 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
         if order.data is not None:
             with roost.wire() as wire:
                 fields = _for_tables(wire, order.data, fields, notes)
-        name = roost.experiments.order(fields).experiment_id
+        name = roost.experiments.order(fields, notes.append).experiment_id
     return started(watch, Kind.EXPERIMENT, name, wait, notes=notes)
 
 
