@@ -103,6 +103,23 @@ def test_options_of_questions_are_read_as_they_were_written() -> None:
     ]  # fmt: skip
 
 
+def test_names_stay_on_the_device(desk: Desk, tmp_path: Path) -> None:
+    """Regression: 391 names in 600 rows were taken as words, which travel and are in the model."""
+    rows = "".join(
+        f"Member {chr(97 + n % 23)}{chr(97 + n % 17)},{n % 9},{n % 2}\n" for n in range(600)
+    )
+    content = f"Name,visits,kind\n{rows}".encode()
+    why = look(desk, content)["columns"][0]["left_out"]
+    assert ("391 words in 600 rows" in why, "--words 'Name'" in why) == (True, True)
+    for query, travel in (("", False), ("&words=Name", True)):
+        assert give(desk, content, f"label=kind&replace=true{query}").status_code == 201
+        told_by_device = (tmp_path / "p/fruit/table.json").read_text()
+        schema = agree({"p": json.loads(told_by_device)})[0].to_json()
+        assert ("Member" in told_by_device, "Member" in schema) == (travel, travel)
+    alone = give(desk, content, "label=kind&replace=true&leave_out=visits")
+    assert "Name is left out" in alone.json()["detail"]
+
+
 def test_rows_are_dealt(desk: Desk, tmp_path: Path) -> None:
     """Each row is on one device, and together they make the model of the whole (API-041)."""
     answer = give(desk, fruit(101))

@@ -19,7 +19,7 @@ import sys
 from array import array
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from itertools import compress
 from pathlib import Path
@@ -29,7 +29,7 @@ from typing import Any, Final
 from roost.tables.columns import Column
 from roost.tables.findings import Note, TableProblem
 from roost.tables.label import Label, Predict, refuse_text, understand
-from roost.tables.notes import notes_of
+from roost.tables.notes import names_rows, notes_of
 from roost.tables.npy import ArrayFile, packed
 from roost.tables.reading import Answers, Form, read
 from roost.tables.row_numbers import about_rows
@@ -126,12 +126,11 @@ def import_table(
     ):
         writer = _Writer(Path(made), label, answers, keep_totals=keep_totals)
         with closing(writer):
-            try:
-                read(text, answers, writer)
-            except _TooFine:
-                writer.kind = "d"
-                read(text, answers, writer)
-            done = writer.finish(predict)
+            done = None
+            while done is None:
+                with suppress(_ReadAgain):
+                    read(text, answers, writer)
+                    done = writer.finish(predict)
         folder.mkdir(exist_ok=True)
         new = [name for name in _FILES if (Path(made) / name).exists()]
         for name in new:
@@ -156,8 +155,8 @@ def _sync(path: Path) -> None:
         os.close(handle)
 
 
-class _TooFine(Exception):  # noqa: N818 - no error
-    """A feature has different values that are one as float32."""
+class _ReadAgain(Exception):  # noqa: N818 - no error
+    """The rows have shown that they must be written otherwise; the writer remembers how."""
 
 
 class _Writer:
@@ -167,6 +166,7 @@ class _Writer:
         self.folder, self.wanted, self.answers = folder, wanted, answers
         self.keep_totals = keep_totals
         self.kind = "f"
+        self.personal: dict[str, str] = {}
         self.file = ArrayFile(folder / "features.npy", self.kind, 1)
 
     def close(self) -> None:
@@ -185,8 +185,10 @@ class _Writer:
             refuse_text(self.label, next(form.source.blocks(form.layout))[at], self.path.name)
         places = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
         if not places:
+            why = "".join(f"; {name} is left out: {why}" for name, why in self.personal.items())
             raise TableProblem(
-                f"{self.path.name} has no other column than the label {self.wanted!r} to learn from"
+                f"{self.path.name} has no other column than the label {self.wanted!r} to learn "
+                f"from{why}"
             )
         self._places = [*places, next(at for at, c in enumerate(form.columns) if c is self.label)]
         self.columns = [form.columns[at] for at in self._places]
@@ -210,7 +212,7 @@ class _Writer:
                 self.empty.append(name)
         elif column.kind == "text":
             self.left_out[name] = "it has another text in nearly every row"
-        elif what := about_rows(form, at):
+        elif what := self.personal.get(form.name(at)) or about_rows(form, at):
             self.left_out[name] = what
         else:
             column.name = form.name(at)
@@ -241,7 +243,8 @@ class _Writer:
             column.take(numbers)
             rows.append(packed(self.kind, numbers))
         if self.kind == "f" and any(column.fine for column in self.features):
-            raise _TooFine
+            self.kind = "d"  # different values would be one as float32
+            raise _ReadAgain
         self.labels.extend(values[-1])
         width = len(self.features)
         for at in range(0, len(values[-1]), _PIECE):
@@ -259,6 +262,7 @@ class _Writer:
         else:
             self._write([array("d", [value]) for value in self._held])
         self._forget_new_words()
+        self._leave_out_names()
         if not self.answers.exact_words:
             self._unite_words()
         if self.unlabelled:
@@ -292,6 +296,18 @@ class _Writer:
         text = json.dumps(done.description(), ensure_ascii=False, indent=1, allow_nan=False)
         (self.folder / "table.json").write_text(text, encoding="utf-8")
         return done
+
+    def _leave_out_names(self) -> None:
+        """Begin again without columns such as names: a model has each word that it takes."""
+        found = {
+            each.name: f"its {len(each.words)} words in {each.count} rows, such as names, would "
+            f"leave the device and be in the model (--words {each.name!r} takes it all the same)"
+            for each in self.features
+            if names_rows(each) and each.name not in self.answers.words
+        }
+        if found:
+            self.personal |= found
+            raise _ReadAgain
 
     def _is_total(self, row: Sequence[float]) -> bool:
         """Tell whether a row is the sum of all rows before it, in two columns at least."""

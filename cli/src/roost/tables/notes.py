@@ -72,8 +72,9 @@ def _about(column: Column) -> Iterator[Note]:
     elif _mostly_digits(column.words):
         some = ", ".join(map(repr, islice(column.words, 2)))
         yield Note(f"in column {name!r}, {some} are taken as words", leave_out)
-    elif len(column.words) > max(_MANY_WORDS, column.count / 2):
+    elif names_rows(column):
         told = f"column {name!r} has {len(column.words)} words in {column.count} rows"
+        told += ": all of them leave the device, and are in the model"
         yield Note(told, leave_out)
     if column.kind == "number" and _are_days(column):
         told = f"dates such as {column.least:.0f} in column {name!r} are taken as plain numbers"
@@ -83,6 +84,11 @@ def _about(column: Column) -> Iterator[Note]:
         some, whose = ("value is", "its") if column.missing == 1 else ("values are", "their")
         told = f"{column.missing} {some} missing in column {name!r}: {fill} takes {whose} place"
         yield Note(told)
+
+
+def names_rows(column: Column) -> bool:
+    """Tell whether most rows have a word of their own in a column, as with names and addresses."""
+    return len(column.words) > max(_MANY_WORDS, column.count / 2)
 
 
 def _no_values(columns: Collection[Column]) -> Iterator[Note]:
