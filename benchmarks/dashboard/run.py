@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -147,14 +147,16 @@ def await_all(address: str, size: Size) -> None:
     raise TimeoutError(f"the dashboard does not know {size}")
 
 
-def ask(address: str) -> list[tuple[float, int]]:
-    """Return milliseconds and bytes of each question."""
-    found = []
-    with httpx.Client(base_url=f"{address}/api/v1/") as client:
-        for _, path, _ in ASKED:
-            times = [timed(lambda path=path: client.get(path)) for _ in range(REPEATS)]
-            found.append((statistics.median(times) * 1000, len(client.get(path).content)))
-    return found
+def ask(addresses: Sequence[str], path: str) -> tuple[list[float], int]:
+    """Return the milliseconds of a question at each site, and its bytes at the last.
+
+    They are asked in turn: a machine that gets busy is so for all.
+    """
+    with httpx.Client(timeout=DEADLINE_S) as client:
+        urls = [f"{address}/api/v1/{path}" for address in addresses]
+        times = [[timed(lambda url=url: client.get(url)) for url in urls] for _ in range(REPEATS)]
+        size = len(client.get(urls[-1]).raise_for_status().content)
+    return [statistics.median(each) * 1000 for each in zip(*times, strict=True)], size
 
 
 def timed(do: Callable[[], object]) -> float:
@@ -164,23 +166,22 @@ def timed(do: Callable[[], object]) -> float:
     return time.perf_counter() - began
 
 
-def look(address: str) -> tuple[float, int] | None:
-    """Return the milliseconds until the page shows all, and its elements; None: no Chromium."""
-    if missing("chromium") is not None:
-        return None
-    times = []
+def look(addresses: Sequence[str]) -> tuple[list[float], list[float]]:
+    """Return, for each site, the milliseconds until the page shows all, and its elements."""
+    times: dict[str, list[float]] = {address: [] for address in addresses}
+    elements = {}
     with (
         tempfile.TemporaryDirectory() as folder,
         running("chromium", Path(folder), LARGE) as browser,
     ):
-        for _ in range(PAGES):
+        for address in list(addresses) * PAGES:
             browser.open(address)
-            times.append(browser.when(SHOWN))
-        elements = browser.run("return document.querySelectorAll('*').length")
-    return statistics.median(times), elements
+            times[address].append(browser.when(SHOWN))
+            elements[address] = browser.run("return document.querySelectorAll('*').length")
+    return [statistics.median(each) for each in times.values()], list(elements.values())
 
 
-def row(what: str, unit: str, values: tuple[float, float], most: float) -> dict[str, Any]:
+def row(what: str, unit: str, values: Sequence[float], most: float) -> dict[str, Any]:
     """Return a row: many devices over few."""
     few, many = values
     return {
@@ -197,19 +198,15 @@ def row(what: str, unit: str, values: tuple[float, float], most: float) -> dict[
 
 def measure() -> list[dict[str, Any]]:
     """Ask both sites the same."""
-    found = []
-    for size in (FEW, MANY):
-        with dashboard(size) as address:
-            found.append((ask(address), look(address)))
-    (few, few_seen), (many, many_seen) = found
-    rows = [
-        row(f"{what}, {b[1] / 1000:.2g} KB", "ms", (a[0], b[0]), most)
-        for (what, _, most), a, b in zip(ASKED, few, many, strict=True)
-    ]
-    if few_seen is not None and many_seen is not None:
-        rows.append(row("the page, from its address to curve and devices", "ms",
-                        (few_seen[0], many_seen[0]), 2.0))  # fmt: skip
-        rows.append(row("its elements", "", (few_seen[1], many_seen[1]), 1.5))
+    rows = []
+    with dashboard(FEW) as few, dashboard(MANY) as many:
+        for what, path, most in ASKED:
+            times, size = ask((few, many), path)
+            rows.append(row(f"{what}, {size / 1000:.2g} KB", "ms", times, most))
+        if missing("chromium") is None:
+            times, elements = look((few, many))
+            rows.append(row("the page, from its address to curve and devices", "ms", times, 2.0))
+            rows.append(row("its elements", "", elements, 1.5))
     return rows
 
 
