@@ -113,6 +113,7 @@ export interface Experiment {
 }
 
 export interface Version {
+  privacy?: { epsilon: number } | null;
   version: number;
   topic: string;
   size: number;

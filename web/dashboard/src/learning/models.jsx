@@ -6,7 +6,7 @@ import { part } from "../live/api.js";
 import { of, useData, useMayOrder } from "../live/use.js";
 import { Empty, Link, More, Section, Unread, View, usePaged } from "../parts.jsx";
 import { address } from "../route.js";
-import { number, percent, roundName } from "../words.js";
+import { epsilonText, number, percent, roundName } from "../words.js";
 import { Chart } from "./chart.jsx";
 import { family } from "./family.js";
 
@@ -52,14 +52,14 @@ function Family({ model: { name, versions, latest, best }, first }) {
     <div class="card family">
       <ol>
         {shown.map((knot) => {
-          const { version } = knot.version;
+          const { version, privacy } = knot.version;
           return (
             <li key={version} class="version" style={{ paddingLeft: `${width * STEP + 22}px` }}>
               <Lines knot={knot} width={width} />
               <Link to={["models", name, version]}>{`Version ${version}`}</Link>
               {version === latest && <span class="tag">newest</span>}
               {version === best && <span class="tag">best</span>}
-              <p class="quiet">{[quality(knot.version), origin(knot.version)].filter(Boolean).join(" · ")}</p>
+              <p class="quiet">{[quality(knot.version), privacy && epsilonText(privacy.epsilon), origin(knot.version)].filter(Boolean).join(" · ")}</p>
             </li>
           );
         })}

@@ -7,7 +7,8 @@
  * @property {string} name
  * @property {string} model topic of the base model
  * @property {string} data the name under which devices have what they learn from
- * @property {string} epsilon how much the model may tell of a single row; empty: no noise is added
+ * @property {boolean} isNoisy whether devices train with noise
+ * @property {string} epsilon how much the model may then tell of a single row
  * @property {string} rounds
  * @property {string[] | null} chosen devices; null: all that are online
  * @property {string} updates
@@ -28,6 +29,9 @@
 const OWN = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates"];
 /** What only an experiment has. */
 const OF_EXPERIMENTS = ["choose", "until", "evaluate_every", "test_on", "max_staleness"];
+
+/** What Roost chooses anew for each order with noise, by its rounds and rows. */
+const WITH_NOISE = ["dp_sgd", "momentum", "holdout"];
 
 /** What devices learn from unless an order names other data. */
 const USUAL_DATA = "train";
@@ -58,9 +62,9 @@ function set(place, name, text) {
 }
 
 /** @param {Wish} wish @param {Record<string, any> | undefined} before hyperparameters that are taken over */
-function training({ data, epochs, lr, batch }, before) {
+function training({ data, epochs, lr, batch, isNoisy }, before) {
   const found = { ...before };
-  delete found.dp_sgd; // it was planned for the rounds and devices of that order
+  if (isNoisy || found.dp_sgd) for (const name of WITH_NOISE) delete found[name];
   if (data !== (found.dataset ?? USUAL_DATA)) found.dataset = data;
   set(found, "epochs", epochs);
   set(found, "lr", lr);
@@ -94,7 +98,7 @@ export function filled(wish, like) {
     if (wish.testOn) order.test_on = wish.testOn;
   } else for (const name of OF_EXPERIMENTS) delete order[name];
   set(order, "timeout_s", wish.timeout);
-  set(order, "epsilon", wish.epsilon);
+  set(order, "epsilon", wish.isNoisy ? wish.epsilon : "");
   order.hyperparams = training(wish, order.hyperparams);
   return order;
 }
@@ -106,7 +110,7 @@ export function firstWish(like) {
   const { epochs = "", lr = "", batch_size: batch = "" } = noise ? {} : hyperparams; // with noise Roost chooses these
   return {
     isExperiment: true, name: "", model: versionTopic(model), data, rounds: String(rounds), chosen: null, updates: "",
-    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: String(timeout), epsilon: String(noise?.epsilon ?? ""),
+    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: String(timeout), isNoisy: !!noise, epsilon: String(noise?.epsilon ?? 3),
     strategy: strategyText(like ?? {}), perRound: "", accuracy: String(until?.accuracy ?? ""), patience: String(until?.patience ?? ""),
     testOn: testOn ?? "", goesBack: worse === "rollback", isSummed: like?.update_type === "sum",
   };

@@ -42,6 +42,12 @@ test("who trains a version further keeps its data, its program and its privacy",
   assert.deepEqual(filled(firstWish(like), like), { rounds: 10, update_type: "sum", task_wasm_image: "program:net", epsilon: 3, hyperparams: { dataset: "fruit" } });
 });
 
+test("noise is ordered only where it is ticked, and then Roost chooses how to train", () => {
+  const like = { hyperparams: { momentum: 0.9, seed: 1 } };
+  assert.deepEqual(filled(firstWish(like), like), { rounds: 10, ...like });
+  assert.deepEqual(filled({ ...firstWish(like), isNoisy: true }, like), { rounds: 10, epsilon: 3, hyperparams: { seed: 1 } });
+});
+
 test("experiments are numbered on", () => {
   assert.deepEqual([nextName("fruit", []), nextName("fruit", ["fruit-9", "fruit-2", "fruit-x", "dry-fruit-20"]), nextName("global_model", ["run-1"])], ["fruit-1", "fruit-10", "run-2"]);
 });

@@ -8,13 +8,13 @@ import { order, part } from "../live/api.js";
 import { of, useData, useMayOrder, useOrder } from "../live/use.js";
 import { Dialog, Problem } from "../parts.jsx";
 import { address, go } from "../route.js";
-import { qualityText, several, versionOf } from "../words.js";
+import { epsilonText, qualityText, several, versionOf } from "../words.js";
 import { launch } from "./launch.js";
 import { filled, firstWish, inherited, whoReads } from "./order.js";
 
 /** @import { ComponentChildren } from "preact" */
 /** @import { Options } from "../fields.jsx" */
-/** @import { Listed, Model, Proplet, Read } from "../types.js" */
+/** @import { Listed, Model, Proplet, Read, Version } from "../types.js" */
 /** @import { Wish } from "./order.js" */
 /** @typedef {{ wish: Wish, set: (change: Partial<Wish>) => void, bind: (name: keyof Wish) => { name: string, value: string, onChange: (value: string) => void } }} Form */
 
@@ -31,23 +31,36 @@ function bestOf(models, last) {
   return model?.versions.find(({ version }) => version === (model.best ?? model.latest))?.topic ?? "";
 }
 
-/** @param {Form} props */
-const Privacy = ({ wish, set }) => (
-  <fieldset>
-    <legend>Privacy</legend>
-    <Check name="summed" checked={wish.isSummed} onChange={(isSummed) => set({ isSummed })}>Read only the sum of what at least three devices have learned (private sum)</Check>
-    <p class="quiet" data-testid="readable">{whoReads(wish)}</p>
-  </fieldset>
-);
+/** @param {Form & { versions: Version[] }} props the versions are those of the chosen model */
+function Privacy({ wish, set, bind, versions }) {
+  const base = versions.find(({ topic }) => topic === wish.model);
+  const untrained = versions.find(({ parent }) => parent === null);
+  const isPlain = base !== undefined && base !== untrained && !base.privacy;
+  const addNoise = (/** @type {boolean} */ isNoisy) => set({ isNoisy, ...(isNoisy && { epochs: "", lr: "", batch: "", ...(isPlain && untrained && { model: untrained.topic }) }) });
+  const spent = base?.privacy ? `It counts all rounds of a model together, and this version has spent ${epsilonText(base.privacy.epsilon)} already.` : "It begins with an untrained version: what was learned without noise cannot be made private.";
+  return (
+    <fieldset class="privacy">
+      <legend>Privacy</legend>
+      <p class="quiet" data-testid="readable">{whoReads(wish)}</p>
+      <Check name="summed" checked={wish.isSummed} onChange={(isSummed) => set({ isSummed })}>Read only the sum of what at least three devices have learned (private sum)</Check>
+      <Check id="noisy" checked={wish.isNoisy} onChange={addNoise}>Add noise, so that the model tells little of any single row (differential privacy)</Check>
+      {wish.isNoisy && (
+        <div class="fields">
+          <Field label="How much it may tell (epsilon, ε)" type="number" min="0.1" max="100" step="any" required {...bind("epsilon")} hint={`1 is a strong promise, 8 a weak one. Noise costs accuracy, much of it with few rows. ${isPlain ? "Choose a version that is untrained, or learned with noise." : spent}`} />
+        </div>
+      )}
+    </fieldset>
+  );
+}
 
 /** @param {Form} props */
-const Training = ({ bind }) => (
+const Training = ({ wish: { isNoisy }, bind }) => (
   <details class="more">
     <summary>How devices train</summary>
     <div class="fields">
-      <Field label="Passes over the data (epochs)" type="number" min="1" placeholder="1" {...bind("epochs")} />
-      <Field label="Size of each step (learning rate)" type="number" min="0" step="any" placeholder="0.1" {...bind("lr")} />
-      <Field label="Samples at once (batch size)" type="number" min="1" placeholder="32" {...bind("batch")} />
+      <Field label="Passes over the data (epochs)" type="number" min="1" placeholder={isNoisy ? "chosen for you" : "1"} {...bind("epochs")} />
+      <Field label="Size of each step (learning rate)" type="number" min="0" step="any" placeholder={isNoisy ? "chosen for you" : "0.1"} {...bind("lr")} />
+      <Field label="Samples at once (batch size)" type="number" min="1" placeholder={isNoisy ? "chosen for you" : "32"} {...bind("batch")} />
     </div>
   </details>
 );
@@ -94,7 +107,7 @@ function useWish(models, like, from) {
   const wish = { ...firstWish(base), ...(from && { accuracy: "" }), ...changed, model }; // a goal of before may be reached already
   /** @type {Form["bind"]} */
   const bind = (field) => ({ name: field, value: String(wish[field]), onChange: (value) => set({ [field]: value }) });
-  return { form: { wish, set, bind }, base, isKnown: model !== "" && made.path === path };
+  return { form: { wish, set, bind }, base, versions, isKnown: model !== "" && made.path === path };
 }
 
 /** Who is invited unless somebody chooses: all that have the data, or all, if a program brings its own. @param {Listed<Proplet> | null} online @param {Wish} wish */
@@ -118,7 +131,7 @@ const Go = ({ count, isBusy, none }) => (
 function Start({ like, from, models, onClose }) {
   /** @type {Read<Listed<Proplet>>} */
   const { data: online } = useData("proplets?status=online&limit=1000");
-  const { form, base, isKnown } = useWish(models, like, from);
+  const { form, base, versions, isKnown } = useWish(models, like, from);
   const { wish, set, bind } = form;
   const { isBusy, problem, run } = useOrder();
   const { devices, count, names, lacksData } = invitedOf(online, wish);
@@ -152,7 +165,7 @@ function Start({ like, from, models, onClose }) {
       </div>
       {lacksData && <p class="warning">{`No device that is online has data named “${wish.data}”.`}</p>}
       <Picker devices={devices} all={`All that are online${names ? " and have this data" : ""} (${count.toLocaleString("en")})`} chosen={chosen} onChange={pick} />
-      <Privacy {...form} />
+      <Privacy {...form} versions={versions} />
       <Training {...form} />
       <Ending {...form} devices={devices} invited={invited} />
       <Problem text={problem} />
