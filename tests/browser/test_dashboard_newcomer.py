@@ -22,6 +22,7 @@ GOOD = 90.0
 CARD = "[data-testid=experiment]"
 ANSWER = "[data-testid=answer]"
 _RESULT = "parseFloat(document.querySelector('[data-testid=trend][data-tone=done]')?.innerText)"
+_SPENT = "/ε ([.0-9]+)/.exec(document.querySelector('.figures').innerText)[1]"
 _AXE = """
 axe.run().then(({ violations }) => arguments[0](
   violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))));
@@ -116,7 +117,22 @@ def test_digits_with_one_click(page: Browser) -> None:
     page.when(_RESULT)
 
 
-def test_a_program_once_and_by_the_clock(page: Browser) -> None:
+@pytest.mark.thorough
+def test_learning_with_noise(page: Browser) -> None:
+    """It begins with the untrained version, warns of few rows, and draws what is spent."""
+    page.click("start")
+    page.when(SAID, "[data-testid=start-go]", "Start with")
+    page.click("noisy")
+    fill(page, rounds="3", epsilon="2")
+    page.click("start-go")
+    page.when(SAID, "main .warning", "are few for this epsilon")
+    page.when(SAID, "[data-testid=far]", "Finished")
+    page.when(SAID, "#settings", " v0\n")
+    page.when("document.querySelector('.chart path.spent').getAttribute('d').split('L').length > 2")
+    assert 1 < float(page.when(_SPENT)) <= 2
+
+
+def test_a_program_once_by_the_clock_and_for_good(page: Browser) -> None:
     """A file that was dropped has a name from then on."""
     page.click("to-tasks")
     page.click("run")
@@ -132,6 +148,12 @@ def test_a_program_once_and_by_the_clock(page: Browser) -> None:
     page.when(SAID, "#schedule", "word-count on proplet-3")
     page.click("to-tasks")
     page.when(SAID, "[data-testid=tasks] a", "word-count")
+    page.click("run")
+    page.click("when-always")
+    page.click("run-go")
+    page.when(SAID, "#task", "started again")
+    page.run("document.querySelector('#task .danger').click()")
+    page.when(SAID, "#task", "Cancelled")
 
 
 @pytest.mark.thorough

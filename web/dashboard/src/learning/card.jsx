@@ -80,11 +80,12 @@ function Progress({ experiment, isNamed, work }) {
 /** What devices do for an experiment, or gave for it. @param {{ experiment: Experiment, work: AtWork | undefined, Heading: "h2" | "h3" }} props */
 function Devices({ experiment, work, Heading }) {
   const { accuracy, goal, leaves, rounds_completed: done, ended_at: ended } = experiment;
+  if (ended !== null && done === 0) return null;
   return (
     <div>
       <Facts class="figures" of={[[accuracy === null ? "Now" : "Accuracy", ended === null && qualityText(experiment)], ["Goal", goal], ...costs(experiment)]} />
       {ended === null && <><Heading class="minor">Devices in this round</Heading><AtWorkList work={work} /></>}
-      {ended !== null && leaves && done > 0 && <><Heading class="minor">What left each device</Heading><LeavesList of={leaves} isPast /></>}
+      {ended !== null && leaves && <><Heading class="minor">What left each device</Heading><LeavesList of={leaves} isPast /></>}
     </div>
   );
 }

@@ -124,7 +124,8 @@ function Numbers({ drawn, measure, thing }) {
 export function Chart({ drawn, thing = "Round", goal = null, upTo = 0 }) {
   const [picked, setPicked] = useState(/** @type {Measure | null} */ (null));
   const [at, setAt] = useState(/** @type {number | null} */ (null));
-  const measure = picked ?? usualMeasure(drawn.map(({ curve }) => curve));
+  const usual = usualMeasure(drawn.map(({ curve }) => curve));
+  const measure = picked ?? usual;
   const there = drawn.map(({ id, curve }) => {
     const n = curve.rounds.indexOf(at ?? -1), epsilon = curve.epsilon?.[n], value = curve[measure][n];
     return `${drawn.length > 1 ? `${id} ` : ""}${typeof value === "number" ? say(value, measure) : "not measured"}${typeof epsilon === "number" ? `, ${epsilonText(epsilon)}` : ""}`;
@@ -141,8 +142,8 @@ export function Chart({ drawn, thing = "Round", goal = null, upTo = 0 }) {
     <div class="curves">
       <Plot drawn={drawn} measure={measure} goal={measure === "accuracy" ? goal : null} upTo={upTo} label={`Curve of ${name}: ${measure} by ${thing.toLowerCase()}`} at={at} onHover={setAt} />
       <div class="below">
-        <p class="hint quiet">{at === null ? <><span>{`By ${thing.toLowerCase()}:`}</span>{legend}</> : `${thing} ${at}: ${there.join(" · ")}`}</p>
-        <Segments label={`What is drawn of ${name}`} name={`measure-${name}`} value={measure} options={[["accuracy", "Accuracy"], ["loss", "Loss"]]} onChange={setPicked} />
+        <p class="hint quiet">{at === null ? <><span>{`${measure === "loss" ? "How far off it is (loss), by" : "By"} ${thing.toLowerCase()}:`}</span>{legend}</> : `${thing} ${at}: ${there.join(" · ")}`}</p>
+        {usual === "accuracy" && <Segments label={`What is drawn of ${name}`} name={`measure-${name}`} value={measure} options={[["accuracy", "Accuracy"], ["loss", "Loss"]]} onChange={setPicked} />}
       </div>
       <Numbers drawn={drawn} measure={measure} thing={thing} />
     </div>

@@ -4,7 +4,6 @@ import { LeavesList } from "../fleet/leaves.jsx";
 import { part } from "../live/api.js";
 import { useData } from "../live/use.js";
 import { Facts, Prose, Section, Unread, View } from "../parts.jsx";
-import { capital } from "../words.js";
 import { ExperimentCard } from "./card.jsx";
 import { notes } from "./launch.js";
 import { LastRound } from "./rounds.jsx";
@@ -24,7 +23,7 @@ export function ExperimentView({ id }) {
     <View title={id} above={["Experiments", "#/experiments"]} aside={experiment && <StartButton id="again" like={experiment.order}>Run again with other settings…</StartButton>}>
       {experiment === null ? <Unread read={read} /> : (
         <>
-          {notes.get(id)?.map((each) => <p key={each} class={each.startsWith("warning") ? "lead warning" : "lead quiet"}><Prose text={capital(each)} /></p>)}
+          {notes.get(id)?.map((each) => <p key={each} class={each.startsWith("warning") ? "lead warning" : "lead quiet"}><Prose text={each.replace(/^warning/, "Warning")} /></p>)}
           <ExperimentCard experiment={experiment} />
           <div class="both">
             <LastRound experiment={id} />

@@ -61,6 +61,15 @@ function set(place, name, text) {
   else place[name] = Number(text);
 }
 
+/** @param {Record<string, any>} order @param {Wish} wish */
+function setPrivacy(order, { isSummed, isNoisy, epsilon }) {
+  if (isSummed) order.update_type = "sum";
+  else if (order.update_type === "sum") delete order.update_type;
+  if (!isNoisy) return;
+  order.epsilon = Number(epsilon);
+  if (!order.task_wasm_image?.includes("program:")) delete order.task_wasm_image; // an earlier training guest knows no noise
+}
+
 /** @param {Wish} wish @param {Record<string, any> | undefined} before hyperparameters that are taken over */
 function training({ data, epochs, lr, batch, isNoisy }, before) {
   const found = { ...before };
@@ -84,8 +93,7 @@ export function filled(wish, like) {
   if (wish.chosen !== null) order.participants = wish.chosen;
   set(order, "k_of_n", wish.updates);
   setStrategy(order, wish.strategy);
-  if (wish.isSummed) order.update_type = "sum";
-  else if (order.update_type === "sum") delete order.update_type;
+  setPrivacy(order, wish);
   if (wish.goesBack) order.on_worse = "rollback";
   else if (order.on_worse === "rollback") delete order.on_worse;
   if (wish.isExperiment) {
@@ -98,7 +106,6 @@ export function filled(wish, like) {
     if (wish.testOn) order.test_on = wish.testOn;
   } else for (const name of OF_EXPERIMENTS) delete order[name];
   set(order, "timeout_s", wish.timeout);
-  set(order, "epsilon", wish.isNoisy ? wish.epsilon : "");
   order.hyperparams = training(wish, order.hyperparams);
   return order;
 }

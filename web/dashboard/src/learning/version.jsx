@@ -71,7 +71,7 @@ function Version({ model: { name, latest, best }, kept: { version, topic, size }
   return (
     <>
       <p class="lead" data-testid="quality">
-        {about && (about.quality ?? "Not measured yet")}
+        {about && capital(about.quality ?? "not measured yet")}
         {version === best && <span class="tag">best</span>}
         {version === latest && <span class="tag">newest</span>}
       </p>

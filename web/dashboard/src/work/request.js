@@ -40,7 +40,7 @@ export const requestOf = ({ image, where, when, name, args, mounts, input, topic
   args: words(args),
   mounts: words(mounts),
   ...placeOf(where),
-  ...(when === "always" && { restart: "always", task_id: name }),
+  ...(when === "always" && { restart: "always", ...(name && { task_id: name }) }),
   ...(input && { inputs: [{ name: "text", text: input }] }),
   // The file of /out that has the name of the topic's last part, or else what the program prints.
   ...(topic && { outputs: [{ file: topic.split("/").pop() || "output", topic }] }),

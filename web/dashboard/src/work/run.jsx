@@ -77,6 +77,12 @@ const Given = ({ form, set, bind, isOpen }) => (
   </details>
 );
 
+/** A service needs devices, and a schedule a name. @param {Job} job @param {Program[]} programs @returns {Job} */
+function completed(job, programs) {
+  if (job.when === "always") return { ...job, where: job.where || EVERY };
+  return { ...job, name: job.name || imageName(job.image, programs).replace(/^.*[/:]|[^\w.-]/g, "") };
+}
+
 /** What comes of a task, in sight. @param {{ id: string }} props */
 function Result({ id }) {
   const place = useRef(/** @type {HTMLDivElement | null} */ (null));
@@ -97,7 +103,7 @@ function Run({ device, onClose }) {
   const [started, setStarted] = useState("");
   const { isBusy, problem, run } = useOrder();
   const isKept = form.when === "always";
-  const job = { ...form, where: form.where || (isKept ? EVERY : ""), name: form.name || imageName(form.image, programs).replace(/^.*[/:]|[^\w.-]/g, "") };
+  const job = completed(form, programs);
   const replaces = form.when === "clock" && schedules?.items.some((/** @type {any} */ each) => each.schedule_id === job.name);
   const start = (/** @type {Event} */ event) => {
     event.preventDefault();
@@ -105,9 +111,9 @@ function Run({ device, onClose }) {
     run(async () => {
       const task = requestOf(job);
       if (form.when === "once") return setStarted((await order("tasks", task)).task_id);
-      await (isKept ? order("tasks", task) : order(`schedules/${part(job.name)}`, { cron: cronOf(form), zone: ZONE, task }, "PUT"));
+      const made = await (isKept ? order("tasks", task) : order(`schedules/${part(job.name)}`, { cron: cronOf(form), zone: ZONE, task }, "PUT"));
       onClose();
-      return go(address(isKept ? "tasks" : "schedules", job.name));
+      return go(isKept ? address("tasks", made.task_id) : address("schedules", job.name));
     });
   };
   /** @type {Options} */
@@ -122,7 +128,7 @@ function Run({ device, onClose }) {
         {form.when === "clock" && <When {...fields} />}
         <div class="fields">
           <Select label="Where" name="where" value={job.where} options={[...anywhere, [EVERY, "Every device"], ...useLabels("Every device with "), ...names]} onChange={(where) => set({ where })} />
-          {form.when !== "once" && <Field label="Name" placeholder={job.name} {...NAME} {...bind("name")} />}
+          {form.when !== "once" && <Field label="Name" placeholder={job.name || "chosen for you"} {...NAME} {...bind("name")} />}
         </div>
         <Given {...fields} isOpen={hasGiven} />
         <Problem text={problem} />
