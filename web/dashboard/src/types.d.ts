@@ -248,6 +248,7 @@ export interface About {
   is_best: boolean;
   size: number;
   quality: string | null;
+  promise: string | null;
   made: string;
   round_id: string | null;
   experiment_id: string | null;

@@ -37,10 +37,11 @@ function useSize() {
  */
 function axesOf(drawn, measure, { width, height, goal, upTo }) {
   const values = [...drawn.flatMap(({ curve }) => [...known(curve[measure]), ...(drawn.length === 1 ? known(curve[`training_${measure}`]) : [])]), ...known([goal])];
-  const ys = values.length > 0 ? ticks(Math.min(...values), Math.max(...values), 5) : ticks(0, 1, 5);
-  const labels = scale(ys, measure);
   const spent = drawn.flatMap(({ curve }) => known(curve.epsilon));
   const epsilons = spent.length > 0 ? ticks(0, Math.max(...spent), 4) : [];
+  const isSpentAlone = values.length === 0 && spent.length > 0; // beside per cents it would be read as an accuracy
+  const ys = isSpentAlone ? epsilons : values.length > 0 ? ticks(Math.min(...values), Math.max(...values), 5) : ticks(0, 1, 5);
+  const labels = isSpentAlone ? ys.map(() => "") : scale(ys, measure);
   const [left, right] = [12 + 7 * Math.max(...labels.map(({ length }) => length)), width - (spent.length > 0 ? 48 : 16)];
   const rounds = drawn.flatMap(({ curve }) => curve.rounds);
   const first = rounds.length > 0 ? Math.min(...rounds) : 1, last = Math.max(first + 1, upTo, ...rounds);
@@ -130,10 +131,12 @@ export function Chart({ drawn, thing = "Round", goal = null, upTo = 0 }) {
     const n = curve.rounds.indexOf(at ?? -1), epsilon = curve.epsilon?.[n], value = curve[measure][n];
     return `${drawn.length > 1 ? `${id} ` : ""}${typeof value === "number" ? say(value, measure) : "not measured"}${typeof epsilon === "number" ? `, ${epsilonText(epsilon)}` : ""}`;
   });
+  const hasAlone = (/** @type {Measure | `training_${Measure}`} */ column) => drawn.length === 1 && known(drawn[0].curve[column]).length > 0;
   const legend = (
     <>
-      {drawn.map(({ id }, color) => <span key={id}><i data-color={color} /> {drawn.length > 1 ? id : "data that no device trains on"}</span>)}
-      {drawn.length === 1 && <span><i data-color="0" class="dashed" /> training data</span>}
+      {drawn.length > 1 && drawn.map(({ id }, color) => <span key={id}><i data-color={color} /> {id}</span>)}
+      {hasAlone(measure) && <span><i data-color="0" /> data that no device trains on</span>}
+      {hasAlone(`training_${measure}`) && <span><i data-color="0" class="dashed" /> training data</span>}
       {drawn.some(({ curve }) => known(curve.epsilon).length > 0) && <span><i class="spent" /> privacy spent (ε)</span>}
     </>
   );

@@ -32,7 +32,7 @@ export function Downloads({ name, version }) {
 }
 
 /** @param {{ name: string, about: About }} props */
-function Origin({ name, about: { made, round_id: round, experiment_id: experiment, devices, ancestors } }) {
+function Origin({ name, about: { made, promise, round_id: round, experiment_id: experiment, devices, ancestors } }) {
   const list = (/** @type {import("preact").JSX.Element[]} */ links) => links.length > 0 && <ul class="inline">{links.map((each, n) => <li key={n}>{each}</li>)}</ul>;
   return (
     <div class="card">
@@ -41,6 +41,7 @@ function Origin({ name, about: { made, round_id: round, experiment_id: experimen
         of={[
           ["Experiment", experiment && <Link to={["experiments", experiment]} />],
           ["Round", round && <Link to={["rounds", round]}>{capital(roundName(round))}</Link>],
+          ["Privacy", promise],
           ["Devices", list(devices.map((each) => <Link to={["devices", each]} />))],
           ["Ancestors", ancestors.length > 0 && <ul>{ancestors.map(({ text, version }) => <li key={text}>{version === null ? capital(text) : <Link to={["models", name, version]}>{capital(text)}</Link>}</li>)}</ul>],
         ]}
