@@ -23,6 +23,7 @@ CARD = "[data-testid=experiment]"
 ANSWER = "[data-testid=answer]"
 _RESULT = "parseFloat(document.querySelector('[data-testid=trend][data-tone=done]')?.innerText)"
 _SPENT = "/ε ([.0-9]+)/.exec(document.querySelector('.figures').innerText)[1]"
+_BEGAN = "/ v([0-9]+)/.exec(document.querySelector('#settings').innerText)[1] === args[0]"
 _AXE = """
 axe.run().then(({ violations }) => arguments[0](
   violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))));
@@ -113,7 +114,7 @@ def test_digits_with_one_click(page: Browser) -> None:
     fill(page, rounds="2", name="further")
     page.click("start-go")
     page.when(SAID, "h1", "further")
-    page.when(SAID, "#settings", f" v{best}\n")
+    page.when(_BEGAN, best)
     page.when(_RESULT)
 
 
@@ -127,7 +128,7 @@ def test_learning_with_noise(page: Browser) -> None:
     page.click("start-go")
     page.when(SAID, "main .warning", "are few for this epsilon")
     page.when(SAID, "[data-testid=far]", "Finished")
-    page.when(SAID, "#settings", " v0\n")
+    page.when(_BEGAN, "0")
     page.when("document.querySelector('.chart path.spent').getAttribute('d').split('L').length > 2")
     assert 1 < float(page.when(_SPENT)) <= 2
 
