@@ -14,6 +14,7 @@ import { days, firstOf, hours, isMissing, isNumber, isYesNo, number, signs, yesN
 /** @import { Column, Samples } from "../types.js" */
 
 const MOST_WORDS = 1000;
+const MANY_WORDS = 20;
 const FEW = 0.2; // cells of another kind in a column: a sensor's ERR, not a column of words
 const SHOWN = 3;
 
@@ -231,6 +232,18 @@ function valuesOf({ name, unit, cells }, decimal, said) {
 }
 
 /**
+ * All words of a column leave the phone and are in the model, so those that most rows have for themselves are asked about.
+ * @param {Values} found
+ */
+function askAboutNames({ column: { name, words = [] }, values }) {
+  if (words.length <= Math.max(MANY_WORDS, values.filter((value) => !Number.isNaN(value)).length / 2)) return;
+  throw new Doubt(`Column ‘${name}’ may hold names: ${quoted(words)}. Each would leave this device and be in the model.`, [
+    ["Leave the column out", { leaveOut: [name] }],
+    ["Take them as words", { words: [name] }],
+  ]);
+}
+
+/**
  * Whether the last row is the sum of those above it, in two columns at least.
  * @param {Values[]} all
  */
@@ -264,6 +277,7 @@ export function samplesOf(table, label, said = {}) {
   const all = [];
   for (const column of columns) {
     const found = valuesOf(column, decimal, said);
+    if (found !== null && column.name !== label && !said.words?.includes(column.name)) askAboutNames(found);
     if (found !== null) all.push(found);
     else if (column.name === label) throw new BadTable(`column ‘${label}’ has no classes: it is empty, or each row has another text`);
     else if (column.cells.every(isMissing)) empty.push(column.name);

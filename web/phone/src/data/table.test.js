@@ -81,3 +81,10 @@ test("what was left out is told", () => {
   assert.deepEqual(notes, ["Column 1 only counts the rows and is left out.", "1 rows without ‘k’ are left out."]);
   assert.match(take("a,b,k\n1,2,0\n3,4,1\n5,6,1\n9,12,2\n").notes.join(), /last row is the sum/);
 });
+
+test("names leave the phone only if its owner says so", () => {
+  const text = ["who,age,k", ...Array.from({ length: 24 }, (_, n) => `Ann ${"abcdefghijklmnopqrstuvwx"[n]},${n},${n % 2 ? "a" : "b"}`)].join("\n");
+  assert.throws(() => take(text), /may hold names/);
+  assert.deepEqual(take(text, "k", { leaveOut: ["who"] }).samples.columns.map(({ name }) => name), ["age"]);
+  assert.equal(take(text, "k", { words: ["who"] }).samples.columns[0].words.length, 24);
+});
