@@ -68,6 +68,7 @@ def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
     page.when(SAID, "main", f"{ROWS} rows, 4 columns")
     fill(page, label="kind", name="fruit")
     page.when(SAID, "[data-testid=learn]", "Learn on 2 devices")
+    page.when(SAID, "[data-testid=will-leave]", "Every different value of “colour”: ")
     assert page.run(FITS)
     page.click("learn")
 
@@ -77,6 +78,8 @@ def test_a_model_from_ones_own_table(page: Browser, tmp_path: Path) -> None:
         (".stay", "Each row of its data “fruit”"),
         (".leave", "new numbers"),
         (".leave", "the names of its columns"),
+        (".leave", "“colour”, which are in the model: green, red"),
+        (".leaves", "Any program that is started here may read “fruit”"),
         (".leaves", "Whoever runs this Roost"),
     ):
         page.when(SAID, f"{CARD} {place}", said)

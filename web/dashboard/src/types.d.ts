@@ -152,6 +152,7 @@ export interface Now {
 type Column = (number | null)[];
 
 export interface Curve {
+  samples: Column;
   verdict: Verdict | null;
   breaks: number[];
   epsilon?: Column;
@@ -257,6 +258,7 @@ export interface About {
 }
 
 export interface Shape {
+  classes: string[];
   takes: "digit" | "row" | "numbers" | null;
   parameters: number;
   layers: number[] | null;

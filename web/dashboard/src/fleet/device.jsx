@@ -40,7 +40,7 @@ function State({ device, load: loads }) {
           ["Commands that it allows", programs.join(", ")],
           ["Processor", [cpus && several(cpus, "core"), arch].filter(Boolean).join(", ")],
           ["Free memory", free !== null && `${bytes(free * 2 ** 20)}${memory ? ` of ${bytes(memory * 2 ** 20)}` : ""}`],
-          ["Load", load !== null && <>{load.toFixed(1)}{loads.length > 2 && <>{`, ${highest}`}<Bars values={loads.map(([, value]) => value)} label={`Load, ${highest}`} /></>}</>],
+          ["Load (programs at work)", load !== null && <>{load.toFixed(1)}{loads.length > 2 && <>{`, ${highest}`}<Bars values={loads.map(([, value]) => value)} label={`Load, ${highest}`} /></>}</>],
         ]}
       />
     </div>

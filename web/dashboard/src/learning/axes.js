@@ -39,3 +39,19 @@ export function pathOf(xs, ys, breaks, at) {
     return said;
   }).join("");
 }
+
+/** So many standard errors lie between accuracies that the service calls different. */
+const SURE = 2 * Math.SQRT2;
+
+/**
+ * Whether the best accuracies of curves differ by less than their held-out samples can show.
+ * @param {Pick<Curve, "accuracy" | "samples">[]} curves
+ * @returns {number | null} how many samples that were; null: they do differ, or nobody knows
+ */
+export function tooClose(curves) {
+  const bests = curves.map(({ accuracy }) => Math.max(...accuracy.filter((each) => each !== null)));
+  const samples = Math.min(...curves.map((each) => each.samples.findLast((count) => count !== null) ?? 0));
+  const [high, low] = [Math.max(...bests), Math.min(...bests)];
+  const share = (((high + low) / 2) * samples + 1) / (samples + 2);
+  return curves.length > 1 && samples > 0 && high - low < SURE * Math.sqrt((share * (1 - share)) / samples) ? samples : null;
+}

@@ -27,7 +27,7 @@ export function Begin() {
       <div class="card padded column">
         <h2>See how it works</h2>
         {data.local.length > 0
-          ? <p>{`The computer that runs Roost plays ${several(data.local.length, "device")}. Each gets its own share of handwritten digits, and together they learn to read them, without showing each other a single one.`}</p>
+          ? <p>{`The computer that runs Roost plays ${several(data.local.length, "device")} (“proplets”). Each gets its own share of handwritten digits, and together they learn to read them, without showing each other a single one.`}</p>
           : <p>The digits go to devices that Roost’s own computer plays, and it plays none. <Command text="roost up --proplets 4" /> starts some.</p>}
         <Problem text={problem} />
         <button type="button" class="main" disabled={isBusy || data.local.length === 0} data-testid="digits" onClick={tryDigits}>{isBusy ? "Handing out the digits…" : "Try it with handwritten digits"}</button>

@@ -8,12 +8,13 @@ import { address } from "../route.js";
 import { bytes, capital, epsilonText, lasting, qualityText, several } from "../words.js";
 import { Chart } from "./chart.jsx";
 import { StartButton } from "./start.jsx";
-import { Downloads } from "./version.jsx";
+import { Downloads, useShape } from "./version.jsx";
 
-/** @import { AtWork, Curve, Experiment, Read } from "../types.js" */
+/** @import { AtWork, Curve, Experiment, Read, Shape } from "../types.js" */
 
 /** While so few rounds are planned, the chart has room for all of them. */
 const PLANNED = 100;
+const NAMED = 5;
 
 /** @param {string} id of an experiment @returns {Read<Curve>} */
 export const useCurve = (id) =>
@@ -77,15 +78,23 @@ function Progress({ experiment, isNamed, work }) {
   );
 }
 
+/** The words of tables that a model holds, column by column. @param {Shape | null} shape */
+function wordsIn(shape) {
+  const columns = shape?.takes === "row" ? [...shape.inputs, { name: shape.label, words: shape.classes }] : [];
+  const some = (/** @type {string[]} */ words) => `${words.slice(0, NAMED).join(", ")}${words.length > NAMED ? ` and ${(words.length - NAMED).toLocaleString("en")} more` : ""}`;
+  return columns.filter(({ words }) => words.length > 0).map(({ name, words }) => `The values of “${name}”, which are in the model: ${some(words)}`);
+}
+
 /** What devices do for an experiment, or gave for it. @param {{ experiment: Experiment, work: AtWork | undefined, Heading: "h2" | "h3" }} props */
 function Devices({ experiment, work, Heading }) {
   const { accuracy, goal, leaves, rounds_completed: done, ended_at: ended } = experiment;
+  const { data: shape } = useShape(ended === null ? null : experiment.best);
   if (ended !== null && done === 0) return null;
   return (
     <div>
       <Facts class="figures" of={[[accuracy === null ? "Now" : "Accuracy", ended === null && qualityText(experiment)], ["Goal", goal], ...costs(experiment)]} />
       {ended === null && <><Heading class="minor">Devices in this round</Heading><AtWorkList work={work} /></>}
-      {ended !== null && leaves && <><Heading class="minor">What left each device</Heading><LeavesList of={leaves} isPast /></>}
+      {ended !== null && leaves && <><Heading class="minor">What left each device</Heading><LeavesList of={{ ...leaves, leaves: [...leaves.leaves, ...wordsIn(shape)] }} isPast /></>}
     </div>
   );
 }
@@ -104,7 +113,7 @@ export function ExperimentCard({ experiment, isNamed = false }) {
         <div>
           <div class="headline" data-testid="trend" data-tone={verdict?.tone}>
             <Heading>{verdict?.headline ?? "Not measured yet"}</Heading>
-            <p class="quiet">{verdict?.detail}{experiment.measuring && " The last version is still being measured."}</p>
+            <p class="quiet">{verdict?.detail}{verdict?.headline.includes(", from ") && " “From” is the model before round 1."}{experiment.measuring && " The last version is still being measured."}</p>
           </div>
           {isOver && <Result experiment={experiment} />}
           {curve && (curve.rounds.length > 0 || !isOver) && <Chart drawn={[{ id, curve }]} goal={experiment.goal_accuracy} upTo={isOver || rounds > PLANNED ? 0 : rounds} />}

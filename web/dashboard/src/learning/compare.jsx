@@ -1,6 +1,8 @@
 // Experiments side by side: their curves, what came of them, and how they were set.
 
 import { Link, Section, Table, Unread, View } from "../parts.jsx";
+import { qualityText, several } from "../words.js";
+import { tooClose } from "./axes.js";
 import { costs, useCurve } from "./card.jsx";
 import { Chart } from "./chart.jsx";
 import { useExperiment } from "./experiment.jsx";
@@ -9,7 +11,7 @@ import { COMPARED, bestText } from "./experiments.jsx";
 /** @import { Experiment } from "../types.js" */
 
 /** @param {Experiment} experiment @returns {Record<string, string | false>} */
-const results = (experiment) => ({ Best: bestText(experiment), Rounds: experiment.far, ...Object.fromEntries(costs(experiment)) });
+const results = (experiment) => ({ Best: bestText(experiment), Last: qualityText(experiment), Rounds: experiment.far, ...Object.fromEntries(costs(experiment)) });
 
 /** A row for each name that any of them has. @param {{ label: string, ids: string[], values: Record<string, string | false>[], marks?: boolean }} props */
 function Beside({ label, ids, values, marks }) {
@@ -36,10 +38,12 @@ export function Compare({ ids: all }) {
   const unread = reads.find(({ data }) => data === null);
   const experiments = reads.flatMap(({ data }) => data ?? []);
   const drawn = curves.flatMap(({ data: curve }, n) => (curve ? [{ id: ids[n], curve }] : []));
+  const samples = drawn.length === ids.length ? tooClose(drawn.map(({ curve }) => curve)) : null;
   return (
     <View title={ids.join(" and ")} above={["Experiments", "#/experiments"]}>
       {unread ? <Unread read={unread} /> : (
         <>
+          {samples !== null && <p class="lead">{`Too close to tell which is better: they were measured on ${several(samples, "sample")}, and chance can make such a difference.`}</p>}
           {drawn.length === ids.length && <div class="card padded"><Chart drawn={drawn} /></div>}
           <div class="both">
             <Section id="results" title="Results"><Beside label="Results" ids={ids} values={experiments.map(results)} /></Section>

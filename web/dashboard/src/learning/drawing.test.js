@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { pathOf, ticks, usualMeasure } from "./axes.js";
+import { pathOf, ticks, tooClose, usualMeasure } from "./axes.js";
 import { family } from "./family.js";
 
 const curve = (accuracy, loss = []) => ({ rounds: accuracy.map((_, n) => n + 1), accuracy, loss, training_loss: [] });
@@ -38,4 +38,9 @@ test("a line passes what was not measured, and breaks where another trial began"
   const at = (x, y) => `${x} ${y}`;
   assert.equal(pathOf([1, 2, 3, 4, 5], [7, null, 9, 1, 2], [3], at), "M1 7h0L3 9M4 1h0L5 2");
   assert.equal(pathOf([1, 2, 3], [7, null, 9], [1], at), "M1 7h0M3 9h0");
+});
+
+test("three rows of sixty are no difference, and a twentieth of 6,000 is", () => {
+  const close = (count, ...bests) => tooClose(bests.map((best) => ({ accuracy: [null, best], samples: [null, count] })));
+  assert.deepEqual([close(60, 0.883, 0.833), close(6000, 0.883, 0.833), close(60, 0.9, null), close(null, 0.9, 0.9)], [60, null, null, null]);
 });

@@ -4,6 +4,8 @@ import { LeavesList } from "../fleet/leaves.jsx";
 import { part } from "../live/api.js";
 import { useData } from "../live/use.js";
 import { Facts, Prose, Section, Unread, View } from "../parts.jsx";
+import { address } from "../route.js";
+import { versionOf } from "../words.js";
 import { ExperimentCard } from "./card.jsx";
 import { notes } from "./launch.js";
 import { LastRound } from "./rounds.jsx";
@@ -15,12 +17,21 @@ import { StartButton } from "./start.jsx";
 export const useExperiment = (id) =>
   useData(`experiments/${part(id)}`, (change) => change.kind === "model" || change.id === id || change.id.startsWith(`${id}:`));
 
+/** Leads to a comparison with the last experiment before it that trained the same model. @param {{ experiment: Experiment }} props */
+function WithEarlier({ experiment: { experiment_id: id, model_topic: made } }) {
+  /** @type {Experiment[]} */
+  const all = useData("experiments?limit=20").data?.items ?? [];
+  const place = all.findIndex((each) => each.experiment_id === id);
+  const earlier = all.find((each, n) => made && place >= 0 && n > place && versionOf(each.model_topic)[0] === versionOf(made)[0])?.experiment_id;
+  return earlier ? <a class="small" href={address("compare", id, earlier)}>Compare with the one before</a> : null;
+}
+
 /** @param {{ id: string }} props */
 export function ExperimentView({ id }) {
   const read = useExperiment(id);
   const { data: experiment } = read;
   return (
-    <View title={id} above={["Experiments", "#/experiments"]} aside={experiment && <StartButton id="again" like={experiment.order}>Run again with other settings…</StartButton>}>
+    <View title={id} above={["Experiments", "#/experiments"]} aside={experiment && <>{experiment.ended_at !== null && <WithEarlier experiment={experiment} />}<StartButton id="again" like={experiment.order}>Run again with other settings…</StartButton></>}>
       {experiment === null ? <Unread read={read} /> : (
         <>
           {notes.get(id)?.map((each) => <p key={each} class={each.startsWith("warning") ? "lead warning" : "lead quiet"}><Prose text={each.replace(/^warning/, "Warning")} /></p>)}

@@ -130,7 +130,7 @@ export function inherited({ hyperparams, task_wasm_image: image, update_type: ty
 
 /** What leaves a device that learns, and who can read it. @param {{ isSummed: boolean }} wish */
 export const whoReads = ({ isSummed }) =>
-  `Data stay on each device. ${isSummed ? "Nobody can read what a single one has learned, not even this server." : "What each one has learned goes to this server, which can read it."}`;
+  `The rows of the data stay on each device. ${isSummed ? "Nobody can read what a single one has learned, not even this server." : "What each one has learned goes to this server, which can read it."}`;
 
 /** The next in a row of names, such as fruit-3. @param {string} about @param {string[]} known */
 export function nextName(about, known) {

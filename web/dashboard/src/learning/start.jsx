@@ -22,7 +22,7 @@ const STRATEGIES = ["fedadagrad", "fedadam", "fedavg", "fedavgm", "fednova", "fe
 
 /** @param {Model} model @returns {Options} */
 const bases = ({ name, latest, best, versions }) => versions.toReversed().map(({ version, topic, parent, evaluation }) => [
-  topic, [`${name} v${version}`, parent === null ? "untrained" : qualityText(evaluation), version === best ? "best" : version === latest && "newest"].filter(Boolean).join(", "),
+  topic, [`${name} v${version}`, parent === null ? "untrained" : qualityText(evaluation), parent !== null && (version === best ? "best" : version === latest && "newest")].filter(Boolean).join(", "),
 ]);
 
 /** The best version of the model that was trained last, or of the first. @param {Model[]} models @param {string | null} last a version's topic */

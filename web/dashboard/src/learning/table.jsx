@@ -39,12 +39,27 @@ const Columns = ({ table: { columns, label }, leftOut, onChange }) => (
       {columns.filter(({ name }) => name !== label).map(({ name, kind, unit, values, left_out: why }) => (
         <tr key={name}>
           <th scope="row">{why && !leftOut.includes(name) ? name : <Check checked={!leftOut.includes(name)} onChange={() => onChange(toggled(leftOut, name))}>{name}</Check>}</th>
-          <td>{leftOut.includes(name) ? "Left out" : why ? `Left out: ${why}` : `${capital(kind)}${values && `: ${values}`} ${unit ?? ""}`}</td>
+          <td>{leftOut.includes(name) ? "Left out" : why ? `Left out: ${why.replace(/[;:.(]?[^;:.(]*--words.*/, "")}` : `${capital(kind)}${values && `: ${values}`} ${unit ?? ""}`}</td>
         </tr>
       ))}
     </tbody>
   </Scrolling>
 );
+
+/** What devices tell of their rows, before anybody agrees to that. @param {{ columns: Table["columns"], label: string, isClass: boolean }} props */
+function WillLeave({ columns, label, isClass }) {
+  const told = columns.filter(({ name, kind }) => kind === "words" || (name === label && isClass));
+  return (
+    <div class="leaves" data-testid="will-leave">
+      <b>The rows stay on the devices. This will leave them, and be in the model:</b>
+      <ul>
+        {told.map(({ name, values }) => <li key={name}>{`Every different value of “${name}”${values && `: ${values}`}`}</li>)}
+        <li>The names of the columns, the sums of their numbers, and what is learned</li>
+      </ul>
+      {told.some(({ name }) => name !== label) && <p class="quiet">Untick a column above if its words must not leave, such as people’s names.</p>}
+    </div>
+  );
+}
 
 /** What can be read in two ways. @param {{ question: Table["questions"][number], isBusy: boolean, onAnswer: (query: string) => void }} props */
 const Question = ({ question: { text, answers }, isBusy, onAnswer }) => (
@@ -71,7 +86,7 @@ function Takers({ local, chosen, own, table, onChoose, onOwn }) {
           {chosen.includes(name) && sharing > 1 && !own.has(name) && <Drop id={`file-${name}`} onFile={(file) => onOwn(new Map(own).set(name, file))}>Give it another file<span class="unseen">{`: ${name}`}</span></Drop>}
         </div>
       ))}
-      <p class="quiet">{local.length > 0 ? "The computer that runs Roost plays these devices: the file goes there and no further. Each learns from its own rows alone." : "The computer that runs Roost plays no device."}</p>
+      <p class="quiet">{local.length > 0 ? "The computer that runs Roost plays these devices, so the file goes there. Each learns from its own rows alone." : "The computer that runs Roost plays no device."}</p>
       <details class="more" open={local.length === 0}>
         <summary>The table is for a board or a phone</summary>
         <p class="quiet">Data does not travel, so Roost cannot send it there. A phone takes a table on its own page. A board’s owner runs this on it:</p>
@@ -128,6 +143,7 @@ export function OwnTable({ file, data: { local, table_bytes: most }, onClose }) 
       {table.columns.length > 0 && <Columns table={table} leftOut={form.leftOut} onChange={(leftOut) => set({ leftOut })} />}
       {table.notes.map((each) => <p key={each} class="quiet">{capital(each)}</p>)}
       <Takers local={local} chosen={form.chosen} own={form.own} table={table} onChoose={(chosen) => set({ chosen, own: new Map([...form.own].filter(([each]) => chosen.includes(each))) })} onOwn={(own) => set({ own })} />
+      {table.rows !== null && <WillLeave columns={table.columns.filter((each) => !each.left_out && !form.leftOut.includes(each.name))} label={label} isClass={table.predict === "classes"} />}
       <Problem text={unreadable || problem} />
       <button type="submit" class="main" disabled={isBusy || !isReady} data-testid="learn">{isBusy ? "Handing out the rows…" : question ? "Answer the question above first" : `Learn on ${several(form.chosen.length, "device")}`}</button>
       {back}

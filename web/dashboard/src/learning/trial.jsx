@@ -56,7 +56,7 @@ function Row({ shape: { inputs }, onAsk }) {
         const field = { label: unit ? `${name} (${unit})` : name, name: `column-${name}`, value: texts[n], onChange: set(n) };
         const choices = kind === "yes/no" ? ["yes", "no"] : kind === "words" ? words : null;
         if (choices) return <Select key={name} {...field} options={[["", "not known"], ...choices.map((each) => /** @type {[string, string]} */ ([each, each]))]} />;
-        return <Field key={name} {...field} type={kind === "number" ? "text" : kind} placeholder={example && `such as ${example}`} autocomplete="off" />;
+        return <Field key={name} {...field} type={kind === "number" ? "text" : kind} placeholder={example && `such as ${example.replace(/^-?\d+\.\d+$/, (mean) => String(Number(Number(mean).toPrecision(Math.max(2, mean.indexOf("."))))))}`} autocomplete="off" />;
       })}
     </div>
   );

@@ -16,16 +16,19 @@ const TENSORS = 20;
 /** @param {string} name @param {number} version */
 const pathOf = (name, version) => `models/${part(name)}/versions/${version}`;
 
+/** What a version takes and gives. @param {{ model: string, version: number } | null} which @returns {Read<Shape>} */
+export const useShape = (which) => useData(which && `${pathOf(which.model, which.version)}/shape`);
+
 /** @param {{ name: string, version: number }} props */
 export function Downloads({ name, version }) {
   const path = pathOf(name, version);
   const { isBusy, problem, run } = useOrder();
-  /** @type {Read<Shape>} */
-  const { data: shape } = useData(`${path}/shape`);
+  const { data: shape } = useShape({ model: name, version });
   return (
     <>
       <a class="small" href={`api/v1/${path}/file`} download data-testid="download">Download</a>
-      {shape?.takes && <button type="button" class="small" disabled={isBusy} data-testid="onnx" title="A form that most other programs can run" onClick={() => run(() => download(`${path}/file?format=onnx`, `${name}_v${version}.onnx`))}>Download as ONNX</button>}
+      {shape?.takes && <button type="button" class="small" disabled={isBusy} data-testid="onnx" onClick={() => run(() => download(`${path}/file?format=onnx`, `${name}_v${version}.onnx`))}>Download as ONNX</button>}
+      {shape?.takes && <small class="last">Download keeps the model for Roost or Python (safetensors). To build it into another program, take ONNX.</small>}
       <Problem text={problem} />
     </>
   );
@@ -64,8 +67,7 @@ function Version({ model: { name, latest, best }, kept: { version, topic, size }
   const path = pathOf(name, version);
   /** @type {Read<About>} */
   const read = useData(`${path}/about`, ofModel(name));
-  /** @type {Read<Shape>} */
-  const shape = useData(`${path}/shape`);
+  const shape = useShape({ model: name, version });
   const { data: about } = read;
   const { data: experiment } = useData(about?.experiment_id ? `experiments/${part(about.experiment_id)}` : null);
   const goBack = async () => go(address("models", name, (await order(`models/${part(name)}/rollback`, { version })).version));

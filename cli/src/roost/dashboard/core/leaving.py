@@ -1,5 +1,6 @@
 """What stays on a device, what leaves it, and who can read that; in the words of a phone's page."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
@@ -13,6 +14,7 @@ from roost.protocol.phone.topics import CARD
 from roost.protocol.round.messages import ExperimentState, UpdateType
 from roost.protocol.round.privacy import meaning, shown
 from roost.protocol.task.presence import Presence
+from roost.protocol.task.topics import PRESENCE
 from roost.wire.ids import derive
 from roost.wire.names import some
 
@@ -39,6 +41,9 @@ _GIVES_AWAY: Final = "What was learned can give away something about the data it
 _ROWS_ALONE: Final = (
     "That holds for one row, not for a person with many, and not for what was told of a table."
 )
+_OWNER: Final = ", unless the owner of a device allows only certain programs (`roost data allow`)"
+_SURVEY: Final = re.compile(r"table-\d{4}-\d{6}-[0-9a-f]{4}-\d+")
+"""The id of a task that asks what a table holds, which `_TABLE` tells of."""
 _MODEL_TELLS: Final = "The model can still give away something about the data of all devices."
 
 
@@ -48,7 +53,8 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     if order is None:
         return None
     hyperparams = order.get("hyperparams") or {}
-    stays = (f"Each row of its data “{hyperparams.get('dataset', 'train')}”",)
+    data = str(hyperparams.get("dataset", "train"))
+    stays = (f"Each row of its data “{data}”",)
     is_noised = "dp_sgd" in hyperparams
     if order.get("update_type") == UpdateType.SUM:
         leaves = [_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TABLE, _TOOK_PART]
@@ -62,6 +68,9 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
         leaves[0] += "; all of it with noise, which blurs each row"
     if is_noised and state.privacy is not None:
         caution = f"{meaning(state.privacy.epsilon)} {_ROWS_ALONE}"
+    cards = (site.read(PRESENCE, Presence, each) for each in order.get("participants") or ())
+    if any(each and data in each.mounts and data not in each.guarded for each in cards):
+        caution = f"{caution} {_any_program([data], _OWNER)}"
     return Leaves(stays=stays, leaves=tuple(leaves), readers=readers, caution=caution)
 
 
@@ -72,7 +81,7 @@ def of_device(site: Site, presence: Presence) -> Leaves:
     ]
     plain = [each for each in sent if each.is_of_round and not each.summed]
     summed = [each for each in sent if each.summed]
-    others = len(sent) - len(plain) - len(summed)
+    others = sum(not (e.is_of_round or e.summed or _SURVEY.fullmatch(e.id)) for e in sent)
     only_sums = bool(presence.mounts) and set(presence.mounts) <= set(presence.sums_of)
     only_noised = bool(presence.mounts) and set(presence.mounts) <= set(presence.budgets)
     is_plain, is_summed = bool(plain) or not (summed or only_sums), bool(summed) or only_sums
@@ -147,8 +156,11 @@ def _stays(presence: Presence) -> Iterator[str]:
 def _unguarded(presence: Presence) -> Iterator[str]:
     """Rows stay because programs leave them there: of that only a device's owner can make sure."""
     if names := [each for each in presence.mounts if each not in presence.guarded]:
-        cure = "" if _is_phone(presence) else ", unless its owner chooses with `roost data allow`"
-        yield f"Any program that is started here may read {_quoted(names)}, and pass it on{cure}."
+        yield _any_program(names, "" if _is_phone(presence) else _OWNER)
+
+
+def _any_program(names: Sequence[str], cure: str) -> str:
+    return f"Any program that is started here may read {_quoted(names)}, and pass it on{cure}."
 
 
 def _quoted(names: Sequence[str]) -> str:
