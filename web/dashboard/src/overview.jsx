@@ -60,7 +60,7 @@ function Running({ things, now }) {
       return (
         <li key={id} class="row">
           <div><Link to={["experiments", id]} /><p class="quiet">{capital(far)}</p><Meter value={done} max={rounds} label={`Rounds of ${id}`} /></div>
-          <OrderButton label={`Stop ${id}`} act={() => order(`experiments/${part(id)}/stop`)}>Stop</OrderButton>
+          <OrderButton label={`Stop ${id}`} act={() => order(`experiments/${part(id)}/stop`, { reason: "stopped" })}>Stop</OrderButton>
         </li>
       );
     }

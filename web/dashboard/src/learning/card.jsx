@@ -73,7 +73,7 @@ function Progress({ experiment, isNamed, work }) {
         </p>
         {ended === null && <Meter value={done + (work?.done ?? 0)} max={rounds} label={`Rounds of ${id}`} />}
       </div>
-      {state === "running" && <OrderButton label={`Stop ${id}`} act={() => order(`experiments/${part(id)}/stop`)}>Stop</OrderButton>}
+      {state === "running" && <OrderButton label={`Stop ${id}`} act={() => order(`experiments/${part(id)}/stop`, { reason: "stopped" })}>Stop</OrderButton>}
     </div>
   );
 }

@@ -13,6 +13,8 @@ import { pathOf, ticks, usualMeasure } from "./axes.js";
 /** @typedef {{ id: string, curve: Curve }} Drawn */
 
 const TOP = 10, BOTTOM = 24;
+/** On a shorter axis of accuracy, one sample more or less would look like a fall. */
+const LEAST_SPAN = 0.1;
 /** With more points than these a line has no dots. */
 const DOTTED = 60;
 
@@ -39,8 +41,9 @@ function axesOf(drawn, measure, { width, height, goal, upTo }) {
   const values = [...drawn.flatMap(({ curve }) => [...known(curve[measure]), ...(drawn.length === 1 ? known(curve[`training_${measure}`]) : [])]), ...known([goal])];
   const spent = drawn.flatMap(({ curve }) => known(curve.epsilon));
   const epsilons = spent.length > 0 ? ticks(0, Math.max(...spent), 4) : [];
+  const high = Math.max(...values);
   const isSpentAlone = values.length === 0 && spent.length > 0; // beside per cents it would be read as an accuracy
-  const ys = isSpentAlone ? epsilons : values.length > 0 ? ticks(Math.min(...values), Math.max(...values), 5) : ticks(0, 1, 5);
+  const ys = isSpentAlone ? epsilons : values.length > 0 ? ticks(Math.min(...values, measure === "accuracy" ? Math.max(0, high - LEAST_SPAN) : high), high, 5) : ticks(0, 1, 5);
   const labels = isSpentAlone ? ys.map(() => "") : scale(ys, measure);
   const [left, right] = [12 + 7 * Math.max(...labels.map(({ length }) => length)), width - (spent.length > 0 ? 48 : 16)];
   const rounds = drawn.flatMap(({ curve }) => curve.rounds);
