@@ -21,3 +21,17 @@ export function areRowNumbers({ name, cells }) {
   const falls = numbers.filter((number, n) => n > 0 && number <= numbers[n - 1]).length;
   return name.startsWith("__") || new Set(numbers).size * 2 > numbers.length || falls * 3 < numbers.length;
 }
+
+/**
+ * Whether the last row is the sum of those above it, in two columns at least.
+ * @param {import("./table.js").Values[]} all
+ */
+export function endsWithSums(all) {
+  const rows = all[0].values.length - 1;
+  if (rows < 3) return false;
+  const pairs = all
+    .filter(({ column, values }) => column.kind === "number" && !Number.isNaN(values[rows]))
+    .map(({ values }) => [values.slice(0, rows).reduce((sum, value) => sum + (value || 0), 0), values[rows]])
+    .filter(([sum, last]) => sum !== 0 || last !== 0);
+  return pairs.length > 1 && pairs.every(([sum, last]) => Math.abs(sum - last) <= 1e-6 * Math.abs(last));
+}

@@ -5,7 +5,7 @@ import { commonest, cut, textOf } from "./cells.js";
 import { BadTable, Doubt } from "./doubt.js";
 import { understand } from "./label.js";
 import { isFine } from "./npy.js";
-import { areRowNumbers, isIndex } from "./rows.js";
+import { areRowNumbers, endsWithSums, isIndex } from "./rows.js";
 import { days, firstOf, hours, isMissing, isNumber, isYesNo, number, signs, yesNo } from "./values.js";
 
 /** @import { Row } from "./cells.js" */
@@ -241,20 +241,6 @@ function askAboutNames({ column: { name, words = [] }, values }) {
     ["Leave the column out", { leaveOut: [name] }],
     ["Take them as words", { words: [name] }],
   ]);
-}
-
-/**
- * Whether the last row is the sum of those above it, in two columns at least.
- * @param {Values[]} all
- */
-function endsWithSums(all) {
-  const rows = all[0].values.length - 1;
-  if (rows < 3) return false;
-  const pairs = all
-    .filter(({ column, values }) => column.kind === "number" && !Number.isNaN(values[rows]))
-    .map(({ values }) => [values.slice(0, rows).reduce((sum, value) => sum + (value || 0), 0), values[rows]])
-    .filter(([sum, last]) => sum !== 0 || last !== 0);
-  return pairs.length > 1 && pairs.every(([sum, last]) => Math.abs(sum - last) <= 1e-6 * Math.abs(last));
 }
 
 /**
