@@ -1,4 +1,4 @@
-// Columns that number the rows, as pandas and R write them beside the data: they teach nothing.
+// What stands beside the data and teaches nothing: columns that number the rows, as pandas and R write them, and a row of sums.
 
 import { isMissing } from "./values.js";
 
