@@ -18,7 +18,7 @@ _COUNTS: Final = 0.04
 """The same of the counts in all rounds."""
 _COUNTED_WITHIN: Final = 0.02
 """A count need not be more exact than that."""
-# These did best on digits, from 300 to 12,000 rows a device: benchmarks/privacy.
+# These did best of a few on MNIST, with 300 and 12,000 rows a device: benchmarks/privacy.
 _BATCH: Final = 1000
 _BATCH_OF_SCRIPTS: Final = 256
 _LEAST_RATE: Final = 0.01
@@ -31,8 +31,8 @@ _MOST_LR, _AT_PARAMETERS = 4.0, 50_000
 _HOLDOUT: Final = 0.1
 _MEASURABLE: Final = 13.0
 """Of the rows held out, in units of a round's noise; the guest tells nothing below 10."""
-_LOST: Final = ((100, 70), (300, 40), (1000, 17), (3000, 8), (6000, 5), (16_000, 3), (50_000, 2))
-"""`Plan.signal`, and the points of accuracy that digits lost with it."""
+_LOST: Final = ((60, 65), (160, 39), (420, 17), (900, 9), (2000, 8), (6000, 6), (35_000, 4))
+"""`Plan.signal`, and the points of accuracy that MNIST lost with it; the first is a guess."""
 _TOO_MUCH: Final = 10
 
 
@@ -109,7 +109,7 @@ class Plan:
 
     @property
     def points_lost(self) -> int:
-        """How much less accuracy digits reached with as much noise."""
+        """How much less accuracy MNIST reached with as much noise."""
         signals, lost = zip(*_LOST, strict=True)
         return round(float(np.interp(math.log(self.signal), np.log(signals), lost)))
 
