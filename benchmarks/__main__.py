@@ -27,6 +27,7 @@ TOPICS = (
     "forwarding",
     "guest",
     "learning",
+    "privacy",
     "usecases",
     "strategies",
     "training",

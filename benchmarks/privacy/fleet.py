@@ -1,0 +1,100 @@
+"""Rounds without a broker: the checked-in guest in Wasmtime for each device, and their mean.
+
+The noise is chosen as `--epsilon` chooses it. What is left out, the way of the bytes, changes no
+number of a model.
+"""
+
+import json
+import shutil
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import wasmtime
+from roost.client import noise
+from roost.client.architectures import fresh_mlp
+from roost.client.digits import Split, write_xy
+from roost.client_wasm import guest_path
+from roost.protocol.round.model import Tensors, encode_safetensors, parse_model
+from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.update import parse_update
+
+
+class Fleet:
+    """Devices, each with its data in a folder."""
+
+    def __init__(self, shares: Sequence[Split]) -> None:
+        self._folder = Path(tempfile.mkdtemp())
+        self.devices, self.rows = len(shares), sum(map(len, shares)) / len(shares)
+        for number, share in enumerate(shares):
+            write_xy(self._folder / str(number), share)
+        self._engine = wasmtime.Engine()
+        self._module = wasmtime.Module.from_file(self._engine, str(guest_path()))
+        self.cpu_s = 0.0
+
+    def close(self) -> None:
+        """Delete the devices' data."""
+        shutil.rmtree(self._folder)
+
+    def plan(self, layers: Sequence[int], epsilon: float, rounds: int) -> noise.Plan:
+        """Choose the noise for an experiment, with its count of rows and its last measuring."""
+        parameters = sum(each.size for each in fresh_mlp(layers, 0).values())
+        before = noise.counting(noise.Wish(epsilon)).sums()
+        wish = noise.Wish(
+            epsilon,
+            before=before,
+            rounds=rounds,
+            measures_last=True,
+            devices=self.devices,
+            parameters=parameters,
+        )
+        return noise.plan(wish, self.rows)
+
+    def learn(
+        self, layers: Sequence[int], hyperparams: Mapping[str, Any], rounds: int, seed: int = 0
+    ) -> Tensors:
+        """Return the model after so many rounds of FedAvg."""
+        model: Tensors = fresh_mlp(layers, seed)
+        name = "private_model" if DP_SGD in hyperparams else "model"
+        for number in range(rounds):
+            for folder in ("in", "out"):
+                shutil.rmtree(self._folder / folder, ignore_errors=True)
+                (self._folder / folder).mkdir()
+            (self._folder / "in" / name).write_bytes(encode_safetensors(model, {}))
+            made = [
+                self._train(each, f"r{seed}-{number}", hyperparams) for each in range(self.devices)
+            ]
+            weights = [samples for samples, _ in made]
+            model = {
+                key: np.average([each[key] for _, each in made], 0, weights).astype(np.float32)
+                for key in model
+            }
+        return model
+
+    def _train(
+        self, device: int, round_id: str, hyperparams: Mapping[str, Any]
+    ) -> tuple[int, Tensors]:
+        store, wasi = wasmtime.Store(self._engine), wasmtime.WasiConfig()
+        wasi.argv = ["fl-client"]
+        wasi.env = [
+            ("ROUND_ID", round_id),
+            ("MODEL_URI", "fl/models/model_v0"),
+            ("PROPLET_ID", str(device)),
+            ("HYPERPARAMS", json.dumps(dict(hyperparams))),
+        ]
+        wasi.inherit_stderr()
+        for here, there in (("in", "/in"), (str(device), "/data/train"), ("out", "/out")):
+            wasi.preopen_dir(str(self._folder / here), there, here == "out")
+        store.set_wasi(wasi)
+        linker = wasmtime.Linker(self._engine)
+        linker.define_wasi()
+        start = linker.instantiate(store, self._module).exports(store)["_start"]
+        assert isinstance(start, wasmtime.Func)
+        began = time.thread_time()
+        start(store)
+        self.cpu_s += time.thread_time() - began
+        update = parse_update((self._folder / "out" / "update").read_bytes())
+        return update.num_samples, parse_model(update.file).tensors
