@@ -34,8 +34,16 @@ _AS_A_USER = (
     "env", "HOME=/tmp", "HYPOTHESIS_STORAGE_DIRECTORY=/tmp/hypothesis",
 )  # fmt: skip
 _NOT_EMULATED = (
-    "test_guest.py::test_a_guest_that_prints_succeeds",  # would count the emulator's memory
-    "test_budgets.py::test_who_says_nothing_of_its_cost_gets_no_data",  # these need bubblewrap
+    # The emulator's own memory would count, and its words at a crash.
+    "test_guest.py::test_a_guest_that_prints_succeeds",
+    "test_guest_memory.py::test_all_of_32_bit_memory_can_be_had",
+    "test_programs.py::test_a_signal_has_its_name",
+    # It has no limit of address space, no seccomp, and lets nobody adopt orphans.
+    "test_guest_memory.py::test_a_board_with_little_address_space_runs_guests",
+    "test_old_kernel.py",
+    "test_programs.py::test_nothing_of_a_program_is_left[bare-pass",
+    # These need bubblewrap.
+    "test_budgets.py::test_who_says_nothing_of_its_cost_gets_no_data",
     "test_owner_sums.py::test_what_it_keeps_is_not_there_without_the_data",
 )
 _ROUNDS = 3
