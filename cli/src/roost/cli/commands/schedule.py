@@ -31,7 +31,7 @@ _ZONES = "zoneinfo/"
 _LOCAL_TIME = Path("/etc/localtime")
 _ZONE_NAME = Path("/etc/timezone")
 #: Options of `task launch` that say nothing about the task itself.
-_NOT_OF_TASKS = {"task_id", "detach", "as_json", "state", "broker", "wait_s", *AFTER}
+_NOT_OF_TASKS = {"task_id", "detach", "as_json", "state", "team", "broker", "wait_s", *AFTER}
 
 
 @click.group(name="schedule")
