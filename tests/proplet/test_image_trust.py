@@ -322,7 +322,7 @@ def test_an_image_that_is_replaced_while_it_is_evicted_stays(
         flock(handle, operation)
 
     flock = fcntl.flock
-    monkeypatch.setattr(image_cache.fcntl, "flock", raced)
+    monkeypatch.setattr(fcntl, "flock", raced)
     assert not image_cache._evict(path)
     assert path.exists()
     assert image_cache._evict(path), "another proplet did it"
