@@ -55,6 +55,22 @@ def test_a_proplet_that_cannot_is_given_none(world: World) -> None:
     assert "does not start programs again: update Roost there" in state["message"]
 
 
+def test_it_is_told_since_when_a_service_ends_again_and_again(world: World) -> None:
+    """Regression: the doctor gave the service's start, and warned long after the last end."""
+    world.presence("a", runtimes=["wasm", "services"])
+    serve(world, proplet="a")
+    world.report("a", "s", 1, "running", service={"restarts": 0})
+    assert "ends" not in world.state("s")
+    told = []
+    for restarts in (1, 2, 2):
+        world.wait(5)
+        world.report("a", "s", 1, "running", service={"restarts": restarts})
+        told.append(world.state("s")["ends"])
+    (first, same), (still, last), again = told
+    assert first == same == still < last
+    assert again == [first, last]
+
+
 def test_health_is_shown_as_its_device_says(world: World) -> None:
     """The message is over when it is well again; an older device has no checks (TASK-192)."""
     world.presence("a", runtimes=["wasm", "services", "health"])

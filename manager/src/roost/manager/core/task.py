@@ -148,6 +148,7 @@ class Task:
         tally: Of such a task: how it stands, once its proplets are chosen.
         again_at: While it is queued: it is given to no proplet before then.
         service: How its program does, if it stays up.
+        ends: When that began to end again and again, and when it did last.
         update: How its last update stands.
     """
 
@@ -177,6 +178,7 @@ class Task:
     stdout_tail: str | None = None
     failures: tuple[FailedAttempt, ...] = ()
     service: ServiceStatus | None = None
+    ends: tuple[float, float] | None = None
     update: UpdateStatus | None = None
     preparing: bool = False
     counted_from: int = 0

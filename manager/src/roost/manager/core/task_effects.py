@@ -168,6 +168,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         progress=task.progress,
         usage=task.usage,
         service=task.service,
+        ends=_moments(task.ends) if task.service and task.ends else None,
         update=task.update,
         durations=Durations(**rounded),
         since=in_words(task.since, "UTC"),
@@ -176,6 +177,10 @@ def _state_message(task: Task, at: float) -> TaskState:
         tally=task.tally,
         outputs=(task.outputs or None) if task.status is TaskStatus.SUCCEEDED else None,
     )
+
+
+def _moments(times: tuple[float, float]) -> tuple[str, str]:
+    return in_words(times[0], "UTC"), in_words(times[1], "UTC")
 
 
 def timer(task: Task, before: float | None) -> tuple[Effect, ...]:

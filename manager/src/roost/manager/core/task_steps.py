@@ -28,6 +28,7 @@ from roost.manager.core.task import (
 )
 from roost.manager.core.task_group import MemberEnded, Spread, Unmatched
 from roost.manager.core.task_retries import may_retry, retried
+from roost.protocol.task.health import ENDS_APART_S
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import Tally, TaskStatus
 
@@ -167,6 +168,17 @@ def _started_again(task: Task, _event: StartDue) -> Task:
     return task  # what is on its way is not kept with the task
 
 
+def _ends(task: Task, event: Reported) -> tuple[float, float] | None:
+    """Return when a service began to end again and again, and when it did last."""
+    before, now = (
+        0 if each is None else each.restarts for each in (task.service, event.report.service)
+    )
+    if now <= before:
+        return task.ends
+    is_next = task.ends is not None and before > 0 and event.at - task.ends[1] < ENDS_APART_S
+    return task.ends[0] if task.ends is not None and is_next else event.at, event.at
+
+
 def _reported(task: Task, event: Reported) -> Task:
     report = event.report
     # What a service or a preparation said before is over when it says how it does now.
@@ -180,6 +192,7 @@ def _reported(task: Task, event: Reported) -> Task:
         usage=report.usage or task.usage,
         message=report.message or said,
         service=report.service or task.service,
+        ends=_ends(task, event),
     )
     if not report.status.final:
         return changed

@@ -1,6 +1,7 @@
 """Whether a service is well: how its device finds out, and what it says."""
 
 from enum import StrEnum
+from typing import Final
 
 from pydantic import Field
 from roost.protocol.task.fields import ProgramRef
@@ -36,6 +37,10 @@ class Health(StrEnum):
     STARTING = "starting"
     HEALTHY = "healthy"
     UNHEALTHY = "unhealthy"
+
+
+ENDS_APART_S: Final = 3600.0
+"""Ends of a service that are nearer to each other are one trouble."""
 
 
 class ServiceStatus(Part):

@@ -93,6 +93,11 @@ class TaskState(Message):
     service: ServiceStatus | None = Field(
         default=None, description="of a task that stays up, once its program runs"
     )
+    ends: tuple[ShortText, ShortText] | None = Field(
+        default=None,
+        description="of a task that stays up: when its program began to end again and again, and "
+        "when it did last",
+    )
     update: UpdateStatus | None = Field(
         default=None, description="of a task that stays up: its last update"
     )
