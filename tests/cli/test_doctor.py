@@ -385,6 +385,9 @@ SITE = {
         ),
         "proplet gate", "it keeps 2 tasks waiting: t-gate, u-gate", "roost proplet revoke gate",
     ),
+    "a firewall shuts all boards out": Fault(
+        lambda _site: None, "3 boards", "gate, roof, shed", "nft list ruleset"
+    ),
     "a task is for a board that nobody has": Fault(
         task(
             "t-ghost", TaskStatus.QUEUED, proplet="ghost",
@@ -495,10 +498,14 @@ SITE = {
         "program:lint", "fails on attic, 3 times in a row", "roost task show lint-",
     ),
     "a service ends again and again": Fault(
-        task(
-            "camera", TaskStatus.RUNNING, proplet="attic", service=ServiceStatus(restarts=7),
-            message="started again 64 s after its last end: exit_code: no camera",
-        ),
+        lambda site: [
+            task(
+                name, TaskStatus.RUNNING, proplet="attic", service=ServiceStatus(restarts=7),
+                message="started again 64 s after its last end: exit_code: no camera",
+                since=LATER, ends=(MOMENT, last),
+            )(site)
+            for name, last in (("camera", datetime.now(UTC).isoformat()), ("steady", LATER))
+        ],
         "service camera", "ended 7 times on attic", "roost task logs camera",
     ),
     "a task that hangs keeps others waiting": Fault(
@@ -563,7 +570,9 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", ["removed", "mended", "well", "stale", "schedule held", "made-up"])
+@pytest.mark.parametrize(
+    "name", ["removed", "mended", "well", "stale", "schedule held", "made-up", "steady"]
+)
 def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:
     """Regression: the run that failed was named for a week."""
     assert not [each for each in site if name in each["what"]]
@@ -663,6 +672,23 @@ def read_only_usb(board: Joined) -> None:
     written(usb / "dump")
     subprocess.run(["mount", "-o", "remount,ro", usb], check=True)
     may_write(board.programs, usb)
+
+
+def plain_script(board: Joined) -> None:
+    """It was copied there anew."""
+    script = written(board.board.root / "clean.sh", "#!/bin/sh\n")
+    script.chmod(0o755)
+    allow(board.programs, "clean", entry_of((str(script),), script.parent))
+    script.chmod(0o644)
+
+
+def firewall(board: Joined) -> None:
+    """Nothing comes back from the broker's port, and boards could still join."""
+    joining = board.kept.enter_context(socket.create_server(("127.0.0.1", 0)))
+    board.set(join_port=joining.getsockname()[1])
+    board.patch.setattr(
+        "roost.cli.checks.way._reached", lambda _settings: TimeoutError("timed out")
+    )
 
 
 def no_names(board: Joined) -> None:
@@ -810,6 +836,12 @@ BOARD = {
     ),
     "a program's disk is read-only": Fault(
         read_only_usb, "program:dump", "Read-only file system", "remount,rw"
+    ),
+    "a script may not be run": Fault(
+        plain_script, "program:clean", "clean.sh is not executable", "chmod +x", None
+    ),
+    "a firewall drops its broker's port": Fault(
+        cut(firewall), WHAT, "but not its broker", "A firewall there"
     ),
     "a program's disk is not there": Fault(
         lambda board: may_write(board.programs, board.board.root / "usb"),

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from roost.cli import success
 from roost.cli.checks.finding import PROBLEM, WARNING, Finding, fault, ok
 from roost.cli.views import Row, rivals_text
+from roost.client.moments import unix_seconds
 from roost.client.words import counted
 from roost.protocol.task import versions
 from roost.protocol.task.presence import PresenceStatus
@@ -12,6 +13,9 @@ from roost.protocol.task.presence import PresenceStatus
 #: Of a thousand boards whose network is away, the first ones are enough.
 _NAMED = 20
 _TASKS = 5
+#: The broker notices within so long that a connection is dead.
+_AT_ONCE_S = 90.0
+_WITHOUT_GOODBYE = "without a goodbye"
 _THERE = "`roost doctor` on that board says more"
 
 
@@ -29,7 +33,9 @@ def boards(
     others = [row for row in proplets if row["status"] != PresenceStatus.ONLINE]
     yield there(online, others)
     gone = (row for row in others if row["status"] == PresenceStatus.OFFLINE)
-    yield from away((row for row in gone if row["proplet"] not in explained), waiting)
+    unexplained = [row for row in gone if row["proplet"] not in explained]
+    yield from together(unexplained)
+    yield from away(unexplained, waiting)
     yield from (*rivals(proplets), *strangers(online), *troubled(online))
     yield from drained(online, waiting)
 
@@ -58,6 +64,22 @@ def away(proplets: Iterable[Row], waiting: Mapping[str, Sequence[str]]) -> Itera
             since=_text(row, "since"),
             why="; ".join(filter(None, told)),
             level=WARNING,
+        )
+
+
+def together(gone: Iterable[Row]) -> Iterator[Finding]:
+    """Boards that were lost at the same moment have one cause, and none of them is it."""
+    lost = [row for row in gone if row["since"] and _WITHOUT_GOODBYE in str(row["why"])]
+    last = max((unix_seconds(str(row["since"])) for row in lost), default=0.0)
+    rows = [row for row in lost if last - unix_seconds(str(row["since"])) < _AT_ONCE_S]
+    if len(rows) > 1:
+        yield fault(
+            counted(len(rows), "board"),
+            "went at once, and are away",
+            "Look at what they share: power, the switch or Wi-Fi, and this machine's address and "
+            "firewall (`sudo nft list ruleset`). `roost doctor` on one of them says more",
+            since=min((str(row["since"]) for row in rows), key=unix_seconds),
+            why=", ".join(str(row["proplet"]) for row in rows[:_NAMED]),
         )
 
 

@@ -60,6 +60,7 @@ _BY_WORDS: Final = {
     "No module named": _DAMAGED,
     "ImportError": _DAMAGED,
 }
+_ROOM: Final = "There is room again"
 _PLACE: Final = re.compile(r"(?<!\w)(/[^\s'\"`:;,()]*)")
 
 
@@ -161,13 +162,14 @@ def going_on(
     for them in islice(new, _NAMED):
         last = them[-1]
         often = f" ({len(them)} times, the last at {local_time(last.at.isoformat())})"
+        helps = cure(last.text, _by_event(last.event) or f"{look} shows more")
         yield fault(
             what,
             f"logs {last.event}",
-            cure(last.text, _by_event(last.event) or f"{look} shows more"),
+            helps,
             since=them[0].at,
             why=last.text + (often if len(them) > 1 else ""),
-            level=PROBLEM if last.level != "warning" else WARNING,
+            level=WARNING if last.level == "warning" or _ROOM in helps else PROBLEM,
         )
 
 
@@ -183,7 +185,7 @@ def cure(why: str, otherwise: str) -> str:
         return room.cure(there, is_full=False)
     if os.strerror(errno.ENOSPC) in why:
         if room.lack(there) is None:
-            return f"There is room again at {there}, so the next try should do"
+            return f"{_ROOM} at {there}, so the next try should do"
         return room.cure(there, is_full=True)
     if os.strerror(errno.EACCES) in why:
         return f"`ls -ld {shlex.quote(str(there))}` shows whose it is, `sudo chown` gives it back"

@@ -2,6 +2,7 @@
 
 import shlex
 from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 from roost.cli import mount_rules, success
@@ -14,6 +15,8 @@ from roost.cli.programs import read as read_programs
 from roost.cli.views import local_time
 from roost.proplet.runtimes.program.entries import Entry
 from roost.proplet.runtimes.program.sandbox import missing
+
+_RUN_BY_ANYBODY = 0o111
 
 
 def programs(call: Call, *more: Path) -> Iterator[Finding]:
@@ -31,6 +34,8 @@ def programs(call: Call, *more: Path) -> Iterator[Finding]:
     else:
         reach = "they reach the network, and all files that their user may read"
         yield Finding("programs", WARNING, f"{', '.join(allowed)}; {open_to}, so {reach}")
+    for name, file in sorted({(name, entry.command[0]) for name, entry in entries}):
+        yield from _command(name, Path(file))
     for name, place in sorted({(name, each) for name, entry in entries for each in entry.write}):
         yield from _place(name, Path(place))
 
@@ -38,6 +43,26 @@ def programs(call: Call, *more: Path) -> Iterator[Finding]:
 def _allowed(call: Call, more: Iterable[Path]) -> Iterator[tuple[str, Entry]]:
     for file in {*files(call.state), *more}:
         yield from read_programs(file).items()
+
+
+def _command(program: str, file: Path) -> Iterator[Finding]:
+    """Whether the file of a program can be run."""
+    try:
+        found = file.stat()
+    except FileNotFoundError:
+        cure = f"Put it back, or name another command: `roost program allow {program}`"
+        yield fault(f"program:{program}", "cannot be run", cure, why=f"{file} is gone")
+    except OSError:
+        return  # it is another user's
+    else:
+        if not found.st_mode & _RUN_BY_ANYBODY:
+            yield fault(
+                f"program:{program}",
+                "cannot be run",
+                f"`chmod +x {shlex.quote(str(file))}` lets it",
+                since=datetime.fromtimestamp(found.st_ctime, UTC),
+                why=f"{file} is not executable",
+            )
 
 
 def _place(program: str, place: Path) -> Iterator[Finding]:

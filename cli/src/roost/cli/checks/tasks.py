@@ -46,6 +46,8 @@ _CURES = {
 #: So many ends are no chance; of a schedule nobody watches the runs, and one is enough.
 _OFTEN = 3
 _HOUR_S = 3600.0
+#: Longer than a service rests before its next start.
+_MENDED_S = 360.0
 
 
 def all_of(tasks: Iterable[TaskState], schedules: Collection[str], now: float) -> Iterator[Finding]:
@@ -131,14 +133,16 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
         ends = 0 if task.service is None else task.service.restarts
         if task.state.final or task.since is None or ends < _OFTEN:
             continue
-        if now - unix_seconds(task.since) < ends * _HOUR_S:
+        first, last = task.ends or (task.since, None)  # an older manager does not tell them
+        if last is not None and now - unix_seconds(last) > _MENDED_S:
+            continue
+        if now - unix_seconds(first) < ends * _HOUR_S:
             yield fault(
                 f"service {task.task_id}",
                 f"ended {ends} times on {task.proplet}",
                 cure(_why(task), f"`roost task logs {task.task_id}` shows what it printed"),
-                why="; ".join(
-                    filter(None, (f"it began at {local_time(task.since)}", task.message))
-                ),
+                since=first,
+                why="; ".join(filter(None, (last and f"last at {local_time(last)}", task.message))),
                 level=WARNING,
             )
 

@@ -16,6 +16,7 @@ from roost.chassis.tls import clock_cure, tls_context
 from roost.cli import success
 from roost.cli.checks.board import SET_CLOCK, Here
 from roost.cli.checks.finding import Finding, fault, ok
+from roost.client.finding import is_open
 from roost.site import certificates
 from roost.site.login import broker_of, why_refused
 from roost.site.trust import RENEW_BEFORE
@@ -27,6 +28,7 @@ _TRY_S = 10.0
 _TRIED = 4
 #: As OpenSSL says it, and Roost where the clock cannot judge.
 _EXPIRED = "has expired"
+_FIREWALL = "`sudo nft list ruleset` on the broker's machine shows its rules"
 
 
 def way(here: Here) -> Iterator[Finding]:
@@ -76,7 +78,7 @@ def _reached(settings: BrokerSettings) -> tuple[str, int] | OSError:
 
 
 def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Finding:
-    where = f"{settings.host}:{settings.port}"
+    where, joining = f"{settings.host}:{settings.port}", here.settings.get("ROOST_JOIN_PORT", "")
     cause, cure = "cannot reach its broker", f"`ip address` and `ping {settings.host}` tell more"
     if isinstance(problem, socket.gaierror):
         cause = "does not find its broker's address"
@@ -86,6 +88,11 @@ def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Find
         )
     elif isinstance(problem, ConnectionRefusedError):
         cure = "That machine is there, but no broker: start it there, `roost up --listen 0.0.0.0`"
+    elif joining.isdecimal() and is_open(settings.host, int(joining), _CONNECT_S):
+        cause = f"reaches its broker's machine at port {joining}, but not its broker"
+        cure = f"A firewall there or on the way drops port {settings.port}: open it. {_FIREWALL}"
+    else:
+        cure += f"; if that is answered, a firewall drops port {settings.port}. {_FIREWALL}"
     why = f"{where}: {problem.strerror or problem}"
     return fault(here.what, cause, cure, since=here.since_cut_off, why=why)
 

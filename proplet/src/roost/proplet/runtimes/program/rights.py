@@ -6,6 +6,7 @@ option of `roost program allow`.
 
 import errno
 import os
+import shlex
 from typing import Final
 
 from roost.proplet.runtimes.program.entries import Entry
@@ -47,7 +48,13 @@ def missing_right(said: str, entry: Entry, *, shut_in: bool, own_user: bool) -> 
                 "if it is there: a program sees its folder, and what `roost program allow` names "
                 "with --read"
             )
-    if own_user and os.strerror(errno.EACCES) in said:
+    return _denied(entry, own_user=own_user) if os.strerror(errno.EACCES) in said else None
+
+
+def _denied(entry: Entry, *, own_user: bool) -> str | None:
+    if not os.access(entry.command[0], os.X_OK):
+        return f"`chmod +x {shlex.quote(entry.command[0])}` lets that file be run"
+    if own_user:
         return "it runs as a user of its own unless `roost program allow` names one with --user"
     return None
 
