@@ -20,6 +20,7 @@ RUNNING: Final = "run-"
 _HOMES: Final = "homes"
 CHANGES: Final = "changes"
 _PASS: Final = 0o711  # who knows a path may follow it
+_LISTED: Final = 0o755  # bubblewrap 0.12 reads each folder above one that it mounts
 _OWN: Final = 0o700
 _LONGEST_NAME: Final = 200
 
@@ -86,6 +87,8 @@ class Place:
         closed = (folder, folder / _HOMES, home.parent, place.root, *place.root.iterdir())
         for path in closed:
             path.chmod(_PASS)
+        for path in (place.root, place.data):
+            path.chmod(_LISTED)
         for path in (home, place.temporary):
             path.chmod(_OWN)
             place.give(path)
