@@ -8,9 +8,11 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from roost.cli.site_signing import signature
 from roost.images.signature import TrustedKey
-from roost.proplet.errors import ImageRefused
+from roost.proplet.__main__ import programs_of
+from roost.proplet.errors import DataRefused, ImageRefused
 from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.runtimes.program.entries import EntriesInvalid, read_entries
+from roost.proplet.settings import PropletSettings
 
 from .programs import allow, entry, order, runtime
 
@@ -71,3 +73,15 @@ def test_what_stays_loaded_takes_no_scripts(tmp_path: Path) -> None:
     text = f'[program.x]\ncommand = ["/bin/sh"]\nfolder = "{os.fspath(tmp_path)}"\n'
     with pytest.raises(EntriesInvalid, match="cannot stay loaded"):
         read_entries("programs.toml", f"{text}script = true\nstay = true\n".encode())
+
+
+def test_no_script_runs_unconfined_beside_guarded_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: on a board without bubblewrap it could read any mount (PROG-052)."""
+    monkeypatch.setattr("roost.proplet.runtimes.program.runtime.bubblewrap", lambda: None)
+    file = allow(tmp_path, script=entry(tmp_path, ["/bin/sh"], script=True))
+    settings = PropletSettings(proplet_id="attic", state_dir=tmp_path / "state", programs=(file,))
+    assert programs_of(settings).find("program:script", 1.0)
+    with pytest.raises(DataRefused, match="guarded mount patients"):
+        programs_of(settings, lambda: ("patients",)).find("program:script", 1.0)

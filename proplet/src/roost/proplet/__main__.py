@@ -139,7 +139,7 @@ def programs_of(
         threads=settings.threads,
         shard=settings.shard,
         site_keys=lambda: site_keys(settings),
-        guarded=guarded if settings.personal or sys.platform != "linux" else tuple,
+        guarded=guarded,
     )
     programs.sweep()
     return programs

@@ -109,8 +109,7 @@ class PropletSettings(RegistrySettings, ServiceSettings):
     personal: bool = Field(
         default=False,
         description="whether this is somebody's own computer, as `roost work` says: it rests on "
-        "battery, takes no new version of Roost from the site, and without a sandbox runs no "
-        "script that a task brings while a mount is guarded",
+        "battery, and takes no new version of Roost from the site",
     )
     on_battery: bool = Field(
         default=False, description="whether a personal computer takes tasks on battery, too"
