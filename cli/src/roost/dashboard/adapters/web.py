@@ -1,5 +1,6 @@
 """The whole HTTP side: API, page, guards."""
 
+import threading
 from collections.abc import Collection
 from functools import cache
 from pathlib import Path
@@ -46,6 +47,7 @@ _PARTS: Final = (
     trying,
     tokens,
 )
+_DESCRIBING: Final = threading.Lock()
 _NO_PAGE: Final = """<!doctype html><html lang="en"><meta charset="utf-8"><title>Roost</title>
 <p>This Roost has no page, but an API: <a href="/api/v1/now">what runs now</a>.</p></html>"""
 
@@ -80,8 +82,13 @@ def _api() -> FastAPI:
     return app
 
 
-@cache
 def _document() -> dict[str, Any]:
+    with _DESCRIBING:  # FastAPI fails where two threads describe the same routes at once
+        return _described()
+
+
+@cache
+def _described() -> dict[str, Any]:
     return as_it_is(_api().openapi())
 
 
