@@ -123,8 +123,9 @@ def test_masked_sum_of_floats() -> None:
 def test_more_files_than_a_process_may_open() -> None:
     """A server adds the parts of a thousand devices, and holds connections open beside them."""
     files = [words([i, 1]) for i in range(300)]
+    already = len([*Path("/proc/self/fd").iterdir()])  # of earlier tests in this process
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (200, hard))
+    resource.setrlimit(resource.RLIMIT_NOFILE, (already + 100, hard))
     try:
         found = run(2, *(f"u32:0:/in/{i}" for i in range(300)), files=files)
     finally:
