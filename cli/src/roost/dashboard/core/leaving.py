@@ -69,7 +69,8 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     if is_noised and state.privacy is not None:
         caution = f"{meaning(state.privacy.epsilon)} {_ROWS_ALONE}"
     cards = (site.read(PRESENCE, Presence, each) for each in order.get("participants") or ())
-    if any(each and data in each.mounts and data not in each.guarded for each in cards):
+    # A device names new data only after a while, by when a short experiment is over.
+    if any(each and data not in each.guarded for each in cards):
         caution = f"{caution} {_any_program([data], _OWNER)}"
     return Leaves(stays=stays, leaves=tuple(leaves), readers=readers, caution=caution)
 
