@@ -1,7 +1,7 @@
 """The operator's guide: every command in it works as it stands there, every number holds."""
 
-import os
 import gc
+import os
 import re
 import subprocess
 import sys
