@@ -62,7 +62,7 @@ def strategy_fields(text: str) -> Fields:
 def merge(file: Path | None, options: Fields) -> Fields:
     """The fields that `--file` and the options give; an option overrides the file.
 
-    `participants` becomes a list, `hyperparams` an object, `program` an image and a model's name.
+    Names become lists, `hyperparams` an object, `program` an image and a model's name.
 
     Raises:
         UsageProblem: the file, the JSON or an id cannot be used.
@@ -72,9 +72,9 @@ def merge(file: Path | None, options: Fields) -> Fields:
         said["labels"] = pairs("--label", said["labels"])
     if "hyperparams" in said:
         said["hyperparams"] = parse_json("--hyperparams", said["hyperparams"])
-    if "participants" in said:
-        names = [name.strip() for name in said["participants"].split(",")]
-        said["participants"] = [require_id("proplet", name) for name in names if name]
+    for field in said.keys() & {"participants", "reserve"}:
+        names = [name.strip() for name in said[field].split(",")]
+        said[field] = [require_id("proplet", name) for name in names if name]
     if "strategy" in said:
         said.update(strategy_fields(said["strategy"]))
     found = read_json(file) if file is not None else {}

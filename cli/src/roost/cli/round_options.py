@@ -145,6 +145,22 @@ _ROUND: dict[str, Row | Option] = {
         "3 with --update-type sum, more if an owner wants more",
     ),
     "epsilon": epsilon_option,
+    "at_least": Row(
+        "--at-least N",
+        "Let devices come and go: one that has left is not waited for, and N updates suffice when "
+        "no more can come. An experiment asks before each round who is ready, and waits for N.",
+        "those of the start take part, and -k must answer",
+    ),
+    "reserve": Row(
+        "--reserve A,B,…",
+        "Proplets that take part only if fewer than -k or --at-least are there, or have answered "
+        "after --reserve-after.",
+    ),
+    "reserve_after_s": Row(
+        "--reserve-after",
+        "Call the reserve if too few have answered after this many seconds.",
+        "half of --time",
+    ),
     "model_type": click.option(
         "--model-type",
         type=click.Choice(["F32", "I8"]),

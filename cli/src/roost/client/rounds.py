@@ -68,6 +68,12 @@ class Policy(TypedDict, total=False):
         strategy_settings: numbers for that, such as `{"lr": 0.02}`.
         epsilon: train with noise, so that the model tells at most so much of any one row; it
             counts all rounds since the model's first version. A warning says if rows are too few.
+        at_least: let devices come and go: one that has left is not waited for, and so many updates
+            suffice when no more can come. An experiment asks before each round who is ready, and
+            waits until so many are.
+        reserve: names of proplets that take part only if fewer than `k` or `at_least` are there,
+            or have answered after `reserve_after_s`. A round's outcome says when they did.
+        reserve_after_s: left out, half of `timeout_s`.
     """
 
     model: str
@@ -88,6 +94,9 @@ class Policy(TypedDict, total=False):
     sum_of: int
     model_type: Literal["F32", "I8"]
     epsilon: float
+    at_least: int
+    reserve: Sequence[str]
+    reserve_after_s: float
 
 
 _IN_ORDERS = {"model": "model_uri", "image": "task_wasm_image", "k": "k_of_n"}
@@ -104,9 +113,8 @@ def policy_fields(policy: Policy) -> Fields:
         if name not in known:
             raise UsageProblem(f"there is no setting {name!r}; there are {', '.join(known)}")
     fields: Fields = {_IN_ORDERS.get(name, name): value for name, value in policy.items()}
-    if "participants" in fields:
-        names = fields["participants"]
-        fields["participants"] = [names] if isinstance(names, str) else list(names)
+    for name in fields.keys() & {"participants", "reserve"}:
+        fields[name] = [fields[name]] if isinstance(fields[name], str) else list(fields[name])
     return fields
 
 

@@ -16,6 +16,7 @@ MODEL_NAME_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}(?:_[A-Za-z0-9-]{1,32
 DEFAULT_MODEL_NAME: Final = "global_model"
 DEFAULT_STRATEGY: Final = "fedavg"
 MAX_PARTICIPANTS: Final = 10_000
+MAX_RESERVE: Final = 20
 MAX_SAMPLES: Final = 1_000_000_000
 MAX_VERSION: Final = 999_999_999
 _FAR_FEWER: Final = 10
@@ -38,6 +39,7 @@ _ORDER: Final = "fields of the order that started it; absent if they take more t
 _SPENT: Final = (
     "with noise: what is spent so far, by all rounds that led here; absent: nothing is promised"
 )
+_CALLED: Final = "those of the reserve that were called, by name; absent: none was"
 
 
 class OnTimeout(StrEnum):
@@ -132,6 +134,22 @@ class RoundPolicy(Part):
         "its place: train with noise, so that the last version tells at most so much of one row; "
         "0.1 to 100. The coordinator refuses it",
     )
+    at_least: int | None = Field(
+        default=None,
+        ge=1,
+        le=MAX_PARTICIPANTS,
+        description="devices may come and go: one that has left is not waited for, and so many "
+        "updates suffice when no more can come. An experiment asks before each round who is "
+        "ready, waits until so many are, and takes a k_of_n above their number for all of them",
+    )
+    reserve: Annotated[tuple[Id, ...], Field(max_length=MAX_RESERVE)] | None = Field(
+        default=None,
+        description="proplets that are called, in this order, only if fewer than k_of_n or "
+        "at_least participants are there, or have answered after reserve_after_s",
+    )
+    reserve_after_s: float | None = Field(
+        default=None, gt=0, le=604_800, description="absent: half of timeout_s"
+    )
 
 
 class RoundStart(Message, RoundPolicy):
@@ -141,6 +159,10 @@ class RoundStart(Message, RoundPolicy):
     model_uri: ModelUri = Field(
         description="retained topic of the base model, or of its copy in a quarter of the bytes, "
         "fl/models/I8/…"
+    )
+    reserve_for: DerivedId | None = Field(
+        default=None,
+        description="by the coordinator: this begins no round, but calls the reserve of that one",
     )
 
     @classmethod
@@ -188,6 +210,14 @@ class RoundStatus(StrEnum):
         return self in (RoundStatus.COMPLETED, RoundStatus.FAILED)
 
 
+class ReserveCall(Part):
+    """That a proplet of the reserve was asked to take part in a round."""
+
+    why: str = Field(description="in words")
+    after_s: Seconds = Field(description="since the round began")
+    launch: DerivedId = Field(description="round_id of the start that launched its task")
+
+
 class RoundState(Message):
     """Retained live progress of a round."""
 
@@ -222,6 +252,7 @@ class RoundState(Message):
         description="of a round that only measures, once all was measured: how good the model is",
     )
     privacy: Spent | None = Field(default=None, description=_SPENT)
+    reserve: dict[str, ReserveCall] | None = Field(default=None, description=_CALLED)
 
 
 class RoundComplete(Message):
@@ -288,6 +319,7 @@ class RoundComplete(Message):
     unchanged: tuple[str, ...] = Field(
         default=(), description="participants whose updates changed nothing that training learns"
     )
+    reserve: dict[str, ReserveCall] | None = Field(default=None, description=_CALLED)
     privacy: Spent | None = Field(default=None, description=_SPENT)
     order: Order | None = Field(default=None, description=_ORDER)
 
@@ -426,6 +458,15 @@ class Choose(StrEnum):
     FAIR = "fair"
 
 
+class Among(Part):
+    """Which proplets an experiment invites, whenever they come: all that can run its image."""
+
+    labels: dict[Id, ShortText] = Field(
+        default_factory=dict, max_length=64, description="only those that have all of these"
+    )
+    mount: Id | None = Field(default=None, description="only those that have this data")
+
+
 class ExperimentStart(Message, RoundPolicy):
     """Order to run many rounds in a row (``fl/experiments/start``)."""
 
@@ -467,6 +508,32 @@ class ExperimentStart(Message, RoundPolicy):
         default=None,
         description="a device whose data is a test set: it measures the new version as often, "
         "after each round if `evaluate_every` is absent",
+    )
+    among: Among | None = Field(
+        default=None, description="with at_least, in place of participants, which is empty then"
+    )
+    idle: bool | None = Field(
+        default=None,
+        description="with at_least: ready is only who runs no other task and has less load than "
+        "processors",
+    )
+    on_power: bool | None = Field(
+        default=None, description="with at_least: ready is nobody who runs on a battery"
+    )
+    cron: ShortText | None = Field(
+        default=None,
+        description="with at_least: one round begins at each of these times, written as in a "
+        "crontab, such as `0 2 * * *`",
+    )
+    zone: ShortText | None = Field(
+        default=None, description="IANA time zone of cron, such as Europe/Berlin; absent: UTC"
+    )
+    within_s: float | None = Field(
+        default=None,
+        ge=60,
+        le=604_800,
+        description="how long after a time of cron its round may still begin, if too few were "
+        "ready or the coordinator was down; absent: an hour",
     )
 
 
@@ -517,6 +584,13 @@ class ExperimentState(Message):
         default=None,
         description="about how many seconds its other rounds take, by its last rounds; "
         "a goal may end it earlier",
+    )
+    waits: bool | None = Field(
+        default=None,
+        description="with at_least: whether current_round has not begun; message says what for",
+    )
+    next_round_at: str | None = Field(
+        default=None, description="the time of cron that it waits for, in the order's zone"
     )
     message: str | None = None
     privacy: Spent | None = Field(default=None, description=_SPENT)
