@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import click
+from roost.chassis.quick_imports import quick_imports
 from roost.chassis.version import roost_version
 from roost.cli import on_linux
 from roost.cli.errors import INTERRUPTED, OK, CliError, UsageProblem
@@ -90,7 +91,11 @@ class LazyGroup(click.Group):
         if cmd_name in _NOT_ON_WINDOWS and sys.platform == "win32":
             return on_linux.stand_in(cmd_name)
         module, attribute, _ = _COMMANDS[cmd_name]
-        found = getattr(importlib.import_module(f"roost.cli.commands.{module}"), attribute)
+        name = f"roost.cli.commands.{module}"
+        if name not in sys.modules:
+            with quick_imports():
+                importlib.import_module(name)
+        found = getattr(sys.modules[name], attribute)
         assert isinstance(found, click.Command)
         return found
 

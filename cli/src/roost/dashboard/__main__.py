@@ -3,16 +3,19 @@
 import sys
 from typing import Final
 
-from roost.chassis.service import Context, Every, Wiring, load_settings, serve
-from roost.client.connection import reply_name
-from roost.client.read_model import Site
-from roost.dashboard.adapters.machine import Machine
-from roost.dashboard.adapters.server import WebServer, is_local, names_of, open_socket
-from roost.dashboard.adapters.tokens import Tokens
-from roost.dashboard.adapters.watch import Watch
-from roost.dashboard.adapters.web import application
-from roost.dashboard.core.idle import IdleCore
-from roost.dashboard.settings import DashboardSettings
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.service import Context, Every, Wiring, load_settings, serve
+    from roost.client.connection import reply_name
+    from roost.client.read_model import Site
+    from roost.dashboard.adapters.machine import Machine
+    from roost.dashboard.adapters.server import WebServer, is_local, names_of, open_socket
+    from roost.dashboard.adapters.tokens import Tokens
+    from roost.dashboard.adapters.watch import Watch
+    from roost.dashboard.adapters.web import application
+    from roost.dashboard.core.idle import IdleCore
+    from roost.dashboard.settings import DashboardSettings
 
 NAME: Final = "dashboard"
 _SWEEP_S: Final = 10.0

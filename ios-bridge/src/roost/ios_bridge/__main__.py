@@ -5,31 +5,34 @@ import uuid
 from collections.abc import Mapping
 from typing import Any, Final
 
-from roost.agent.effects import Discard, SendOutputs
-from roost.chassis.effects import Publish
-from roost.chassis.errors import ChassisError
-from roost.chassis.offers import Offers
-from roost.chassis.runner import Performer
-from roost.chassis.service import Context, Every, Wiring, load_settings, serve
-from roost.chassis.transport import MqttTransport
-from roost.images.registry import Registry
-from roost.ios_bridge.adapters.advertised import Advertised
-from roost.ios_bridge.adapters.decode import decode, orders, subscriptions
-from roost.ios_bridge.adapters.files import FileCache, HandedIn
-from roost.ios_bridge.adapters.http_server import WebServer, bind, bind_trust
-from roost.ios_bridge.adapters.mqtt_pipe import Pipes
-from roost.ios_bridge.adapters.outputs import Outputs
-from roost.ios_bridge.adapters.prepare import Preparer
-from roost.ios_bridge.adapters.questions import Questions
-from roost.ios_bridge.adapters.vouching import Vouching
-from roost.ios_bridge.adapters.web import Web
-from roost.ios_bridge.adapters.web_trust import Trust
-from roost.ios_bridge.core.effects import Answer, Cut, Prepare, Vouch
-from roost.ios_bridge.core.events import Tick
-from roost.ios_bridge.core.handle import BridgeCore
-from roost.ios_bridge.settings import BridgeSettings
-from roost.protocol.phone import topics
-from roost.protocol.phone.messages import BridgeCard, BridgeStatus
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.agent.effects import Discard, SendOutputs
+    from roost.chassis.effects import Publish
+    from roost.chassis.errors import ChassisError
+    from roost.chassis.offers import Offers
+    from roost.chassis.runner import Performer
+    from roost.chassis.service import Context, Every, Wiring, load_settings, serve
+    from roost.chassis.transport import MqttTransport
+    from roost.images.registry import Registry
+    from roost.ios_bridge.adapters.advertised import Advertised
+    from roost.ios_bridge.adapters.decode import decode, orders, subscriptions
+    from roost.ios_bridge.adapters.files import FileCache, HandedIn
+    from roost.ios_bridge.adapters.http_server import WebServer, bind, bind_trust
+    from roost.ios_bridge.adapters.mqtt_pipe import Pipes
+    from roost.ios_bridge.adapters.outputs import Outputs
+    from roost.ios_bridge.adapters.prepare import Preparer
+    from roost.ios_bridge.adapters.questions import Questions
+    from roost.ios_bridge.adapters.vouching import Vouching
+    from roost.ios_bridge.adapters.web import Web
+    from roost.ios_bridge.adapters.web_trust import Trust
+    from roost.ios_bridge.core.effects import Answer, Cut, Prepare, Vouch
+    from roost.ios_bridge.core.events import Tick
+    from roost.ios_bridge.core.handle import BridgeCore
+    from roost.ios_bridge.settings import BridgeSettings
+    from roost.protocol.phone import topics
+    from roost.protocol.phone.messages import BridgeCard, BridgeStatus
 
 NAME: Final = "ios-bridge"
 _MB: Final = 1024 * 1024

@@ -2,10 +2,13 @@
 
 import sys
 
-from roost.chassis.service import EXIT_USAGE, load_settings, serve
-from roost.manager.adapters.wiring import build
-from roost.manager.bindings import BindingsInvalid, load
-from roost.manager.settings import ManagerSettings
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.service import EXIT_USAGE, load_settings, serve
+    from roost.manager.adapters.wiring import build
+    from roost.manager.bindings import BindingsInvalid, load
+    from roost.manager.settings import ManagerSettings
 
 
 def main() -> int:

@@ -12,60 +12,63 @@ import uuid
 from collections.abc import Callable
 from functools import partial
 
-from roost.agent.effects import Discard, SendOutputs
-from roost.chassis.blobs import BlobFolder
-from roost.chassis.clock import boot_id as device_boot_id
-from roost.chassis.logs import LAST, get_logger, keep_last
-from roost.chassis.offers import Offers
-from roost.chassis.service import Context, Every, Wiring, load_settings, serve
-from roost.chassis.transport import MqttTransport
-from roost.chassis.version import roost_version
-from roost.proplet.adapters.budget_watch import BudgetWatch
-from roost.proplet.adapters.data_rules import NAME, RulesFile
-from roost.proplet.adapters.decode import decode, own_presence, subscriptions
-from roost.proplet.adapters.device import on_battery, own_python, resources, runtimes
-from roost.proplet.adapters.executor import Executor
-from roost.proplet.adapters.followers import Followers
-from roost.proplet.adapters.images import image_store
-from roost.proplet.adapters.last_will import LastWill, goodbye, last_trouble, last_word
-from roost.proplet.adapters.ledgers import Ledgers
-from roost.proplet.adapters.log_requests import LogRequests
-from roost.proplet.adapters.mounts import Mounts, find
-from roost.proplet.adapters.once import Once
-from roost.proplet.adapters.output_log import OutputLog
-from roost.proplet.adapters.outputs import Outputs
-from roost.proplet.adapters.private_sums import PrivateSums
-from roost.proplet.adapters.program_watch import ProgramWatch
-from roost.proplet.adapters.restart_pause import RestartPause
-from roost.proplet.adapters.sent_log import SentLog
-from roost.proplet.adapters.shared_streams import Sharing
-from roost.proplet.adapters.streams import Streams
-from roost.proplet.adapters.sum_keys import SumKeys
-from roost.proplet.adapters.sum_plans import SumPlans
-from roost.proplet.adapters.sum_requests import SumRequests
-from roost.proplet.adapters.sum_upkeep import SumUpkeep
-from roost.proplet.adapters.task_folders import TaskFolders
-from roost.proplet.adapters.telemetry import Sampler
-from roost.proplet.adapters.upkeep import Upkeep, site_keys, versions_here
-from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
-from roost.proplet.core.events import KeysChanged, SharingChanged
-from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
-from roost.proplet.guest import ModuleCache
-from roost.proplet.guest.engine import why_no_guests
-from roost.proplet.guest.kept import KeptFolders
-from roost.proplet.runtimes.port import Runtimes
-from roost.proplet.runtimes.program.entries import NAME as PROGRAMS_FILE
-from roost.proplet.runtimes.program.files import ProgramFiles
-from roost.proplet.runtimes.program.loaded import Loaded
-from roost.proplet.runtimes.program.runtime import Programs
-from roost.proplet.runtimes.program.view import SYSTEM_FOLDERS
-from roost.proplet.runtimes.wasm import Wasm
-from roost.proplet.settings import PropletSettings
-from roost.protocol.task import versions
-from roost.protocol.task.presence import Presence, PresenceStatus
-from roost.protocol.task.runtimes import HEALTH, LOGS, PROGRAM, SERVICES, SHARES, STREAMS, SUMS
-from roost.protocol.task.sums import DeviceKeys
-from roost.updater import SETTINGS
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.agent.effects import Discard, SendOutputs
+    from roost.chassis.blobs import BlobFolder
+    from roost.chassis.clock import boot_id as device_boot_id
+    from roost.chassis.logs import LAST, get_logger, keep_last
+    from roost.chassis.offers import Offers
+    from roost.chassis.service import Context, Every, Wiring, load_settings, serve
+    from roost.chassis.transport import MqttTransport
+    from roost.chassis.version import roost_version
+    from roost.proplet.adapters.budget_watch import BudgetWatch
+    from roost.proplet.adapters.data_rules import NAME, RulesFile
+    from roost.proplet.adapters.decode import decode, own_presence, subscriptions
+    from roost.proplet.adapters.device import on_battery, own_python, resources, runtimes
+    from roost.proplet.adapters.executor import Executor
+    from roost.proplet.adapters.followers import Followers
+    from roost.proplet.adapters.images import image_store
+    from roost.proplet.adapters.last_will import LastWill, goodbye, last_trouble, last_word
+    from roost.proplet.adapters.ledgers import Ledgers
+    from roost.proplet.adapters.log_requests import LogRequests
+    from roost.proplet.adapters.mounts import Mounts, find
+    from roost.proplet.adapters.once import Once
+    from roost.proplet.adapters.output_log import OutputLog
+    from roost.proplet.adapters.outputs import Outputs
+    from roost.proplet.adapters.private_sums import PrivateSums
+    from roost.proplet.adapters.program_watch import ProgramWatch
+    from roost.proplet.adapters.restart_pause import RestartPause
+    from roost.proplet.adapters.sent_log import SentLog
+    from roost.proplet.adapters.shared_streams import Sharing
+    from roost.proplet.adapters.streams import Streams
+    from roost.proplet.adapters.sum_keys import SumKeys
+    from roost.proplet.adapters.sum_plans import SumPlans
+    from roost.proplet.adapters.sum_requests import SumRequests
+    from roost.proplet.adapters.sum_upkeep import SumUpkeep
+    from roost.proplet.adapters.task_folders import TaskFolders
+    from roost.proplet.adapters.telemetry import Sampler
+    from roost.proplet.adapters.upkeep import Upkeep, site_keys, versions_here
+    from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
+    from roost.proplet.core.events import KeysChanged, SharingChanged
+    from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
+    from roost.proplet.guest import ModuleCache
+    from roost.proplet.guest.engine import why_no_guests
+    from roost.proplet.guest.kept import KeptFolders
+    from roost.proplet.runtimes.port import Runtimes
+    from roost.proplet.runtimes.program.entries import NAME as PROGRAMS_FILE
+    from roost.proplet.runtimes.program.files import ProgramFiles
+    from roost.proplet.runtimes.program.loaded import Loaded
+    from roost.proplet.runtimes.program.runtime import Programs
+    from roost.proplet.runtimes.program.view import SYSTEM_FOLDERS
+    from roost.proplet.runtimes.wasm import Wasm
+    from roost.proplet.settings import PropletSettings
+    from roost.protocol.task import versions
+    from roost.protocol.task.presence import Presence, PresenceStatus
+    from roost.protocol.task.runtimes import HEALTH, LOGS, PROGRAM, SERVICES, SHARES, STREAMS, SUMS
+    from roost.protocol.task.sums import DeviceKeys
+    from roost.updater import SETTINGS
 from roost.updater.launch import updates_of
 
 _SPARE_WORKERS = 4
