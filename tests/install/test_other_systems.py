@@ -16,16 +16,6 @@ UNREACHABLE = re.compile(
     r"error sending request|dns error|Could not connect|timed out", re.IGNORECASE
 )
 
-#: Each names something that Windows lacks, in code that does not run there: that of the machine
-#: with the broker, of a board's update, and of a program that stays loaded.
-NOT_ON_WINDOWS = {
-    "cli/checks/machine.py", "cli/checks/room.py", "cli/children.py", "cli/forked.py",
-    "cli/open_files.py", "cli/phones.py", "cli/planning.py", "cli/supervisor.py",
-    "cli/upkeep/archive.py", "cli/upkeep/snapshot.py", "coordinator/adapters/tensor_files.py",
-    "manager/adapters/backlog.py", "proplet/runtimes/own/staging.py", "site/folder.py",
-    "site/mosquitto.py", "site/registrar.py", "site/settings.py", "train/__main__.py",
-    "proplet/worker/processes.py",
-}  # fmt: skip
 #: Tests of the proplet that need a sandbox, a symbolic link or /proc themselves.
 NEED_LINUX = (
     "gets_no_data", "another_name", "keeps_is_not_there",
@@ -55,9 +45,7 @@ def test_types_hold_on_other_systems(system: str) -> None:
          "--cache-dir", f".mypy_cache/{system}", *members],
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
     )  # fmt: skip
-    wrong = set(re.findall(r"src/roost/(\S+?):\d+: error:", ended.stdout))
-    assert ended.returncode in (0, 1), ended.stderr
-    assert not wrong - (NOT_ON_WINDOWS if system == "win32" else set()), ended.stdout
+    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 def test_tables_and_scripts_work_there(tmp_path: Path) -> None:

@@ -87,6 +87,8 @@ class Child:
         Raises:
             OSError: it cannot be run at all.
         """
+        if sys.platform == "win32":
+            raise NotImplementedError
         env = {**os.environ, "PYTHONUNBUFFERED": "1", **self.program.env}
         theirs: tuple[int, ...] = ()
         if self.program.reports:
@@ -151,14 +153,18 @@ class Child:
         return delay_s
 
     def signal(self, number: int) -> None:
-        """Send it a signal; SIGKILL goes to its whole process group."""
-        if self.process is None:
-            return
-        with suppress(ProcessLookupError):
-            if number == signal.SIGKILL:
-                os.killpg(self.process.pid, number)
-            else:
+        """Send it a signal."""
+        if self.process is not None:
+            with suppress(ProcessLookupError):
                 self.process.send_signal(number)
+
+    def kill(self) -> None:
+        """Kill its whole process group."""
+        if sys.platform == "win32":
+            raise NotImplementedError
+        if self.process is not None:
+            with suppress(ProcessLookupError):
+                os.killpg(self.process.pid, signal.SIGKILL)
 
 
 def die_with(parent: int) -> Callable[[], None]:

@@ -43,9 +43,13 @@ class Forked:
         first: called in the new process.
     """
 
+    pid: int
+
     def __init__(
         self, module: str, env: Mapping[str, str], keeps: Collection[int], first: Callable[[], None]
     ) -> None:
+        if sys.platform == "win32":
+            raise NotImplementedError
         reads, writes = os.pipe()
         sys.stdout.flush()
         sys.stderr.flush()
@@ -60,6 +64,8 @@ class Forked:
 
     def poll(self) -> int | None:
         """Its exit code if it has ended."""
+        if sys.platform == "win32":
+            raise NotImplementedError
         if self._code is None:
             found, status = os.waitpid(self.pid, os.WNOHANG)
             self._code = os.waitstatus_to_exitcode(status) if found else None
@@ -78,10 +84,7 @@ def _become(
     code = 1
     try:
         first()
-        os.setpgid(0, 0)
-        signal.set_wakeup_fd(-1)
-        for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
-            signal.signal(ending, signal.SIG_DFL)
+        _leave_signals()
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
         for number in _OUTPUTS:
             os.dup2(output, number)
@@ -104,6 +107,16 @@ def _become(
             sys.stdout.flush()
             sys.stderr.flush()
         os._exit(code)
+
+
+def _leave_signals() -> None:
+    """Take no more part in the signals of the process that this was, nor in their handlers."""
+    if sys.platform == "win32":
+        raise NotImplementedError
+    os.setpgid(0, 0)
+    signal.set_wakeup_fd(-1)
+    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
+        signal.signal(ending, signal.SIG_DFL)
 
 
 def _run(module: str) -> int:

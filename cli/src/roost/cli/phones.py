@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import platform
 import random
 import time
 from collections.abc import Callable, Mapping
@@ -108,7 +109,7 @@ def simulated_phone(
     folder.mkdir(parents=True, exist_ok=True)
     who = _credentials(call, wire, device, folder, ca_file or _site_authority(call))
     runner = WasmtimeRunner(call.state.root / "phones" / "cache")
-    resources = Resources(cpus=1, memory_mb=1024, arch=os.uname().machine)
+    resources = Resources(cpus=1, memory_mb=1024, arch=platform.machine())
     model = Model(_SIMULATOR, f"{rng.getrandbits(64):016x}", resources, tuple(mounts()))
     return Life(who, model, habits, folder, mounts, runner, rng, on_taken)
 

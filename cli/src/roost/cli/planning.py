@@ -1,6 +1,5 @@
 """From the words of a command line to a `Site`."""
 
-import os
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -78,7 +77,7 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
         hosts=hosts,
         prefix=prefix if not prefix or prefix.endswith("/") else prefix + "/",
         workloads=str(workloads),
-        run_as=wishes.run_as or default_user(folder.paths.root, os.geteuid()),
+        run_as=wishes.run_as or default_user(folder.paths.root),
         given_certificate=given,
         chosen_hosts=bool(wishes.hosts) or (kept is not None and kept.chosen_hosts),
         name=name_by_host(hosts[0]) if given else (before.name if before else "") or default_name(),

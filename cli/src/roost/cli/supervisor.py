@@ -15,6 +15,7 @@ import json
 import os
 import selectors
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -33,7 +34,6 @@ _BROKER_WAIT_S = 60.0
 _GRACE_S = 6.0
 #: It writes its whole store when it ends; what is not written then was never saved.
 _BROKER_GRACE_S = 60.0
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Supervisor:
@@ -210,7 +210,7 @@ class Supervisor:
             left = deadline - time.monotonic()
             if left <= 0 or self._stop_signals > 1:
                 for child in children:
-                    child.signal(signal.SIGKILL)
+                    child.kill()
             self._wait(max(_TICK_S, min(left, grace_s)))
 
     def _everyone(self) -> list[Child]:
@@ -220,13 +220,15 @@ class Supervisor:
     def _listening_to_signals(self) -> Iterator[None]:
         """Count the signals that end us, and wake `select` for those and for SIGCHLD."""
         self._last_signal = 0
+        if sys.platform == "win32":
+            raise NotImplementedError
         read_end, write_end = os.pipe()
         os.set_blocking(write_end, False)
         self._selector.register(read_end, selectors.EVENT_READ, None)
         old_wakeup = signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
         # What nohup started is to outlive its terminal.
         is_kept = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
-        ending = [n for n in _SIGNALS if not (is_kept and n == signal.SIGHUP)]
+        ending = [signal.SIGINT, signal.SIGTERM, *([] if is_kept else [signal.SIGHUP])]
         old = {number: signal.signal(number, self._on_signal) for number in ending}
         old[signal.SIGCHLD] = signal.signal(signal.SIGCHLD, lambda *_: None)
         try:

@@ -1,5 +1,6 @@
 """Files that hold secrets: whole or not at all, and readable by their owner alone."""
 
+import os
 import shutil
 import sys
 from collections.abc import Iterable, Iterator, Mapping
@@ -11,6 +12,11 @@ from roost.chassis.files import write_together
 _OWNER_ONLY = 0o600
 _OWNER_FOLDER = 0o700
 _PASSABLE_FOLDER = 0o711
+
+
+def is_root() -> bool:
+    """Whether this process runs as root, who can give files to others."""
+    return sys.platform != "win32" and os.geteuid() == 0
 
 
 def write_private(file: Path, content: bytes | str, *, owner: str | None = None) -> None:

@@ -10,6 +10,7 @@ The folder of a team is used in the same way. Its passwords and rights are appen
 
 import os
 import signal
+import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -226,7 +227,7 @@ class BrokerFolder:
             RoostError: it belongs to another user, or does not get to run.
         """
         pid = started_pid(self.paths)
-        if pid is None:
+        if sys.platform == "win32" or pid is None:
             return False
         try:
             os.kill(pid, signal.SIGHUP)

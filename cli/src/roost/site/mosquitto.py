@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.client.errors import UsageProblem
+from roost.site.files import is_root
 
 #: Where packages put it that an ordinary user's PATH lacks (Debian: /usr/sbin).
 _BESIDES_PATH = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
@@ -177,7 +178,7 @@ def mosquitto_config(folder: Path, port: int, release: Release = ANY_RELEASE) ->
         "allow_zero_length_clientid true",
         *common_settings(folder, release),
     ]
-    if os.geteuid() == 0:
+    if is_root():
         # Started by root it would become the user `mosquitto`, who may not write the store.
         lines.append("user root")
     return "\n".join(lines) + "\n"

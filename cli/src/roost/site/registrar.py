@@ -3,7 +3,7 @@
 Its key lies with the invitations, which the process where boards join has, and mosquitto has not.
 """
 
-import os
+import shutil
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -81,7 +81,7 @@ def vouch_here(paths: SitePaths, proplets: Mapping[str, Path], now: datetime) ->
         write_private(held.folder / "ca.pem", paths.authority.read_bytes())
         owner = state.stat()  # it may run as another user than this
         for each in (held.folder, *held.folder.iterdir()):
-            os.chown(each, owner.st_uid, owner.st_gid)
+            shutil.chown(each, owner.st_uid, owner.st_gid)
 
 
 def _read(paths: SitePaths) -> cards.Registrar:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 import socket
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -217,13 +219,13 @@ def _address_towards(elsewhere: tuple[str, socket.AddressFamily]) -> str | None:
         return str(probe.getsockname()[0])
 
 
-def default_user(folder: Path, uid: int) -> str | None:
+def default_user(folder: Path) -> str | None:
     """Who mosquitto becomes when root starts it: `mosquitto`, if it can get to its folder.
 
     Returns:
         None where root does not start it.
     """
-    if uid != 0:
+    if sys.platform == "win32" or os.geteuid() != 0:
         return None
     import pwd  # noqa: PLC0415 - Windows has none
 

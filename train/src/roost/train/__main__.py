@@ -78,6 +78,8 @@ def _check_joins(script: Path, source: bytes, project: Project) -> None:
 
 def _fork_for_each_task(control: Control, project: Project, *, ahead: bool) -> Imports:
     """Return in a new process for each task, with what tells this one of its imports."""
+    if sys.platform == "win32":
+        sys.exit("a script cannot stay loaded on Windows: unset ROOST_CONTROL")
     files = LoadedFiles()
     while True:
         imports = Imports(project)

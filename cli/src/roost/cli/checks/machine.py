@@ -91,6 +91,8 @@ def memory_left(told: Path = Path("/proc/meminfo")) -> Iterator[Finding]:
 
 def limits(call: Call) -> Iterator[Finding]:
     """Open files, disk, memory, the broker's port."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard < _FILES_NEEDED:
         found = f"{hard} at most, and the broker needs one for each client: raise `ulimit -Hn`"

@@ -3,6 +3,7 @@
 import errno
 import os
 import shlex
+import sys
 from datetime import datetime
 from pathlib import Path
 
@@ -16,6 +17,8 @@ _PART = 20
 
 def lack(place: Path) -> tuple[str, str] | None:
     """Why little or nothing can be written there, and what to do; None: there is room."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     try:
         disk = os.statvfs(place)
     except FileNotFoundError:
@@ -34,6 +37,8 @@ def lack(place: Path) -> tuple[str, str] | None:
 
 def left(place: Path) -> str | None:
     """That a disk takes no more files, although it may have room; None: it does."""
+    if sys.platform == "win32":
+        raise NotImplementedError
     disk = os.statvfs(place)
     return "its disk takes no more files" if disk.f_files and not disk.f_favail else None
 

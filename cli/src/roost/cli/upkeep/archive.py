@@ -20,6 +20,7 @@ from typing import IO
 from pydantic import TypeAdapter, ValidationError
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.output import saving
+from roost.site.files import is_root
 
 #: Of the archive. One that a newer Roost made in another form is refused.
 FORM = 1
@@ -196,7 +197,7 @@ def _give_back(path: Path, was: tarfile.TarInfo) -> None:
     Where root restores it also belongs to whom it belonged, if this machine knows that user.
     """
     path.chmod(was.mode & 0o755)
-    if os.geteuid() == 0 and was.uname:
+    if is_root() and was.uname:
         with suppress(LookupError):
             shutil.chown(path, was.uname)
 

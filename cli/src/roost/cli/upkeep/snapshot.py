@@ -7,7 +7,6 @@ begin a read of each, and to link the files beside them. What comes out is what 
 that moment would have left, which services recover from by their own rules.
 """
 
-import fcntl
 import os
 import shutil
 import sqlite3
@@ -15,9 +14,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
+from roost.chassis.locks import try_lock
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.state import StateDir
-from roost.site.files import locked, private_folder
+from roost.site.files import is_root, locked, private_folder
 
 DATABASE = "state.sqlite"
 _STAGING = ".backup"
@@ -67,14 +67,10 @@ def _staging(root: Path) -> Iterator[Path]:
         private_folder(folder)
     except OSError as problem:
         raise UsageProblem(f"cannot write to {root}: {problem.strerror}") from problem
-    handle = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    handle = os.open(folder, os.O_RDONLY)
     try:
-        try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise UsageProblem(
-                f"another backup of {root} is running: wait until it has finished"
-            ) from None
+        if not try_lock(handle):
+            raise UsageProblem(f"another backup of {root} is running: wait until it has finished")
         _empty(folder)  # what a killed one left
         try:
             yield folder
@@ -207,8 +203,8 @@ def _resemble(root: Path, copy: Path) -> None:
         with suppress(FileNotFoundError):  # it is gone meanwhile
             like = (root / path.relative_to(copy)).stat()
             path.chmod(like.st_mode & 0o777 | 0o700)
-            if os.geteuid() == 0:
-                os.chown(path, like.st_uid, like.st_gid)
+            if is_root():
+                shutil.chown(path, like.st_uid, like.st_gid)
 
 
 def _link(source: Path, target: Path) -> None:

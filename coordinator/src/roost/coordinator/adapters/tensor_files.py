@@ -1,9 +1,9 @@
 """Safetensors files that are read and written block by block."""
 
-import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from io import FileIO
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -84,7 +84,7 @@ class Updates:
         self._base = Updates([base]) if base is not None else None
         self.unchanged = set(range(len(paths))) if base is not None else set[int]()
         self._older = {each.base: Updates([each.base]) for each in self._late.values()}
-        self._handles: dict[Path, int] = {}
+        self._handles: dict[Path, FileIO] = {}
         self._bytes = bytearray(BLOCK * 8 if paths else 0)
         self._sparse = {
             each.path: SparseBlocks(each.sparse, partial(self._fill, each.path))
@@ -109,7 +109,7 @@ class Updates:
     ) -> None:
         """Close what is open."""
         for handle in self._handles.values():
-            os.close(handle)
+            handle.close()
         for each in (self._base, *self._older.values()):
             if each is not None:
                 each.__exit__(kind, error, trace)
@@ -164,15 +164,13 @@ class Updates:
         if handle is not None:
             _read_fully(handle, view, offset)
             return
-        handle = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        handle = FileIO(path)
         if len(self._handles) < _MAX_OPEN:
             self._handles[path] = handle
             _read_fully(handle, view, offset)
             return
-        try:
+        with handle:
             _read_fully(handle, view, offset)
-        finally:
-            os.close(handle)
 
 
 def _sum(base: Array, difference: Array) -> Floats:
@@ -181,8 +179,9 @@ def _sum(base: Array, difference: Array) -> Floats:
     return np.clip(np.add(base, difference, dtype=np.float64), -most, most)
 
 
-def _read_fully(handle: int, view: memoryview, offset: int) -> None:
-    if os.preadv(handle, [view], offset) != len(view):
+def _read_fully(handle: FileIO, view: memoryview, offset: int) -> None:
+    handle.seek(offset)
+    if handle.readinto(view) != len(view):
         raise OSError(f"a spooled update ends before byte {offset + len(view)}")
 
 

@@ -5,7 +5,6 @@ updates would all be in memory. Nothing here outlives the process: what waits is
 """
 
 import errno
-import os
 import tempfile
 from collections import deque
 from dataclasses import replace
@@ -37,7 +36,8 @@ class _Spill:
         Raises:
             OSError: there is no room for it.
         """
-        if os.pwrite(self._file.fileno(), payload, self.size) < len(payload):
+        self._file.seek(self.size)
+        if self._file.write(payload) < len(payload):
             raise OSError(errno.ENOSPC, "the disk is full")
         spilled = _Spilled(self, self.size, len(payload))
         self.size += len(payload)
@@ -46,7 +46,8 @@ class _Spill:
 
     def read(self, offset: int, length: int) -> bytes:
         """Return a payload, and forget it; the last one takes the file along."""
-        payload = os.pread(self._file.fileno(), length, offset)
+        self._file.seek(offset)
+        payload = self._file.read(length)
         self._left -= 1
         if not self._left:
             self.close()

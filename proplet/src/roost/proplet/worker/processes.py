@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import sys
 import time
 
 from roost.proplet.worker.entry import SIGKILL
 
-_PAGE = os.sysconf("SC_PAGE_SIZE")
-_TICK = os.sysconf("SC_CLK_TCK")
+_PAGE: int
+_TICK: int
+if sys.platform == "linux":  # no other has /proc
+    _PAGE, _TICK = os.sysconf("SC_PAGE_SIZE"), os.sysconf("SC_CLK_TCK")
 # Parts of the time that measurements may take, whatever one of them takes.
 _SELDOM, _OFTEN = 20, 2
 _PARENT, _TIMES = 1, slice(11, 15)  # fields of /proc/PID/stat after the name

@@ -62,8 +62,14 @@ def stage(
     for package in packages:
         with zipfile.ZipFile(updates.archives / package.sha256) as archive:
             archive.extractall(target)
-    os.sync()  # some thousand files: one wait instead of one for each
+    _sync_all()  # some thousand files: one wait instead of one for each
     partial.rename(home)
+    _sync_all()
+
+
+def _sync_all() -> None:
+    if sys.platform == "win32":
+        raise NotImplementedError
     os.sync()
 
 
