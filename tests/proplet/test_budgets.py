@@ -104,6 +104,11 @@ def test_a_budget_that_cannot_be_read_is_an_error(text: str, why: str) -> None:
         read_grants("m", text.encode())
 
 
+def test_a_run_takes_nothing_from_another_one(device: Budgeted) -> None:
+    """Each is charged for what it does itself, so it has no checkpoint (GUEST-072)."""
+    assert device.run(f"assert not os.environ['ROOST_CHECKPOINT']; {WORKS}").reason is None
+
+
 def test_the_task_that_would_make_it_3_1_reads_no_row(device: Budgeted) -> None:
     """New rows change nothing, and whoever ordered is told why (BUDGET-012, BUDGET-020)."""
     for rows in "abc":

@@ -64,6 +64,12 @@ def group() -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Let the program read and change this folder as /keep. It is made if it is missing.",
 )
+@click.option(
+    "--checkpoint",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Let the program save how far it is in this folder, as /checkpoint, and go on from there "
+    "when you run it again. It is made if it is missing.",
+)
 @together(*field_options(Limits, _LIMITS))
 @local
 def run(
@@ -75,6 +81,7 @@ def run(
     env: tuple[str, ...],
     out: Path | None,
     keep: Path | None,
+    checkpoint: Path | None,
     **limits: float | None,
 ) -> int:
     """Run APP, a wasm32-wasi program, with ARGS.
@@ -87,8 +94,8 @@ def run(
     check_module(app)
     if out is not None and out.exists() and (not out.is_dir() or any(out.iterdir())):
         raise UsageProblem(f"{out} is not an empty folder: name a new one with --out")
-    if keep is not None:
-        keep.mkdir(parents=True, exist_ok=True)
+    for written in filter(None, (keep, checkpoint)):
+        written.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="roost-guest-") as folder:
         work = Path(folder)
         wanted = GuestRun(
@@ -100,6 +107,7 @@ def run(
             inputs=_gather(inputs, work / "in"),
             mounts=_folders(mounts),
             keep=keep,
+            checkpoint=checkpoint,
             **_limits(limits).model_dump(),
         )
         outcome = run_guest(

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
+from math import inf
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
@@ -15,6 +16,13 @@ from roost.chassis.disk_faults import in_words, is_temporary
 from roost.chassis.logs import get_logger
 from roost.chassis.transport import Transport
 from roost.images.interrupt import Interrupt
+from roost.proplet.adapters.checkpoints import (
+    Killed,
+    has_saved,
+    judge_run,
+    open_checkpoint,
+    remove_checkpoints,
+)
 from roost.proplet.adapters.counted import Counted
 from roost.proplet.adapters.energy import Meter
 from roost.proplet.adapters.followers import Followers
@@ -157,9 +165,24 @@ class Executor:
         return (GuestEnded(self.clock(), effect.task_id, effect.attempt, *outcome),)
 
     def _outcome(self, effect: Execute, stopper: Stopper) -> _Ended | None:
+        """Run an attempt, and again if it is killed and has saved how far it was."""
+        killed_after: list[float] = []
+        while True:
+            try:
+                ended = self._run(effect, stopper, killed_after)
+            except Killed as killed:
+                get_logger().warning("task.resumed", task=effect.task_id, attempt=effect.attempt)
+                killed_after.append(killed.ran_s)
+                continue
+            if ended is not None:
+                with suppress(OSError):  # else they go with the task
+                    remove_checkpoints(self.folders.attempt(effect.task_id, effect.attempt))
+            return ended
+
+    def _run(self, effect: Execute, stopper: Stopper, killed_after: list[float]) -> _Ended | None:
         try:
             self.pause.wait(stopper)
-            ready = until_stopped(partial(self._prepare, effect), stopper)
+            ready = until_stopped(partial(self._prepare, effect, killed_after), stopper)
             self._end_preparation(effect, stopper)
         except Exception as error:  # noqa: BLE001 - the task fails by name, the proplet goes on
             failed = self._failed(effect, error)
@@ -168,6 +191,8 @@ class Executor:
         try:
             with nullcontext() if effect.spec.stays_up else self._slot(stopper):
                 outcome = self._go(effect, ready, stopper)
+        except Killed:
+            raise
         except NotCounted as error:
             outcome, hush = Outcome(error.reason, str(error)), Guard().hush
         except Exception as error:  # noqa: BLE001 - as above
@@ -237,8 +262,15 @@ class Executor:
             return Outcome(FailureReason.INTERNAL, in_words(self.folders.root, error))
         return Outcome(FailureReason.INTERNAL, f"this proplet failed: {error!r:.300}")
 
-    def _prepare(self, effect: Execute, interrupt: Interrupt) -> "_Ready":
+    def _prepare(
+        self, effect: Execute, killed_after: list[float], interrupt: Interrupt
+    ) -> "_Ready":
         """Bring together what a task needs, once it may have it.
+
+        Args:
+            effect: The attempt.
+            killed_after: The seconds of each of its runs that was killed.
+            interrupt: Ends the preparation.
 
         Raises:
             PropletError: something is not there, or not allowed.
@@ -256,6 +288,7 @@ class Executor:
         left_s = effect.until - self.clock()
         if left_s <= 0:
             raise OutOfTime("the deadline passed during preparation")
+        ran_s = sum(killed_after)
         run = Run(
             task_id=effect.task_id,
             attempt=effect.attempt,
@@ -266,9 +299,13 @@ class Executor:
             stdout=folder.stdout,
             mounts=mounts,
             limits=spec.limits,
-            wall_s=min(spec.limits.wall_s or left_s, left_s),
+            wall_s=min(spec.limits.wall_s or inf, ran_s + left_s),
+            ran_s=ran_s,
         )
-        return _Ready(found, run, guard, access, folder, left_s)
+        # Each run on data with a budget is charged by itself, and takes nothing from another one.
+        if not (spec.stays_up or spec.stream or guard.budgets):
+            run = replace(run, checkpoint=open_checkpoint(folder, found.identity, run))
+        return _Ready(found, run, guard, access, folder, left_s, len(killed_after))
 
     def _enter(
         self, spec: TaskSpec, found: Runnable | None = None
@@ -301,6 +338,7 @@ class Executor:
         news = _Throttle(self.clock, say)
         heard = None if ready.guard.quiet else news.take
         run, stream = ready.run, effect.spec.stream
+        resumed = has_saved(run.checkpoint)
         with ExitStack() as stack:
             if not ready.guard.quiet:
                 told = stack.enter_context(self.followers.of(effect.task_id))
@@ -323,6 +361,7 @@ class Executor:
             return Outcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
         if ended.stopped:
             return None
+        ended = judge_run(ended, run, ready.kills, resumed=resumed)
         if ended.reason is None:
             news.flush()
         return judge(effect.spec, ready.folder, ended, ready.left_s, self.unsettled)
@@ -386,6 +425,7 @@ class _Ready:
         access: What it can read.
         folder: Where it writes.
         left_s: Seconds until its deadline.
+        kills: How many runs of this attempt were killed.
     """
 
     runs: Runnable
@@ -394,6 +434,7 @@ class _Ready:
     access: Access
     folder: AttemptFolder
     left_s: float
+    kills: int
 
 
 @dataclass(slots=True)

@@ -32,6 +32,7 @@ class GuestRun:
         env: Environment variables, all there are.
         inputs: Folder that becomes ``/in``, read-only; None: there is no ``/in``.
         keep: Folder that becomes ``/keep``, writable; None: there is no ``/keep``.
+        checkpoint: Folder that becomes ``/checkpoint``, writable; None: there is none.
         mounts: Read-only folders that become ``/data/<name>``.
         memory_mb: Linear memory, in MiB, as the other sizes.
         wall_s: Run time; None: unlimited.
@@ -49,6 +50,7 @@ class GuestRun:
     env: Mapping[str, str] = field(default_factory=dict)
     inputs: Path | None = None
     keep: Path | None = None
+    checkpoint: Path | None = None
     mounts: Mapping[str, Path] = field(default_factory=dict)
     memory_mb: int = 256
     wall_s: float | None = None
@@ -68,6 +70,7 @@ class GuestOutcome:
         stderr_tail: The last of its standard error.
         stopped: It was stopped from outside; ``reason`` then says nothing.
         usage: What it took.
+        killed: Somebody else than the proplet killed its process.
     """
 
     reason: FailureReason | None
@@ -76,6 +79,7 @@ class GuestOutcome:
     stderr_tail: str = ""
     stopped: bool = False
     usage: Usage = field(default_factory=Usage)
+    killed: bool = False
 
 
 def run_guest(
@@ -167,6 +171,8 @@ def _attempt(
     mounts += [(str(path.absolute()), f"/data/{name}", False) for name, path in run.mounts.items()]
     if run.keep is not None:
         mounts.append((str(run.keep.absolute()), "/keep", True))
+    if run.checkpoint is not None:
+        mounts.append((str(run.checkpoint.absolute()), "/checkpoint", True))
     job = {
         "do": "run",
         "library": engine_library(),
@@ -190,13 +196,18 @@ def _attempt(
 
 
 def _excess(run: GuestRun, worker: int | None = None) -> str | None:
-    for name, folder in {"/out": run.out, "/keep": run.keep}.items():
+    for name, folder, most_mb, limit in (
+        ("/out", run.out, run.out_mb, "out_mb"),
+        ("/keep", run.keep, run.out_mb, "out_mb"),
+        # Room for all of its memory, and for the copy that takes its place.
+        ("/checkpoint", run.checkpoint, 2 * run.memory_mb, "twice memory_mb"),
+    ):
         if folder is not None:
             found = measure(folder, worker)
             if found.excess is not None:
-                return f"{name} is full: {found.excess} (out_mb)"
-            if found.size > run.out_mb * MB:
-                return f"{name} is full: it holds more than {run.out_mb} MiB (out_mb)"
+                return f"{name} is full: {found.excess} ({limit})"
+            if found.size > most_mb * MB:
+                return f"{name} is full: it holds more than {most_mb} MiB ({limit})"
     return None
 
 
@@ -223,6 +234,7 @@ class _Verdict:
             stderr_tail=self.output.tail(),
             stopped=stopped,
             usage=self._usage(news),
+            killed=self.ended.killed is None and self.ended.news is None,
         )
 
     def _judge(self) -> tuple[FailureReason | None, str]:

@@ -30,6 +30,8 @@ class Run:
         wall_s: Seconds that it may run, at most until its deadline.
         piped: Where it reads lines and prints others; None: there is nothing to read.
         on_output: Gets what it prints, and complains of, as it comes.
+        checkpoint: Folder where it may save how far it is; None: it has none.
+        ran_s: What runs of this attempt that were killed have used of ``wall_s``.
     """
 
     task_id: str
@@ -44,6 +46,8 @@ class Run:
     wall_s: float
     piped: Piped | None = None
     on_output: OnOutput | None = None
+    checkpoint: Path | None = None
+    ran_s: float = 0.0
 
 
 class Runnable(Protocol):

@@ -55,6 +55,9 @@ class Usage(Part):
     meter: EnergyMeter | None = Field(
         default=None, description="`powercap` measures the processors, `battery` the whole device"
     )
+    resumed: bool | None = Field(
+        default=None, description="true: it went on from a checkpoint; the figures count from there"
+    )
 
 
 class ReportStatus(StrEnum):

@@ -5,6 +5,7 @@ import json
 import os
 import sys
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import mkdtemp
@@ -19,6 +20,8 @@ from roost.proplet.runtimes.program.identity import User
 RUNNING: Final = "run-"
 _HOMES: Final = "homes"
 CHANGES: Final = "changes"
+_CHECKPOINT: Final = Path("out", "checkpoint")
+_LENDER: Final = "checkpoint-of"
 _PASS: Final = 0o711  # who knows a path may follow it
 _LISTED: Final = 0o755  # bubblewrap 0.12 reads each folder above one that it mounts
 _OWN: Final = 0o700
@@ -34,12 +37,14 @@ class Task:
         inputs: Its inputs.
         out: Its outputs.
         data: The mounts, a folder each.
+        checkpoint: Where it may save how far it is; None: nowhere.
     """
 
     file: Path
     inputs: Path
     out: Path
     data: Path
+    checkpoint: Path | None = None
 
     @property
     def told(self) -> dict[str, str]:
@@ -49,6 +54,8 @@ class Task:
             "in": str(self.inputs),
             "out": str(self.out),
             "data": str(self.data),
+            # Empty, not absent: a process that stays loaded may have the last task's.
+            "checkpoint": "" if self.checkpoint is None else str(self.checkpoint),
         }
 
 
@@ -149,7 +156,8 @@ class Place:
             number: Of the process' tasks.
         """
         name = str(number)
-        task = Task(self.tasks / f"{name}.json", self.inputs / name, self.out / name, self.data)
+        file, checkpoint = self.tasks / f"{name}.json", self._borrow(run.checkpoint)
+        task = Task(file, self.inputs / name, self.out / name, self.data, checkpoint)
         told = {
             "task_id": run.task_id,
             "attempt": run.attempt,
@@ -165,12 +173,23 @@ class Place:
             self.give(path)
         return task
 
+    def _borrow(self, checkpoint: Path | None) -> Path | None:
+        """Move an attempt's checkpoint to where the program may write, and note whose it is."""
+        if checkpoint is None:
+            return None
+        checkpoint.chmod(_OWN)
+        self.give(checkpoint)
+        (self.root / _LENDER).write_bytes(os.fsencode(checkpoint.absolute()))
+        remove(self.root / _CHECKPOINT)
+        return checkpoint.rename(self.root / _CHECKPOINT)
+
     def give_back(self, task: Task, run: Run) -> None:
         """Move the outputs to where the attempt keeps them, and forget the task.
 
         Raises:
             PropletError: the program put something else in the place of their folder.
         """
+        return_checkpoint(self.root)
         if task.out.is_symlink() or not task.out.is_dir():
             raise PropletError("it replaced its folder for outputs: write files into it")
         task.out.rename(run.out)
@@ -180,6 +199,14 @@ class Place:
     def remove(self) -> None:
         """Remove it all, but for the program's own folder."""
         remove(self.root)
+
+
+def return_checkpoint(root: Path) -> None:
+    """Move the checkpoint in a place back to its attempt, if both are still there."""
+    with suppress(OSError):
+        lender = os.fsdecode((root / _LENDER).read_bytes())
+        (root / _LENDER).unlink()
+        (root / _CHECKPOINT).rename(lender)
 
 
 def _link(link: Path, folder: Path) -> None:

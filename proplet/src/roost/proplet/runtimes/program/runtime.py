@@ -23,7 +23,7 @@ from roost.proplet.runtimes.program.files import ProgramFiles
 from roost.proplet.runtimes.program.identity import login_name, user_of
 from roost.proplet.runtimes.program.loaded import Loaded, Worker
 from roost.proplet.runtimes.program.overlays import changes_shared, overlays_of, state_of
-from roost.proplet.runtimes.program.place import RUNNING, Place, Task
+from roost.proplet.runtimes.program.place import RUNNING, Place, Task, return_checkpoint
 from roost.proplet.runtimes.program.process import DONE, Command, start
 from roost.proplet.runtimes.program.sandbox import bubblewrap, missing
 from roost.proplet.runtimes.program.script import demand_script, running_script
@@ -83,8 +83,10 @@ class Programs:
             self.loaded.tidy(self.files.now().entries)
 
     def sweep(self) -> None:
-        """Remove what processes left whose proplet was killed."""
+        """Remove what processes left whose proplet was killed, but for their checkpoints."""
         try:
+            for root in self.folder.glob(f"{RUNNING}*"):
+                return_checkpoint(root)
             sweep(self.folder, RUNNING, shared=False)
         except OSError as error:  # one may still be ending: the next start sweeps it
             get_logger().warning("files.left", folder=str(self.folder), why=str(error))
@@ -179,7 +181,7 @@ class Program:
                 run.stdout, run.limits.stdout_mb * _MB, on_progress, run.on_output, run.piped
             ) as output:
                 watch = Watch(
-                    wall_s=limit_s,
+                    wall_s=limit_s - run.ran_s,
                     look=lambda _keeper: excess(task.out, run.limits.out_mb) and "output",
                     sink=output.take,
                     stopper=stopper,
@@ -209,6 +211,7 @@ class Program:
             if worker.process.give(task.told):
                 return worker, task
             task.inputs.rename(run.inputs)  # it ended while it waited
+            return_checkpoint(worker.place.root)
             worker.end()
         user = user_of(self.name, self.entry)
         place = Place.make(self.programs.folder, self.name, user, run.mounts)

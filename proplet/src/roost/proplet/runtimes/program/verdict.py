@@ -22,6 +22,7 @@ from roost.protocol.task.request import Limits
 
 _MB: Final = 1024 * 1024
 _SIGNALLED: Final = 128
+_SIGKILL: Final = 9  # Windows has no name for it
 _LINE_CHARS: Final = 300
 
 _Judged = tuple[FailureReason | None, str]
@@ -66,9 +67,10 @@ class Verdict:
             memory_mb=news["peak_kb"] / 1024 if "peak_kb" in news else None,
             out_bytes=measure(self.out).size,
         )
-        return GuestOutcome(
-            reason, message, news.get("code"), self.output.tail(), stopped=stopped, usage=usage
-        )
+        code = news.get("code")
+        by_signal = reason is FailureReason.EXIT_CODE and code == _SIGNALLED + _SIGKILL
+        killed = by_signal or (self.ended.killed is None and not news)
+        return GuestOutcome(reason, message, code, self.output.tail(), stopped, usage, killed)
 
     def _judge(self, news: Mapping[str, Any]) -> _Judged:
         if self.ended.killed is not None:
