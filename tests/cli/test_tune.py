@@ -7,11 +7,13 @@ import shlex
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
+import numpy as np
 import pytest
 from roost.cli import chart
 from roost.cli.errors import UsageProblem
 from roost.cli.tuning.judging import Measure, Tried, advice, hopeless, looks, ranked
 from roost.cli.tuning.settings import applied, combinations
+from roost.client.trend import SURE, is_surely_better
 
 from .conftest import Roost, Running
 
@@ -60,6 +62,44 @@ def test_only_who_is_surely_behind_is_dropped() -> None:
     slow = tried(0.1, strategy="fedavgm")
     assert hopeless([tried(0.9, strategy="fedavg"), slow], ACCURACY) == []
     assert [looks(rounds) for rounds in (3, 4, 10, 40)] == [[], [2], [2, 5], [10, 20]]
+
+
+def test_seeds_that_differ_make_a_lead_less_sure() -> None:
+    """The same means, from seeds that agree and from seeds that do not."""
+    best = Tried({"lr": "1"}, [{1: 0.9}] * 3)
+    steady, shaky = (
+        Tried({"lr": "2"}, [{1: 0.8 + n * by} for n in (-1, 0, 1)]) for by in (0, 0.15)
+    )
+    assert hopeless([best, steady], ACCURACY) == [steady]
+    assert hopeless([best, shaky], ACCURACY) == []
+    assert "and 3 seeds cannot tell it from lr=2" in "".join(advice([best, shaky], ACCURACY, 1))
+
+
+@pytest.mark.parametrize("samples", [30, 150, 2000])
+@pytest.mark.parametrize("name", ["accuracy", "loss"])
+def test_equal_settings_seldom_count_as_different(name: str, samples: int) -> None:
+    """Once in twenty times, if they err independently; the page says the same of each pair."""
+    rng, measure, apart = np.random.default_rng(1), Measure(name, samples), 0
+    drawn = (
+        rng.chisquare(samples, (1500, 2))
+        if name == "loss"
+        else rng.binomial(samples, 0.8, (1500, 2))
+    )
+    for pair in (drawn / samples).tolist():
+        worse, better = sorted(pair, key=measure.rank)
+        is_sure = tried(worse).is_surely_behind(tried(better), measure)
+        told = ({name: each, "num_samples": samples} for each in (better, worse))
+        assert is_sure == is_surely_better(*told, name)
+        apart += is_sure
+    assert 0.02 < apart / len(drawn) < 0.06
+
+
+def test_the_pages_own_script_has_the_same_threshold() -> None:
+    """It compares the curves that a reader has chosen."""
+    script = (PAGE.parents[1] / "web/dashboard/src/learning/axes.js").read_text()
+    factor = re.search(r"const SURE = (\S+) \* Math.SQRT2;", script)
+    assert factor is not None
+    assert float(factor[1]) * 2**0.5 == pytest.approx(SURE)
 
 
 def test_of_a_loss_the_least_is_best() -> None:

@@ -16,7 +16,13 @@ Tone = Literal["early", "better", "same", "worse"]
 Numbers = Mapping[str, float]
 
 SURE: Final = 2 * sqrt(2)
-"""Standard errors between two versions that chance seldom explains: both are uncertain."""
+"""Standard errors between two versions that chance explains once in twenty times at most.
+
+Both are uncertain, so their difference is by the root of 2 of them. It is by less where both were
+measured on the same samples, but by how much no mean tells.
+"""
+NOTABLE: Final = 1.0
+"""Standard errors by which a model that surely improved before still does."""
 _ASSUMED: Final = 100
 """Samples, where nobody says how many there were."""
 _LEAST_ACCURACY, _LEAST_LOSS = 0.002, 0.01
@@ -49,11 +55,17 @@ def gain(before: Numbers, after: Numbers, measure: str) -> float:
     samples = max(1, min(before.get("num_samples", _ASSUMED), after.get("num_samples", _ASSUMED)))
     was, now = before[measure], after[measure]
     if measure == "loss":  # the mean of n squared errors is uncertain by the root of 2 / n of it
-        return (was - now) / (abs(was) * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
+        usual = (abs(was) + abs(now)) / 2
+        return (was - now) / (usual * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
     share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (
         samples + 2
     )  # never quite certain
     return (now - was) / max(_LEAST_ACCURACY, sqrt(share * (1 - share) / samples))
+
+
+def is_surely_better(one: Numbers, other: Numbers, measure: str) -> bool:
+    """Tell whether one version is better than another by more than chance explains."""
+    return gain(other, one, measure) >= SURE
 
 
 def trend(measured: Sequence[Numbers], measure: str) -> Trend:
@@ -66,7 +78,7 @@ def trend(measured: Sequence[Numbers], measure: str) -> Trend:
         gained = gain(level, numbers, measure)
         way = 0 if abs(gained) < SURE else 1 if gained > 0 else -1
         apart = apart + way if apart * way > 0 else way
-        goes_on = tone == "better" and gain(measured[since], numbers, measure) >= 1
+        goes_on = tone == "better" and gain(measured[since], numbers, measure) >= NOTABLE
         if goes_on or abs(apart) >= _IN_A_ROW:
             tone = "better" if goes_on or apart > 0 else "worse"
             since, total, count, apart = place, numbers[measure], 1, 0

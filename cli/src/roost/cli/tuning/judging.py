@@ -1,21 +1,21 @@
 """What the curves of settings tell: which to drop, which is best, and what to try next.
 
-A difference counts only if it is larger than the held-out samples can show by chance.
+A difference counts only if it is larger than the held-out samples can show by chance, and than
+seeds differ.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from statistics import mean
+from math import hypot, sqrt
+from statistics import mean, variance
 from typing import Final
 
 from roost.cli.tuning.settings import STRATEGY, Setting, name_of, value_of
-from roost.client.trend import gain
+from roost.client.trend import NOTABLE, SURE, gain
 
 #: Values by the number of the round that made the version.
 Curve = Mapping[int, float]
 
-_SURE: Final = 2.0
-"""Standard errors that chance seldom explains."""
 _FIRST_LOOK: Final = 2
 
 
@@ -67,6 +67,17 @@ class Tried:
         """Return their mean."""
         return mean(self.values(measure))
 
+    def is_surely_behind(self, other: "Tried", measure: Measure) -> bool:
+        """Tell whether the other's lead is more than the chance of samples and seeds."""
+        own, others = self.value(measure), other.value(measure)
+        if measure.gain(own, others) < SURE:
+            return False
+        each = (self.values(measure), other.values(measure))
+        # `SURE` counts in the standard error of one of the two.
+        of_seeds = sqrt(mean(variance(v) / len(v) if len(v) > 1 else 0.0 for v in each))
+        of_samples = abs(others - own) / measure.gain(own, others)
+        return abs(others - own) >= SURE * hypot(of_samples, of_seeds)
+
     def until(self, number: int) -> "Tried":
         """Return it as it was after a round."""
         cut = [{n: value for n, value in each.items() if n <= number} for each in self.curves]
@@ -94,8 +105,7 @@ def hopeless(running: Sequence[Tried], measure: Measure) -> list[Tried]:
     return [
         each
         for each in order[(len(order) + 1) // 2 :]
-        if each not in firsts
-        and measure.gain(each.value(measure), order[0].value(measure)) >= _SURE
+        if each not in firsts and each.is_surely_behind(order[0], measure)
     ]
 
 
@@ -105,14 +115,19 @@ def advice(tried: Sequence[Tried], measure: Measure, rounds: int) -> Iterator[st
     alike = [
         name_of(each.setting)
         for each in others
-        if each.ended is None and measure.gain(each.value(measure), best.value(measure)) < _SURE
+        if each.ended is None and not each.is_surely_behind(best, measure)
     ]
     if alike:
-        yield (f"{measure.samples:,.0f} held-out samples cannot tell it from {'; '.join(alike)}")
+        seeds = f" and {len(best.curves)} seeds" if len(best.curves) > 1 else ""
+        samples = f"{measure.samples:,.0f} held-out samples"
+        yield f"{samples}{seeds} cannot tell it from {'; '.join(alike)}"
     yield from _at_the_edge(best, [each.setting for each in tried])
     yield from _rates(order)
     earlier = best.until(rounds * 2 // 3)
-    if earlier.values(measure) and measure.gain(earlier.value(measure), best.value(measure)) >= 1:
+    if (
+        earlier.values(measure)
+        and measure.gain(earlier.value(measure), best.value(measure)) >= NOTABLE
+    ):
         yield f"It is still improving after {rounds} rounds: try --rounds {2 * rounds}"
 
 
