@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 from roost.cli.errors import UsageProblem
-from roost.cli.moments import lasting, seconds_ago
+from roost.cli.moments import seconds_ago
 
 NOW = datetime(2026, 12, 24, 6, 0, tzinfo=UTC)
 
@@ -24,19 +24,3 @@ def test_what_is_no_past_moment_is_refused(text: str) -> None:
     """With what to write."""
     with pytest.raises(UsageProblem, match=r"write yesterday|still to come"):
         seconds_ago(text, NOW)
-
-
-@pytest.mark.parametrize(
-    ("seconds", "said"),
-    [
-        (0.4, "0 s"),
-        (89, "89 s"),
-        (100, "2 min"),
-        (5399, "90 min"),
-        (9000, "2 h"),
-        (260_000, "3 days"),
-    ],
-)
-def test_how_long_it_takes(seconds: float, said: str) -> None:
-    """As exactly as one wants to know it."""
-    assert lasting(seconds) == said

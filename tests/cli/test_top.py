@@ -60,8 +60,8 @@ def test_what_runs_and_who_is_in_trouble_comes_first() -> None:
     assert [" ".join(line.split()) for line in screen(site, 99, START + 15)] == [
         "2 of 3 devices online, 1 tasks run, 1 wait, 1 rounds",
         "",
-        "round state updates of seconds left about",
-        "r open 1 3 55 -",
+        "round state updates of time about",
+        "r open 1 3 at most 55 seconds left -",
         "",
         "task image state device seconds about",
         "t-1 program:disk running calm 12 read 3",

@@ -38,6 +38,7 @@ export interface Task {
   stdout_tail: string | null;
   stderr_tail: string | null;
   progress: Record<string, unknown> | null;
+  time_left: string | null;
   durations: { queued_s: number; dispatched_s: number; running_s: number };
   outputs: { file: string; topic: string }[];
   round_id: string | null;

@@ -4,11 +4,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from roost.cli.views import Row, away_text, proplet_rows, rest_text, round_rows, task_rows
-from roost.client.read_model import SOURCES, Kind, Site, topic_of
+from roost.client.read_model import SOURCES, Kind, Site
 from roost.client.table import harmless, table
+from roost.client.time_left import time_left_of_round
 from roost.client.words import image_text
-from roost.protocol.round.messages import RoundState
-from roost.protocol.round.topics import ROUND_STATE
 from roost.protocol.task.presence import PresenceStatus, Telemetry
 from roost.protocol.task.state import TaskStatus
 from roost.protocol.task.topics import TELEMETRY
@@ -19,7 +18,7 @@ TOPICS: Final = tuple(
 )
 _DEVICES: Final = ("device", "state", "tasks", "load", "free MB", "battery", "about")
 _TASKS: Final = ("task", "image", "state", "device", "seconds", "about")
-_ROUNDS: Final = ("round", "state", "updates", "of", "seconds left", "about")
+_ROUNDS: Final = ("round", "state", "updates", "of", "time", "about")
 
 
 def told(site: Site) -> dict[str, object]:
@@ -102,11 +101,8 @@ def _task(row: Row) -> Row:
 
 
 def _round(site: Site, row: Row, now: float) -> Row:
-    name = str(row["round"])
-    state = site.existing(ROUND_STATE, RoundState, name)
-    spent = now - site.kept[topic_of(ROUND_STATE, name)].at
-    left = None if state.time_left_s is None else max(0, round(state.time_left_s - spent))
-    return {**row, "seconds left": left, "about": row["message"]}
+    left = time_left_of_round(site, str(row["round"]), now)
+    return {**row, "time": left and str(left), "about": row["message"]}
 
 
 def _cut(

@@ -17,6 +17,7 @@ from roost.client.follow import (
     task_changes,
 )
 from roost.client.news import Order
+from roost.client.time_left import time_left, with_time_left
 from roost.protocol.round.messages import (
     Evaluation,
     ExperimentStart,
@@ -58,7 +59,8 @@ def round_end(
     """
     teller = RoundTeller(out)
     last: RoundComplete | RoundState | None = None
-    for last in round_changes(wire, round_id, answer_s, order=order, tell=out.note):
+    hear = teller.hear if out.shows_status and not accepted_only else None
+    for last in round_changes(wire, round_id, answer_s, order=order, tell=out.note, on_task=hear):
         if isinstance(last, RoundState):
             teller.tell(last)
         if accepted_only:
@@ -110,7 +112,8 @@ class ExperimentTeller:
             self._end = change
             number = change.rounds_completed + 1
             if not change.state.final:
-                self.out.status(f"round {number:>2} of {self.rounds}: the devices are training …")
+                far = with_time_left(f"round {number:>2} of {self.rounds}", time_left(change))
+                self.out.status(f"{far}: the devices are training …")
 
     @property
     def model(self) -> str:

@@ -39,11 +39,3 @@ def seconds_ago(text: str, now: datetime) -> float:
     if passed < 0:
         raise UsageProblem(f"{text!r} is still to come")
     return passed
-
-
-def lasting(seconds: float) -> str:
-    """How long something takes, as exactly as people want to know it: `40 s`, `5 min`, `3 h`."""
-    for unit, length, most in (("s", 1, 90), ("min", 60, 5400), ("h", 3600, 172_800)):
-        if seconds < most:
-            return f"{round(seconds / length)} {unit}"
-    return f"{round(seconds / 86_400)} days"

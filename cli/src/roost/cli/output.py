@@ -125,9 +125,14 @@ class Output:
         for line in table(columns, found):
             self.line(line)
 
+    @property
+    def shows_status(self) -> bool:
+        """Whether anybody sees what `status` gets."""
+        return not self.as_json and self._err.isatty()
+
     def status(self, text: str) -> None:
         """Progress: a line on the terminal that each call rewrites."""
-        if self.as_json or not self._err.isatty():
+        if not self.shows_status:
             return
         width = shutil.get_terminal_size().columns - 1
         self._err.write(_CLEAR_LINE + harmless(text)[:width])

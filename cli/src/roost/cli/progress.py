@@ -1,15 +1,16 @@
 """Progress and outcome of rounds, in words for people."""
 
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from roost.cli import success
-from roost.cli.moments import lasting
 from roost.cli.output import Output
 from roost.client.devices import Numbers
 from roost.client.experiments import made_by
 from roost.client.faults import kind, some
 from roost.client.table import rounded
+from roost.client.time_left import time_left, with_time_left
 from roost.client.words import percent as percent  # noqa: PLC0414 - programs have it from here
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.means import SPREAD, WORST_TENTH
@@ -27,6 +28,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.privacy import Spent, shown
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.update import NUM_SAMPLES
+from roost.protocol.task.state import TaskState
 
 _SHOWN: Final = 3
 _DEVICES_SHOWN: Final = 10
@@ -38,10 +40,21 @@ class RoundTeller:
     def __init__(self, out: Output) -> None:
         self._out = out
         self._told_failure = self._told_absence = False
+        self._last: tuple[RoundState, float] | None = None
+        self._tasks: dict[str, TaskState] = {}
+
+    def hear(self, task: TaskState) -> None:
+        """Show the progress anew: how far its tasks are tells how long the round goes on."""
+        self._tasks[task.task_id] = task
+        if self._last is not None:
+            state, came_at = self._last
+            age_s = time.monotonic() - came_at
+            self._out.status(state_text(state, tasks=self._tasks.values(), age_s=age_s))
 
     def tell(self, state: RoundState) -> None:
         """Show the progress; note the first failure, and that participants are offline."""
-        self._out.status(state_text(state))
+        self._last = state, time.monotonic()
+        self._out.status(state_text(state, tasks=self._tasks.values()))
         if state.state.final:
             return
         if state.failed and not self._told_failure:
@@ -63,21 +76,23 @@ def _needs_absent(state: RoundState) -> bool:
     return bool(state.offline) and there < state.k_of_n
 
 
-def state_text(state: RoundState, *, message: bool = True) -> str:
-    """A round's progress in one line, with its `message` or without."""
+def state_text(
+    state: RoundState, *, message: bool = True, tasks: Iterable[TaskState] = (), age_s: float = 0.0
+) -> str:
+    """A round's progress in one line, with its `message` or without; the rest is `time_left`'s."""
     parts = [
         f"round {state.round_id}: {state.state}",
         f"{state.updates} of {state.participants} updates"
         + staleness_text(state.staleness, state.updates),
     ]
+    if (left := time_left(state, tasks, age_s)) is not None:
+        parts.append(str(left))
     if state.missing and not state.state.final:
         away = set(state.offline)
         names = [f"{who} (offline)" if who in away else who for who in state.missing]
         parts.append("waiting for " + some(names, _SHOWN, state.participants - state.updates))
     if state.failed:
         parts.append("failed: " + some(list(state.failed), _SHOWN, state.failures))
-    if state.time_left_s is not None and not state.state.final:
-        parts.append(f"{state.time_left_s:.0f} s left")
     if state.message and message:
         parts.append(state.message)
     return ", ".join(parts)
@@ -149,9 +164,7 @@ def experiment_text(state: ExperimentState) -> str:
         head = success.EXPERIMENT(**done) + spent_text(state.privacy)
         return ", ".join(filter(None, [head, state.message or missed]))
     text = "experiment {name}: {state}, {done} of {rounds} rounds".format(**done, state=state.state)
-    text += spent_text(state.privacy)
-    if state.time_left_s is not None:
-        text += f", about {lasting(state.time_left_s)} left"
+    text = with_time_left(text + spent_text(state.privacy), time_left(state))
     if state.current_round is not None and not state.state.final:
         text += f", now {state.current_round}"
     return f"{text}, {state.message}" if state.message else text

@@ -17,10 +17,11 @@ from roost.protocol.round.messages import (
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.workloads import WorkloadsState
-from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.ids import DERIVED_SEPARATOR, derive
 
 _FOLLOW_EVERY_S = 30.0
 _LOOK_S = 0.2
+_WATCHED = 100
 #: The last news of a group's tasks come together with its end, in any order.
 _STRAGGLERS_S = 2.0
 
@@ -36,7 +37,13 @@ def subscribe_round(wire: Wire, round_id: str) -> None:
 
 
 def round_changes(
-    wire: Wire, round_id: str, answer_s: float, *, order: Order | None = None, tell: Tell = quietly
+    wire: Wire,
+    round_id: str,
+    answer_s: float,
+    *,
+    order: Order | None = None,
+    tell: Tell = quietly,
+    on_task: Callable[[TaskState], None] | None = None,
 ) -> Iterator[RoundState | RoundComplete]:
     """Yield each new state of a subscribed round, and its outcome last.
 
@@ -46,12 +53,14 @@ def round_changes(
         answer_s: how long to wait for its first state.
         order: starts it; repeated until its state arrives, which is harmless.
         tell: gets what keeps a service from its part in it, such as a full disk.
+        on_task: gets each new state of the tasks that it waits for first.
 
     Raises:
         WaitedTooLong: no sign of it came.
         RoostError: the coordinator refused the order.
     """
     news = News(wire, f"round {round_id}", answer_s, FOR_ROUNDS, order=order, tell=tell)
+    watched = set[str]()
     while True:
         received = news.next()
         if complete := read(rounds.ROUND_COMPLETE, received, RoundComplete):
@@ -60,7 +69,13 @@ def round_changes(
         if state := read(rounds.ROUND_STATE, received, RoundState):
             news.answered = True
             news.troubles.await_also(state.missing)
+            if on_task is not None and len(watched) < _WATCHED and {*state.missing} - watched:
+                ids = (derive(round_id, who) for who in state.missing if who not in watched)
+                wire.subscribe(*(tasks.STATE.format(task_id=each) for each in ids))
+                watched.update(state.missing)
             yield state
+        elif on_task is not None and (task := read(tasks.STATE, received, TaskState)):
+            on_task(task)
         elif refused := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
             news.hear_refusal(round_id, refused.last_refusal, was_there=received.retain)
 

@@ -50,7 +50,7 @@ function Output({ task, output: { file, topic } }) {
 function Standing({ task, isPlaced }) {
   const { state, proplet, waits, durations, ended_at: ended } = task;
   // Of one that runs the last report tells, which is no news of how long that is.
-  const time = ended !== null && durations.running_s > 0 ? `, after ${lasting(durations.running_s)}` : "";
+  const time = ended !== null && durations.running_s > 0 ? `, after ${lasting(durations.running_s)}` : task.time_left ? `, ${task.time_left}` : "";
   const where = isPlaced ? null : place(task);
   if (waits) return <p class={waits.reason === "busy" ? "quiet" : "warning"}>{`${proplet ?? ""} ${waitText(waits)}`}</p>;
   return <p class="quiet standing" data-state={state}>{`${STATES[state] ?? capital(state)}${where ? ` on ${where}` : state === "queued" ? " for a device" : ""}${time}`}{ended !== null && <>, <Ago at={ended} /></>}</p>;

@@ -30,6 +30,7 @@ from roost.client.follow import experiment_changes, subscribe_experiment
 from roost.client.ids import fresh_id, require_id
 from roost.client.orders import complete, decode_order, with_labels
 from roost.client.retained import experiment_states, model_index
+from roost.client.time_left import time_left
 from roost.protocol.round.messages import (
     ExperimentStart,
     ExperimentState,
@@ -127,6 +128,9 @@ def list_(call: Call) -> None:
         {"experiment": s.experiment_id, **s.model_dump(mode="json", exclude={"experiment_id"})}
         for s in states
     ]
+    for row, state in zip(rows, states, strict=True):
+        if not call.out.as_json and (left := time_left(state)) is not None:
+            row["message"] = ": ".join(filter(None, [str(left), state.message]))
     call.out.table(
         ("experiment", "state", "rounds_completed", "rounds", "model_topic", "message"),
         rows,

@@ -23,7 +23,7 @@ from roost.client.follow import subscribe_round
 from roost.client.ids import fresh_id, require_id
 from roost.client.orders import complete, decode_order
 from roost.client.read_model import Kind
-from roost.client.retained import look
+from roost.client.retained import look, states_of
 from roost.protocol.round.messages import (
     CoordinatorState,
     ExperimentState,
@@ -126,7 +126,9 @@ def show(call: Call, round_id: str) -> None:
         if state is None and complete is None:
             raise CliError(_unknown(wire, round_id))
         if state is not None:
-            said = state_text(state, message=complete is None)
+            awaited = () if state.state.final else state.missing
+            tasks = states_of(wire, {who: derive(round_id, who) for who in awaited}).values()
+            said = state_text(state, message=complete is None, tasks=tasks)
             call.out.result(state, said)
             for reason, count in sorted(state.refusals.items()):
                 call.out.line(f"  refused: {reason}, {count} times")

@@ -1,6 +1,7 @@
 """Tasks in words for people."""
 
 from roost.cli import success
+from roost.client.time_left import time_left
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.update import UpdateState, UpdateStatus
 from roost.protocol.task.warnings import WARNINGS
@@ -14,9 +15,11 @@ def task_progress(state: TaskState) -> str:
 
 
 def reported(state: TaskState) -> str:
-    """The values that a task reported last, each with its name."""
+    """The time that a task has left, and the values that it reported last, each with its name."""
     told = (state.progress or {}).items()
-    return ", ".join(f"{name} {value}" for name, value in told if name != WARNINGS)
+    values = [f"{name} {value}" for name, value in told if name != WARNINGS]
+    left = time_left(state)  # first: terminals and tables cut a line's end
+    return ", ".join([str(left), *values] if left else values)
 
 
 def update_text(status: UpdateStatus) -> str:

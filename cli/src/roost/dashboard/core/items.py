@@ -153,6 +153,9 @@ class TaskItem(Item):
     stdout_tail: str | None = Field(default=None, description="what it printed last")
     stderr_tail: str | None = None
     progress: dict[str, object] | None = None
+    time_left: str | None = Field(
+        default=None, description="in words, if its progress counts epochs or steps"
+    )
     usage: Usage | None = None
     durations: Durations = Durations()
     outputs: tuple[TaskOutput, ...] = Field(

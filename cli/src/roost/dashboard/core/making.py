@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from roost.client.lines import Line, epsilon_of
 from roost.client.read_model import Kind, Site
+from roost.client.time_left import time_left
 from roost.client.waits import Cause
 from roost.dashboard.core import leaving, results
 from roost.dashboard.core.items import (
@@ -58,6 +59,7 @@ def _task(site: Site, line: Line) -> Fields:
         **vars(state),
         "waits": None if waits is None or waits.reason is Cause.FAILED else waits,
         "outputs": state.outputs or (),
+        "time_left": (left := time_left(state)) and str(left),
         "round_id": round_of(site, line.id),
         "devices": None if state.tally is None else state.tally.proplets,
     }

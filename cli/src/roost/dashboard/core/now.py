@@ -8,6 +8,7 @@ from typing import Final
 from pydantic import Field
 from roost.client.lines import Line, natural
 from roost.client.read_model import Kind, Site, topic_of
+from roost.client.time_left import time_left_of_round
 from roost.client.waits import Cause, Wait
 from roost.dashboard.core.items import ExperimentItem, Item, TaskItem, WholeRound, Working
 from roost.dashboard.core.making import is_part, item
@@ -90,7 +91,12 @@ def look(site: Site, *, connected: bool) -> Now:
     return Now(
         running=running,
         at_work={
-            each.round_id: at_work(devices, each.updates, each.k_of_n or 0)
+            each.round_id: at_work(
+                devices,
+                each.updates,
+                each.k_of_n or 0,
+                time_left_of_round(site, each.round_id, site.time),
+            )
             for each, devices in rounds
         },
         needs_a_hand=tuple(_troubles(site, rounds, connected=connected)),

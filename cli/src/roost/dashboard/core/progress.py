@@ -1,13 +1,14 @@
 """How far each device is in a round that runs, or why it gave nothing to one that failed."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from pydantic import Field
 from roost.client.lines import natural
 from roost.client.read_model import Kind, Site
+from roost.client.time_left import Left, counted_by, time_left, with_time_left
 from roost.client.waits import Cause
-from roost.client.words import about, counted
+from roost.client.words import counted
 from roost.dashboard.core.items import Item, Working
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
@@ -17,10 +18,6 @@ from roost.wire.names import some
 
 SHOWN: Final = 24
 _NAMED: Final = 3
-_COUNTS: Final = (("epoch", "epochs"), ("step", "steps"), ("step", "of"))
-"""How programs say how far they are, and how far they will go."""
-_TELLS_PACE_S: Final = 2.0
-"""Before that, starting up is most of the time."""
 _ENDS: Final = {
     TaskStatus.SUCCEEDED: "sent",
     TaskStatus.CANCELLED: "was stopped",
@@ -47,20 +44,22 @@ def workers(site: Site, round_id: str, *, measures: bool) -> list[Working]:
     ]
 
 
-def at_work(devices: Sequence[Working], updates: int, needed: int) -> AtWork:
+def at_work(devices: Sequence[Working], updates: int, needed: int, left: Left | None) -> AtWork:
     """Return how far a round is.
 
     Args:
         devices: What each participant does.
         updates: How many were accepted.
         needed: How many close the round: it is as far as so many of the quickest are.
+        left: How long it goes on.
     """
     shares = sorted((each.done or 0.0 for each in devices), reverse=True)[:needed]
     urgent = sorted(devices, key=lambda e: (e.waits is None, e.done or 0.0, natural(e.proplet)))
     shown = sorted(urgent[:SHOWN], key=lambda each: natural(each.proplet))
+    text = f"{updates:,} of {counted(needed, 'update')} {'is' if updates == 1 else 'are'} in"
     return AtWork(
         done=min(1.0, max(sum(shares), updates) / max(1, needed)),
-        text=f"{updates:,} of {counted(needed, 'update')} {'is' if updates == 1 else 'are'} in",
+        text=with_time_left(text, left),
         devices=tuple(shown),
         more=len(devices) - len(shown),
     )
@@ -114,20 +113,8 @@ def _hindered(site: Site, task: TaskState, data: str) -> str | None:
 
 def _running(task: TaskState, doing: str) -> tuple[float | None, str]:
     """Return how far a program has come, if it tells: what goes into a private sum does not."""
-    found = _counted(task.progress or {})
+    found = counted_by(task.progress)
     if found is None:
         return None, doing
     unit, part, whole = found
-    text, spent = f"{unit} {part:,} of {whole:,}", task.durations.running_s
-    if 0 < part < whole and spent >= _TELLS_PACE_S:
-        text += f", {about(spent * (whole - part) / part)} left"
-    return part / whole, text
-
-
-def _counted(progress: Mapping[str, object]) -> tuple[str, int, int] | None:
-    """Return in what a program counts, how many it has done, and of how many."""
-    for unit, all_ in _COUNTS:
-        part, whole = progress.get(unit), progress.get(all_)
-        if type(part) is int and type(whole) is int and 0 <= part <= whole and 0 < whole < 2**53:
-            return unit, part, whole
-    return None
+    return part / whole, with_time_left(f"{unit} {part:,} of {whole:,}", time_left(task))

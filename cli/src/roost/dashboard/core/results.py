@@ -4,8 +4,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from roost.client.read_model import Site, topic_of
-from roost.client.trend import SURE, figure, gain, measure_of, said, samples_of, trend
-from roost.client.words import about, counted, percent
+from roost.client.time_left import Left, time_left, with_time_left
+from roost.client.trend import figure, is_surely_better, measure_of, said, samples_of, trend
+from roost.client.words import counted, percent
 from roost.dashboard.core.items import BestVersion, Verdict
 from roost.dashboard.core.progress import why_failed
 from roost.dashboard.core.steps import Numbers, Step, model_of, of_experiment
@@ -39,11 +40,13 @@ _TOO_FEW: Final = (
 def figures(site: Site, state: ExperimentState) -> dict[str, Any]:
     """Return what readers get of an experiment beside its state."""
     fields = site.derived(state.experiment_id, "figures", lambda: _of_rounds(site, state))
-    left_s, (ran, cpu_s) = _time_left_s(site, state), site.spent(state.experiment_id)
+    written_at = site.kept[topic_of(EXPERIMENT_STATE, state.experiment_id)].at
+    left = time_left(state, age_s=site.time - written_at)
+    ran, cpu_s = site.spent(state.experiment_id)
     return {
         **fields,
-        "time_left_s": left_s,
-        "far": _far(state, left_s),
+        "time_left_s": left.seconds if left else state.time_left_s and 0.0,
+        "far": _far(state, left),
         "verdict": verdict_on(site, state),
         "cpu_s": round(cpu_s * max(1.0, fields["updates"] / ran), 3) if cpu_s else None,
     }
@@ -137,7 +140,7 @@ def result(site: Site, steps: Sequence[Step], thing: str) -> Verdict:
     assert measure is not None
     is_whole = first.result is not None and first.number == 1 and not best.test
     before = first.result.measured if first.result is not None and is_whole else {}
-    has_fallen = measure in before and gain(before, numbers, measure) <= -SURE
+    has_fallen = measure in before and is_surely_better(before, numbers, measure)
     began = f", from {figure(before, measure)}" if measure in before else ""
     return Verdict(
         tone="worse" if has_fallen else "done",
@@ -201,16 +204,7 @@ def _to_take(site: Site, steps: Sequence[Step]) -> BestVersion | None:
     )  # fmt: skip
 
 
-def _time_left_s(site: Site, state: ExperimentState) -> float | None:
-    """Count down while a round runs, but never into the rounds that follow it."""
-    if not state.time_left_s:
-        return state.time_left_s
-    kept = site.kept[topic_of(EXPERIMENT_STATE, state.experiment_id)]
-    each_s = state.time_left_s / max(1, state.rounds - state.rounds_completed)
-    return round(state.time_left_s - min(each_s, max(0.0, site.time - kept.at)), 1)
-
-
-def _far(state: ExperimentState, left_s: float | None) -> str:
+def _far(state: ExperimentState, left: Left | None) -> str:
     """How far it is, or how it ended, and why if that was not after its last round."""
     done, rounds = state.rounds_completed, state.rounds
     is_told = state.message in (None, state.state) or state.state is ExperimentStatus.FAILED
@@ -221,7 +215,7 @@ def _far(state: ExperimentState, left_s: float | None) -> str:
     now = f"round {min(rounds, done + 1):,} of {rounds:,}"
     if state.state is ExperimentStatus.STOPPING:
         return f"stops after {now}"
-    return f"{now}, {about(left_s)} left{why}" if left_s else f"{now}{why}"
+    return with_time_left(now, left) + why
 
 
 def _judged(step: Step) -> Numbers:

@@ -1,0 +1,74 @@
+"""Time left is the same in the command line and on the page."""
+
+from typing import Any
+
+import pytest
+from roost.cli.fleet import screen
+from roost.cli.progress import experiment_text, state_text
+from roost.cli.tasks.text import task_progress
+from roost.client.read_model import Kind, Site
+from roost.client.time_left import Left, time_left
+from roost.dashboard.core.making import item
+from roost.dashboard.core.now import look
+from roost.protocol.round.messages import ExperimentState, ExperimentStatus, RoundState, RoundStatus
+from roost.protocol.round.topics import ROUND_STATE
+from roost.protocol.task.state import Durations, TaskState, TaskStatus
+from roost.protocol.task.topics import STATE
+
+from .test_top import tell
+
+
+def task(who: str, epoch: int, spent_s: float = 10.0) -> TaskState:
+    """Return a task of the round `r` that has done so many of ten epochs."""
+    return TaskState(
+        task_id=f"r:{who}", state=TaskStatus.RUNNING, proplet=who,
+        progress={"epoch": epoch, "epochs": 10}, durations=Durations(running_s=spent_s),
+    )  # fmt: skip
+
+
+def round_(**more: Any) -> RoundState:
+    """Return a round that needs two more updates within 300 s."""
+    fields = {"state": RoundStatus.OPEN, "k_of_n": 3, "time_left_s": 300.0, **more}
+    return RoundState(round_id="r", model_uri="m", participants=4, updates=1, **fields)
+
+
+TASKS = (task("a", 5), task("b", 1), task("c", 2))
+
+
+@pytest.mark.parametrize(
+    ("state", "tasks", "left"),
+    [
+        (task("a", 2), (), Left(40)),
+        (task("a", 0), (), None),
+        (task("a", 2, spent_s=1), (), None),
+        (round_(), TASKS, Left(40)),
+        (round_(k_of_n=4), TASKS, Left(90)),
+        (round_(), TASKS[:1], Left(300, is_limit=True)),
+        (round_(time_left_s=30.0), TASKS, Left(30, is_limit=True)),
+        (round_(state=RoundStatus.COMPLETED), TASKS, None),
+    ],
+)
+def test_a_round_lasts_until_enough_of_its_quickest_tasks_end(
+    state: TaskState | RoundState, tasks: tuple[TaskState, ...], left: Left | None
+) -> None:
+    """And never beyond its time, which is all that is known where they do not tell."""
+    assert time_left(state, tasks) == left
+
+
+def test_page_and_command_line_say_the_same() -> None:
+    """Of a task, of its round, and of an experiment in the same words."""
+    site, said = Site(), "about 40 seconds left"
+    tell(site, ROUND_STATE, round_(), round_id="r")
+    for each in TASKS:
+        tell(site, STATE, each, task_id=each.task_id)
+    assert said in look(site, connected=True).at_work["r"].text
+    assert said in state_text(round_(), tasks=TASKS)
+    assert said in next(line for line in screen(site, 99, site.time) if line.startswith("r "))
+    assert vars(item(site, Kind.TASK, "r:c"))["time_left"] == said
+    assert said in task_progress(TASKS[2])
+    running = ExperimentState(
+        experiment_id="e", state=ExperimentStatus.RUNNING, rounds=5, rounds_completed=1,
+        time_left_s=40.0,
+    )  # fmt: skip
+    assert said in experiment_text(running)
+    assert "at most 5 minutes left" in state_text(round_())
