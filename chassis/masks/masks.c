@@ -14,6 +14,8 @@
  *
  * Exit codes: 2 the arguments or a file are wrong, 3 a number is not finite, 4 one is beyond LIMIT.
  * OUT is then removed. Messages go where others read them, so they hold no number and no key.
+ *
+ * A host that can reach its memory may call the exported functions instead, and needs no files.
  */
 #include <errno.h>
 #include <fcntl.h>
@@ -23,6 +25,12 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+#ifdef __wasm__
+#define EXPORTED(name) __attribute__((export_name(#name)))
+#else
+#define EXPORTED(name) static
+#endif
 
 enum exit_code { EXIT_WRONG = 2, EXIT_NOT_FINITE = 3, EXIT_BEYOND = 4 };
 
@@ -51,7 +59,6 @@ typedef struct {
     const char *path, *limit_text;
     uint64_t offset;
     double limit, steps; /* steps is 0 for a file of uint32 numbers */
-    float most; /* the limit as its float32: what is meant to be the limit is not beyond it */
 } input;
 
 typedef struct {
@@ -189,9 +196,7 @@ static void read_part(const input *in, uint64_t first, size_t count) {
     close(file);
 }
 
-static _Noreturn void refuse(const input *in, uint64_t first) {
-    size_t i = 0;
-    while (fabsf(part.floats[i]) <= in->most) i++;
+static _Noreturn void refuse(const input *in, uint64_t first, size_t i) {
     const char *number = decimal(first + i);
     if (!isfinite(part.floats[i])) {
         FAIL(EXIT_NOT_FINITE, "number ", number, " of ", in->path,
@@ -207,16 +212,21 @@ static inline doubles clamp(doubles x, double limit) {
     return (doubles)((above & (wide)high) | (below & (wide)low) | (~(above | below) & (wide)x));
 }
 
-/* Turns floats into steps, in place. */
-static void encode(const input *in, uint64_t first, size_t count) {
+/* Turns the part's floats into steps; returns the place of the first that is beyond, or count. */
+EXPORTED(encode) size_t encode(size_t count, double limit, double steps) {
+    /* As its float32: what is meant to be the limit is not beyond it. */
+    const float most = limit < FLT_MAX ? (float)limit : FLT_MAX;
     const size_t groups = (count + LANES - 1) / LANES;
     for (size_t i = count; i < groups * LANES; i++) part.floats[i] = 0;
     lanes within = ~(lanes){0};
     for (size_t i = 0; i < groups; i++) {
-        within &= (lanes)((reals)(part.groups[i] & INT32_MAX) <= in->most);
+        within &= (lanes)((reals)(part.groups[i] & INT32_MAX) <= most);
     }
-    if (!(within[0] & within[1] & within[2] & within[3])) refuse(in, first);
-    const double limit = in->limit, steps = in->steps;
+    if (!(within[0] & within[1] & within[2] & within[3])) {
+        size_t i = 0;
+        while (fabsf(part.floats[i]) <= most) i++;
+        return i;
+    }
     for (size_t i = 0; i < groups; i++) {
         const reals four = (reals)part.groups[i];
         const doubles low = clamp((doubles){four[0], four[1]}, limit) * steps;
@@ -224,7 +234,27 @@ static void encode(const input *in, uint64_t first, size_t count) {
         part.groups[i] =
             __builtin_shufflevector((lanes)(low + ROUNDER), (lanes)(high + ROUNDER), 0, 2, 4, 6);
     }
+    return count;
 }
+
+/* Adds the part to the total; with a flip of all ones it takes it away. */
+EXPORTED(add) void add_part(size_t count, uint32_t flip) {
+    for (size_t k = 0; k * LANES < count; k++) {
+        total.groups[k] = ((total.groups[k] ^ flip) + part.groups[k]) ^ flip;
+    }
+}
+
+EXPORTED(divide) void divide(size_t count, double divisor) {
+    for (size_t k = 0; k < count; k++) {
+        total.floats[k] = (float)((int32_t)total.numbers[k] / divisor);
+    }
+}
+
+#ifdef __wasm__
+EXPORTED(piece) size_t piece(void) { return PIECE; }
+EXPORTED(part) void *part_at(void) { return &part; }
+EXPORTED(total) void *total_at(void) { return &total; }
+#endif
 
 static _Noreturn void cannot_write(const char *path) {
     FAIL(EXIT_WRONG, "cannot write ", path, ": ", strerror(errno),
@@ -249,16 +279,16 @@ static void run(const job *j, const char *path) {
         size_t count = left < PIECE ? (size_t)left : PIECE;
         memset(&total, 0, count * sizeof *total.numbers);
         for (size_t i = 0; i < j->input_count; i++) {
-            read_part(&j->inputs[i], first, count);
-            if (j->inputs[i].steps != 0) encode(&j->inputs[i], first, count);
-            for (size_t k = 0; k * LANES < count; k++) total.groups[k] += part.groups[k];
+            const input *in = &j->inputs[i];
+            read_part(in, first, count);
+            size_t fit = in->steps != 0 ? encode(count, in->limit, in->steps) : count;
+            if (fit < count) refuse(in, first, fit);
+            add_part(count, 0);
         }
         for (size_t i = 0; i < j->mask_count; i++) {
             add_mask(&j->masks[i], (uint32_t)(first / BLOCK), count);
         }
-        for (size_t k = 0; j->divisor != 0 && k < count; k++) {
-            total.floats[k] = (float)((int32_t)total.numbers[k] / j->divisor);
-        }
+        if (j->divisor != 0) divide(count, j->divisor);
         write_piece(file, path, count);
     }
     if (close(file) != 0) cannot_write(path);
@@ -303,7 +333,6 @@ static input floats_of(char *limit) {
         FAIL(EXIT_WRONG, "a limit of ", limit, " at ", steps,
              " steps does not fit 32 bits; take fewer STEPS");
     }
-    in.most = in.limit < FLT_MAX ? (float)in.limit : FLT_MAX;
     return in;
 }
 

@@ -7,16 +7,12 @@ from roost.proplet.adapters.once import Once
 from roost.proplet.adapters.private_sums import PrivateSums
 from roost.proplet.adapters.sum_keys import SumKeys
 from roost.proplet.adapters.sum_plans import SumPlans
-from roost.proplet.guest import ModuleCache
 
 
-def private_sums(
-    folder: Path, transport: MemoryTransport, name: str = "p1", modules: ModuleCache | None = None
-) -> PrivateSums:
+def private_sums(folder: Path, transport: MemoryTransport, name: str = "p1") -> PrivateSums:
     """Return a device's part of private sums; its keys are made when they are needed."""
     folder = folder / name
     folder.mkdir(exist_ok=True)
     keys = SumKeys(folder)
     plans = SumPlans(name, keys, transport, folder)
-    modules = modules or ModuleCache(folder / "modules")
-    return PrivateSums(name, keys, Once(folder / "used"), modules, plans)
+    return PrivateSums(name, keys, Once(folder / "used"), plans)

@@ -50,7 +50,7 @@ class Device(Bench):
         (self.data / "attic/x").write_text(SECRET)
         self.rule("sum_of = 3")
         names = ("p1", "p2", "p3")
-        self.sums = {name: private_sums(folder, self.transport, name, modules) for name in names}
+        self.sums = {name: private_sums(folder, self.transport, name) for name in names}
         self.plan()
         mounts: Mounts = self.executor.mounts
         offers = Offers(self.transport, self.folders.lists)

@@ -9,7 +9,6 @@ from roost.chassis.testing import MemoryTransport
 from roost.proplet.adapters.once import Once
 from roost.proplet.adapters.private_sums import PrivateSums
 from roost.proplet.errors import PropletError
-from roost.proplet.guest import ModuleCache
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.sums import PartHead, PrivateSum, SummingDevice
 from roost.sums.plan import make
@@ -22,10 +21,10 @@ HandIn = Callable[..., bytes]
 
 
 @pytest.fixture
-def devices(tmp_path: Path, modules: ModuleCache) -> dict[str, PrivateSums]:
+def devices(tmp_path: Path) -> dict[str, PrivateSums]:
     """Three devices that have read one plan."""
     transport = MemoryTransport()
-    found = {name: private_sums(tmp_path, transport, name, modules) for name in NAMES}
+    found = {name: private_sums(tmp_path, transport, name) for name in NAMES}
     publish(found)
     return found
 

@@ -22,7 +22,6 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import SUM_PART, SUM_STATE
 from roost.sum_server import __main__ as sum_server
-from roost.sum_server.adapters.adding import Totals
 from roost.sum_server.settings import SumServerSettings
 from roost.sums.numbers import read_text
 
@@ -34,8 +33,6 @@ SUM: Final = "warm"
 TOTAL: Final = "totals/warm"
 ONE_SEED_OF: Final = 5
 READINGS: Final = {name: b"%d.25\n" % (731_003 + 1_000 * n) for n, name in enumerate(PROPLETS)}
-_PROGRAM: Final = Totals(Path())._program
-"""Compiled once for all processes of all runs."""
 
 
 def order() -> bytes:
@@ -45,28 +42,10 @@ def order() -> bytes:
     return json.dumps({**task, "outputs": [output]}).encode()
 
 
-class _Totals(Totals):
-    _program = _PROGRAM
-
-
 def server(folder: Path, context_of: Callable[[Process], Context]) -> Callable[[Process], Wiring]:
     """Return what puts the sum server together."""
     settings = SumServerSettings(state_dir=folder)
-
-    def build(process: Process) -> Wiring:
-        with patch.object(sum_server, "Totals", _Totals):
-            return sum_server.build(settings, context_of(process))
-
-    return build
-
-
-class _Masking(PrivateSums):
-    """Runs the program of masks in this process."""
-
-    def _run(self, folder: Path, count: int, todo: list[str]) -> None:
-        (folder / "out").mkdir(exist_ok=True)
-        steps = [each.replace(":/in/", ":/parts/") for each in todo]
-        _Totals(folder)._run(folder / "out", ["/out/masked", str(count), *steps])
+    return lambda process: sum_server.build(settings, context_of(process))
 
 
 class _Requests(SumRequests):
@@ -97,7 +76,7 @@ class Member:
         self.told = self.keys.public
         transport = MqttTransport(context.session, context.fetcher)
         plans = SumPlans(name, self.keys, transport, folder, process.clock)
-        self._sums = _Masking(name, self.keys, once, None, plans)  # type: ignore[arg-type]
+        self._sums = PrivateSums(name, self.keys, once, plans)
         self.requests = _Requests(context.session, name, self.keys, once, plans)
         self.requests.process = process
 

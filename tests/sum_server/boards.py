@@ -1,10 +1,13 @@
 """A device that hands in to sums with what the proplet really uses, and may be killed meanwhile."""
 
+import io
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from typing import Any, BinaryIO
+from unittest.mock import patch
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.received import Received
@@ -16,10 +19,10 @@ from roost.proplet.adapters.sum_requests import SumRequests
 from roost.proplet.errors import PropletError
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.sums import PrivateSum
-from roost.sums import masks
+from roost.sums.adder import Words, add
+from roost.sums.masks import Mask
 
 from tests.proplet.sums import private_sums
-from tests.sums.devices import added
 
 
 class Killed(BaseException):
@@ -42,20 +45,21 @@ class Breakable(Once):
 
 @dataclass(frozen=True, slots=True)
 class Masking(PrivateSums):
-    """Masks in this process, which is quicker than the guest that does so."""
+    """Masks as a proplet does, and tells with what; the process may end before and after."""
 
     instant: Callable[[], None] = lambda: None
     covers: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
 
-    def _run(self, folder: Path, count: int, todo: list[str]) -> None:
+    def _make(self, *what: Any) -> None:  # type: ignore[override]
+        with patch("roost.proplet.adapters.private_sums.add", self._add):
+            PrivateSums._make(self, *what)
+
+    def _add(self, out: BinaryIO, count: int, files: list[Words], cover: list[Mask]) -> None:
         self.instant()
-        numbers = (folder / "numbers").read_bytes()
-        assert len(numbers) == 4 * count
-        streams = [masks.Mask(bytes.fromhex(step[1:]), added=step[0] == "+") for step in todo[1:]]
-        masked = added(numbers, streams)
-        self.covers[masked] = tuple(todo[1:])
-        (folder / "out").mkdir(exist_ok=True)
-        (folder / "out" / "masked").write_bytes(masked)
+        masked = io.BytesIO()
+        add(masked, count, files, cover)
+        self.covers[masked.getvalue()] = tuple(mask.step for mask in cover)
+        out.write(masked.getvalue())
         self.instant()
 
 
@@ -92,7 +96,7 @@ class Board:
         state = self.folder / self.name
         self.sums = Masking(
             self.name, found.keys, Breakable(state / "used", instant=self._instant),
-            found.modules, found.plans, self.draw.randbytes, self._instant, self.covers,
+            found.plans, self.draw.randbytes, self._instant, self.covers,
         )  # fmt: skip
         self.requests = SumRequests(
             MemoryBroker().session(), self.name, found.keys, self.sums.once, found.plans

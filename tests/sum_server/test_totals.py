@@ -8,7 +8,7 @@ from roost.chassis.errors import BrokerAway
 from roost.chassis.offers import Offers
 from roost.chassis.testing import MemoryTransport
 from roost.protocol.task.sums import SumStatus
-from roost.sum_server.adapters.adding import LISTED, Adding, Totals
+from roost.sum_server.adapters.adding import LISTED, Adding
 from roost.sum_server.adapters.part_files import PartFiles
 from roost.sum_server.core.effects import Add, DropTotal, SendTotal, Tidy
 from roost.sum_server.core.events import Added, TaskTold, TotalDiscarded, TotalMissed
@@ -26,9 +26,7 @@ def adding(folder: Path, transport: MemoryTransport) -> Adding:
     parts.mkdir(exist_ok=True)
     for name, number in (("a", 1_000_000), ("b", 48_576)):
         (parts / name).write_bytes(words([number, 0, 0]))
-    return Adding(
-        Totals(parts), totals, Offers(transport, lambda: totals.glob(f"*/{LISTED}")), lambda: 7.0
-    )
+    return Adding(parts, totals, Offers(transport, lambda: totals.glob(f"*/{LISTED}")), lambda: 7.0)
 
 
 def test_a_total_waits_for_the_broker(tmp_path: Path) -> None:
@@ -47,7 +45,7 @@ def test_who_missed_a_total_gets_it_again(tmp_path: Path) -> None:
     transport = MemoryTransport()
     adding(tmp_path, transport).add(ADD)
     later = adding(tmp_path, transport)
-    for part in later.totals.parts.iterdir():
+    for part in later.parts.iterdir():
         part.unlink()
     later.tidy([SUM])
     later.send(SendTotal(SUM, "total", None))

@@ -42,6 +42,11 @@ class Mask:
         """How the program that adds numbers is told so."""
         return f"{'+' if self.added else '-'}{self.key.hex()}"
 
+    @classmethod
+    def of(cls, step: str) -> "Mask":
+        """Read a `step`."""
+        return cls(bytes.fromhex(step[1:]), added=step[0] == "+")
+
 
 @dataclass(frozen=True, slots=True)
 class Cover:

@@ -13,11 +13,12 @@ from roost.protocol.round.model import encode_safetensors, is_json, parse_model
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.totals import as_differences, read_total
 from roost.protocol.task.topics import SUM_SERVER
-from roost.sum_server.adapters.adding import NotAdded, Totals
+from roost.sum_server.adapters.adding import make_total
 from roost.sum_server.core.handle import SumServerCore, add_again
 from roost.sum_server.core.messages import plan_of
 from roost.sum_server.core.states import PART, SUM, Part, Sum, part_id
 from roost.sums import masks
+from roost.sums.adder import NotAdded
 
 
 def add_parts_again(state: StateDir, round_id: str, counted: Path, base: bytes) -> tuple[int, int]:
@@ -45,7 +46,7 @@ def add_parts_again(state: StateDir, round_id: str, counted: Path, base: bytes) 
     with TemporaryDirectory(prefix="roost-") as name:
         into = Path(name, "total")
         try:
-            Totals(folder / "parts").make(add_again(told, parts), into)
+            make_total(add_again(told, parts), folder / "parts", into)
         except (masks.NotOpened, NotAdded) as why:
             raise CliError(f"the parts of round {round_id} cannot be added again: {why}") from why
         total = into.read_bytes()

@@ -225,9 +225,8 @@ def _sums(
         context.post(KeysChanged(context.clock(), changed))
 
     plans = SumPlans(name, keys, transport, folder, now)
-    modules = ModuleCache(settings.images, settings.max_image_bytes)
     return (
-        PrivateSums(name, keys, once, modules, plans),
+        PrivateSums(name, keys, once, plans),
         SumRequests(context.session, name, keys, once, plans),
         SumUpkeep(settings, keys, lambda: context.session.peer, tell, now).every,
     )

@@ -10,7 +10,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.offers import Offers
 from roost.chassis.service import Context, Wiring, load_settings, serve
 from roost.chassis.transport import MqttTransport
-from roost.sum_server.adapters.adding import LISTED, OWNER, Adding, Totals
+from roost.sum_server.adapters.adding import LISTED, OWNER, Adding
 from roost.sum_server.adapters.decode import SUBSCRIPTIONS, Decode
 from roost.sum_server.adapters.part_files import PartFiles
 from roost.sum_server.core.effects import Add, DropFiles, DropTotal, FetchPart, SendTotal, Tidy
@@ -29,7 +29,7 @@ def build(settings: SumServerSettings, context: Context) -> Wiring:
     transport = MqttTransport(context.session, context.fetcher)
     folder, begun_at = settings.state_dir / "totals", context.clock()
     offers = Offers(transport, lambda: folder.glob(f"*/{LISTED}"), context.blobs)
-    adding = Adding(Totals(files.folder), folder, offers, context.clock)
+    adding = Adding(files.folder, folder, offers, context.clock)
 
     def fetch(effect: FetchPart) -> Iterable[Any]:
         path = files.temporary()

@@ -4,25 +4,21 @@ import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from shutil import copyfile, copyfileobj
 from typing import Final
 
-from roost.chassis.files import sync
+from roost.chassis.files import replacing
 from roost.proplet.adapters.once import Once
 from roost.proplet.adapters.sum_keys import SumKeys
 from roost.proplet.adapters.sum_plans import SumPlans, Untrue
 from roost.proplet.errors import DataRefused, NotAddable, NotSummed
-from roost.proplet.guest import GuestRun, ModuleCache, run_guest
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.sums import PrivateSum
 from roost.protocol.task.topics import SUM_PART
-from roost.sums import PROGRAM, masks
+from roost.sums import masks
+from roost.sums.adder import NUMBER_BYTES, Floats, NotAdded, Words, add
 from roost.sums.numbers import WORDS, NotNumbers, read_text, steps
 from roost.sums.plan import Plan
 
-_MASKED_WITHIN_S: Final = 600.0
-_NUMBER_BYTES: Final = 4
-_MB: Final = 1024 * 1024
 _PART: Final = Path("sum", "part")
 
 
@@ -34,7 +30,6 @@ class PrivateSums:
         proplet_id: Of this device.
         keys: Its keys.
         once: What it has used up.
-        modules: Where the program lies compiled that adds numbers.
         plans: What others add.
         chance: The system's source of random bytes.
     """
@@ -42,7 +37,6 @@ class PrivateSums:
     proplet_id: str
     keys: SumKeys
     once: Once
-    modules: ModuleCache
     plans: SumPlans
     chance: Callable[[int], bytes] = os.urandom
 
@@ -87,9 +81,8 @@ class PrivateSums:
         if not made.exists():
             try:
                 self._make(plan, output, source, made.parent, counts)
-            except NotSummed:
+            finally:
                 (made.parent / "numbers").unlink(missing_ok=True)
-                raise
         # What was begun and never promised to the disk may be made anew; what has left may not.
         with made.open("rb") as part:
             if not self.once.only(f"part {plan.digest.hex()}", part.readline()):
@@ -119,21 +112,20 @@ class PrivateSums:
     def _make(
         self, plan: Plan, output: TaskOutput, source: Path, folder: Path, counts: Collection[int]
     ) -> None:
-        """Mask an output, and leave nothing else of it."""
-        limit, numbers = plan.says.limit, folder / "numbers"
+        """Mask an output."""
+        limit = plan.says.limit
+        numbers: Words | Floats
         if limit is None:
+            numbers = Words(folder / "numbers")
             try:
-                numbers.write_bytes(read_text(source.read_bytes()))
+                numbers.path.write_bytes(read_text(source.read_bytes()))
             except NotNumbers as why:
                 raise NotAddable(f"'{output.file}' cannot be added: {why}") from None
-            step = "u32:0:/in/numbers"
         else:
-            copyfile(source, numbers)  # it may be larger than the memory that is free
-            step = f"f32:{limit!r}:{steps(limit, len(plan.says.devices))!r}:/in/numbers"
-        size = numbers.stat().st_size
-        if size % _NUMBER_BYTES or not size:
+            numbers = Floats(source, limit, steps(limit, len(plan.says.devices)))
+        count, rest = divmod(numbers.path.stat().st_size, NUMBER_BYTES)
+        if rest or not count:
             raise NotAddable(f"'{output.file}' cannot be added: it has no whole float32 numbers")
-        count = size // _NUMBER_BYTES
         found = count if limit is not None else count // WORDS
         if any(found != each for each in counts):
             must = " and ".join(map(str, sorted(counts)))
@@ -144,28 +136,9 @@ class PrivateSums:
         place = plan.places[self.proplet_id]
         own = self.keys.private(plan.says.devices[place].agree)
         cover = masks.cover(plan, place, own, self.chance)
-        self._run(folder, count, [step, *(mask.step for mask in cover.masks)])
-        part, made = folder / "part.new", folder / "out" / "masked"
-        with part.open("wb") as file, made.open("rb") as masked:
-            file.write(cover.head(plan, count).encode() + b"\n")
-            copyfileobj(masked, file)
-        for each in (made, numbers):  # first, or the disk would be made to write them too
-            each.unlink()
-        sync(part)
-        part.replace(folder / "part")
-        sync(folder)
-
-    def _run(self, folder: Path, count: int, todo: list[str]) -> None:
-        run = GuestRun(
-            image=PROGRAM,
-            out=folder / "out",
-            stdout=folder / "printed",
-            args=("/out/masked", str(count), *todo),
-            inputs=folder,
-            wall_s=_MASKED_WITHIN_S,
-            out_mb=_NUMBER_BYTES * count // _MB + 1,
-        )
-        ended = run_guest(run, self.modules)
-        if ended.reason is not None:
-            why = ended.stderr_tail.strip() or ended.message
-            raise NotAddable(f"its output cannot be added: {why}")
+        with replacing(folder / _PART.name) as part:
+            part.write(cover.head(plan, count).encode() + b"\n")
+            try:
+                add(part, count, [numbers], cover.masks)
+            except NotAdded as why:
+                raise NotAddable(f"'{output.file}' cannot be added: {why}") from None

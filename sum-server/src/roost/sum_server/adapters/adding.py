@@ -1,12 +1,9 @@
 """Makes a total from masked parts and the masks that are left, and publishes it."""
 
-import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from functools import cached_property
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
@@ -15,15 +12,11 @@ from roost.chassis.errors import BrokerAway, BrokerRefused, FetchTimeout
 from roost.chassis.offers import Offers
 from roost.sum_server.core.effects import Add, SendTotal
 from roost.sum_server.core.events import Added
-from roost.sums import PROGRAM
+from roost.sums.adder import NotAdded, Words, add
+from roost.sums.masks import Mask
 from roost.sums.numbers import write_text
-from wasmtime import Engine, ExitTrap, Linker, Module, Store, WasiConfig
 
 OWNER: Final = "sum-server"
-_BLOCK: Final = 16
-"""Numbers of one block of a mask's stream."""
-_LEAST: Final = 65_536
-"""So few numbers are not worth a second thread."""
 _OFFERED_S: Final = 3600.0
 _NAME: Final = "total"
 LISTED: Final = "offered"
@@ -35,13 +28,13 @@ class Adding:
     """Makes totals, and keeps them for who missed them.
 
     Attributes:
-        totals: Makes totals.
-        folder: Where they lie.
+        parts: The folder of parts.
+        folder: Where totals lie.
         offers: Sends them.
         clock: Seconds, as in the events.
     """
 
-    totals: "Totals"
+    parts: Path
     folder: Path
     offers: Offers
     clock: Callable[[], float]
@@ -63,7 +56,7 @@ class Adding:
             if not (kept / _NAME).exists():
                 with tempfile.TemporaryDirectory(dir=kept) as name:
                     total = Path(name) / _NAME
-                    self.totals.make(effect, total)
+                    make_total(effect, self.parts, total)
                     if effect.scale is None:
                         total.write_text(write_text(total.read_bytes()), encoding="ascii")
                     total.replace(kept / _NAME)
@@ -108,74 +101,18 @@ class Adding:
         return self.folder / sha256(sum_id.encode()).hexdigest()[:_DIGITS]
 
 
-class NotAdded(Exception):  # noqa: N818 - names what happened
-    """Parts could not be added; the message says why."""
+def make_total(effect: Add, parts: Path, into: Path) -> None:
+    """Add the parts that lie in a folder, and take off the masks that are left.
 
-
-@dataclass
-class Totals:
-    """Adds parts, and takes off the masks that are left.
-
-    Attributes:
-        parts: The folder of parts.
+    Raises:
+        NotAdded: a part is damaged, or gone.
     """
-
-    parts: Path
-
-    def make(self, effect: Add, into: Path) -> None:
-        """Write a total, beside which there must be room; each processor adds a range.
-
-        Raises:
-            NotAdded: a part is damaged, or gone.
-        """
-        folder = into.parent
-        workers = max(1, min(os.cpu_count() or 1, effect.count // _LEAST))
-        size = -(-effect.count // workers // _BLOCK) * _BLOCK if workers > 1 else effect.count
-        ranges = [(at, min(size, effect.count - at)) for at in range(0, effect.count, size)]
-        scale = () if effect.scale is None else (f"/{effect.scale!r}",)
-
-        def make(place: tuple[int, int]) -> None:
-            first, count = place
-            steps = (f"@{first}", *map(_seen, effect.steps), *scale)
-            self._run(folder, (f"/out/{first}", str(count), *steps))
-
-        with ThreadPoolExecutor(workers) as pool:
-            list(pool.map(make, ranges))
-        head, *others = (folder / str(first) for first, _ in ranges)
-        with head.replace(into).open("ab") as file:
-            for each in others:
-                with each.open("rb") as more:
-                    shutil.copyfileobj(more, file)
-
-    def _run(self, out: Path, args: Sequence[str]) -> None:
-        """Run the program that adds numbers; it keeps no other thread waiting."""
-        engine, module, linker = self._program
-        complaints = out / f"complaints-{args[0].rpartition('/')[2]}"
-        wasi = WasiConfig()
-        wasi.argv = ["masks", *args]
-        wasi.preopen_dir(str(self.parts), "/parts", fs_mutable=False)
-        wasi.preopen_dir(str(out), "/out")
-        wasi.stderr_file = str(complaints)
-        store = Store(engine)
-        store.set_wasi(wasi)
-        start = linker.instantiate(store, module).exports(store)["_start"]
-        try:
-            start(store)  # type: ignore[operator]
-        except ExitTrap as ended:
-            if ended.code:
-                raise NotAdded(complaints.read_text(encoding="utf-8").strip()) from None
-
-    @cached_property
-    def _program(self) -> tuple[Engine, Module, Linker]:
-        engine = Engine()
-        linker = Linker(engine)
-        linker.define_wasi()
-        return engine, Module.from_file(engine, str(PROGRAM)), linker
-
-
-def _seen(step: str) -> str:
-    """Return a step with its file as the program sees that."""
-    if not step.startswith("u32:"):
-        return step
-    offset, name = step.removeprefix("u32:").split(":", 1)
-    return f"u32:{offset}:/parts/{name}"
+    files, masks = [], []
+    for step in effect.steps:
+        if step.startswith("u32:"):
+            _, offset, name = step.split(":", 2)
+            files.append(Words(parts / name, int(offset)))
+        else:
+            masks.append(Mask.of(step))
+    with into.open("wb") as out:
+        add(out, effect.count, files, masks, effect.scale)

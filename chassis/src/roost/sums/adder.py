@@ -1,0 +1,150 @@
+"""Adds numbers and masks in this process, piece by piece, to the bytes that `masks.wasm` writes.
+
+The arithmetic is that program's. Its memory is filled from here, with masks by OpenSSL's ChaCha20:
+a process and files for it would cost more than the adding.
+"""
+
+import atexit
+import functools
+import math
+import struct
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO, Final
+
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms
+from roost.sums import PROGRAM
+from roost.sums.masks import Mask
+
+if TYPE_CHECKING:
+    from wasmtime import Engine, Linker, Module
+
+NUMBER_BYTES: Final = 4
+_COUNTER_AND_NONCE: Final = bytes(16)
+_GUARD_BYTES: Final = 65_536
+_TAKEN_AWAY: Final = -1
+
+
+class NotAdded(Exception):  # noqa: N818 - names what happened
+    """Numbers could not be added; the message says why, and holds none of them."""
+
+
+@dataclass(frozen=True, slots=True)
+class Words:
+    """A file of uint32 numbers, which begin at byte ``offset``."""
+
+    path: Path
+    offset: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Floats:
+    """A file of float32 numbers within ``limit``, added as whole steps, ``steps`` of them for 1."""
+
+    path: Path
+    limit: float
+    steps: float
+    offset: int = 0
+
+
+def add(
+    out: BinaryIO,
+    count: int,
+    files: Sequence[Words | Floats],
+    masks: Sequence[Mask],
+    steps: float | None = None,
+) -> None:
+    """Write the total of files and masks, modulo 2**32.
+
+    Args:
+        out: Gets it.
+        count: How many numbers it has.
+        files: What is added; more of them than may be open at once, too.
+        masks: What is added, or taken away.
+        steps: Write float32, of which 1 has so many steps; None: uint32.
+
+    Raises:
+        NotAdded: a file cannot be read or is too short, or a number is beyond its limit.
+        OSError: the total cannot be written.
+    """
+    program = _Instance()
+    streams = [
+        (Cipher(algorithms.ChaCha20(mask.key, _COUNTER_AND_NONCE), None).encryptor(), mask.added)
+        for mask in masks
+    ]
+    for first in range(0, count, program.piece):
+        numbers = min(program.piece, count - first)
+        size = numbers * NUMBER_BYTES
+        total, part, zeros = program.total[:size], program.part[:size], program.zeros[:size]
+        total[:] = zeros
+        for file in files:
+            _read(file, first, part)
+            if isinstance(file, Floats):
+                fitting = program.encode(numbers, float(file.limit), float(file.steps))
+                if fitting < numbers:
+                    raise _beyond(file, first + fitting, part[fitting * NUMBER_BYTES :])
+            program.add(numbers, 0)
+        for stream, is_added in streams:
+            stream.update_into(zeros, part)
+            program.add(numbers, 0 if is_added else _TAKEN_AWAY)
+        if steps is not None:
+            program.divide(numbers, float(steps))
+        out.write(total)
+
+
+def _read(file: Words | Floats, first: int, into: memoryview) -> None:
+    try:
+        with file.path.open("rb") as opened:
+            opened.seek(file.offset + first * NUMBER_BYTES)
+            found = opened.readinto(into)
+    except OSError as error:
+        raise NotAdded(f"cannot read {file.path.name}: {error.strerror}") from None
+    if found < len(into):
+        raise NotAdded(f"{file.path.name} ends before number {first + found // NUMBER_BYTES}")
+
+
+def _beyond(file: Floats, place: int, numbers: memoryview) -> NotAdded:
+    if not math.isfinite(struct.unpack_from("<f", numbers)[0]):
+        return NotAdded(f"number {place} is NaN or infinite; write finite numbers only")
+    cure = "scale the numbers down, or raise the limit"
+    return NotAdded(f"number {place} is beyond the limit of {file.limit}; {cure}")
+
+
+class _Instance:
+    """The program with a memory of its own, which never grows: it gets no file and no clock."""
+
+    def __init__(self) -> None:
+        from wasmtime import Store  # noqa: PLC0415 - see `_compiled`
+
+        engine, module, linker = _compiled()
+        self._store = Store(engine)
+        self._exports: Any = linker.instantiate(self._store, module).exports(self._store)
+        self.encode, self.add, self.divide = map(self._function, ("encode", "add", "divide"))
+        self.piece = self._function("piece")()
+        size = self.piece * NUMBER_BYTES
+        memory = memoryview(self._exports["memory"].get_buffer_ptr(self._store)).cast("B")
+        self.part, self.total = (
+            memory[self._function(name)() :][:size] for name in ("part", "total")
+        )
+        self.zeros = memoryview(bytes(size))
+
+    def _function(self, name: str) -> Callable[..., int]:
+        return functools.partial(self._exports[name], self._store)
+
+
+@functools.cache
+def _compiled() -> "tuple[Engine, Module, Linker]":
+    """Compile the program at the first sum: a device without sums never loads the engine."""
+    from wasmtime import Config, Engine, Linker, Module  # noqa: PLC0415
+
+    config = Config()
+    config.parallel_compilation = False  # its threads would stay
+    config.memory_reservation = 0  # some boards allow a process little address space
+    config.memory_reservation_for_growth = 0
+    config.memory_guard_size = _GUARD_BYTES
+    engine = Engine(config)
+    module, linker = Module.from_file(engine, str(PROGRAM)), Linker(engine)
+    linker.define_unknown_imports_as_traps(module)
+    atexit.register(_compiled.cache_clear)  # while the engine's library is still there
+    return engine, module, linker
