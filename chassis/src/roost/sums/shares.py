@@ -8,15 +8,20 @@ from collections.abc import Mapping
 from typing import Final
 
 
-def _multiply(a: int, b: int) -> int:
-    product = 0
-    while b:
-        product ^= a if b & 1 else 0
-        a, b = (a << 1) ^ (0x11B if a & 0x80 else 0), b >> 1
-    return product
+def _add(a: bytes, b: bytes) -> bytes:
+    return (int.from_bytes(a, "big") ^ int.from_bytes(b, "big")).to_bytes(len(a), "big")
 
 
-_TIMES: Final = tuple(bytes(_multiply(a, b) for b in range(256)) for a in range(256))
+def _products() -> list[bytes]:
+    """Return for each factor its products with all bytes: a * b = 2 * (a // 2 * b) + a % 2 * b."""
+    twice = bytes((b << 1) ^ (0x11B if b & 0x80 else 0) for b in range(256))
+    rows = [bytes(256), bytes(range(256))]
+    for a in range(2, 256):
+        rows.append(_add(rows[a // 2].translate(twice), rows[a % 2]))
+    return rows
+
+
+_TIMES: Final = _products()
 _INVERSE: Final = (0, *(_TIMES[a].index(1) for a in range(1, 256)))
 
 
@@ -51,7 +56,3 @@ def join(shares: Mapping[int, bytes]) -> bytes:
             factor = _TIMES[factor][_TIMES[other][_INVERSE[other ^ member]]]
         secret = _add(secret, share.translate(_TIMES[factor]))
     return secret
-
-
-def _add(a: bytes, b: bytes) -> bytes:
-    return (int.from_bytes(a, "big") ^ int.from_bytes(b, "big")).to_bytes(len(a), "big")

@@ -3,12 +3,15 @@
 import itertools
 import sys
 
-from roost.chassis.service import Context, Wiring, load_settings, serve
-from roost.model_server.adapters.decode import SUBSCRIPTIONS, Decode
-from roost.model_server.adapters.files import Files
-from roost.model_server.adapters.performers import OWNER, Performers
-from roost.model_server.core.handle import ModelServerCore
-from roost.model_server.settings import ModelServerSettings
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.service import Context, Wiring, load_settings, serve
+    from roost.model_server.adapters.decode import SUBSCRIPTIONS, Decode
+    from roost.model_server.adapters.files import Files
+    from roost.model_server.adapters.performers import OWNER, Performers
+    from roost.model_server.core.handle import ModelServerCore
+    from roost.model_server.settings import ModelServerSettings
 
 
 def build(settings: ModelServerSettings, context: Context) -> Wiring:

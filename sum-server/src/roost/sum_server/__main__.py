@@ -5,19 +5,22 @@ import sys
 from collections.abc import Iterable
 from typing import Any, Final
 
-from roost.chassis.errors import ChassisError
-from roost.chassis.logs import get_logger
-from roost.chassis.offers import Offers
-from roost.chassis.service import Context, Wiring, load_settings, serve
-from roost.chassis.transport import MqttTransport
-from roost.sum_server.adapters.adding import LISTED, OWNER, Adding
-from roost.sum_server.adapters.decode import SUBSCRIPTIONS, Decode
-from roost.sum_server.adapters.part_files import PartFiles
-from roost.sum_server.core.effects import Add, DropFiles, DropTotal, FetchPart, SendTotal, Tidy
-from roost.sum_server.core.events import PartArrived
-from roost.sum_server.core.handle import SumServerCore
-from roost.sum_server.settings import SumServerSettings
-from roost.wire.refusal import Refused
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.errors import ChassisError
+    from roost.chassis.logs import get_logger
+    from roost.chassis.offers import Offers
+    from roost.chassis.service import Context, Wiring, load_settings, serve
+    from roost.chassis.transport import MqttTransport
+    from roost.sum_server.adapters.adding import LISTED, OWNER, Adding
+    from roost.sum_server.adapters.decode import SUBSCRIPTIONS, Decode
+    from roost.sum_server.adapters.part_files import PartFiles
+    from roost.sum_server.core.effects import Add, DropFiles, DropTotal, FetchPart, SendTotal, Tidy
+    from roost.sum_server.core.events import PartArrived
+    from roost.sum_server.core.handle import SumServerCore
+    from roost.sum_server.settings import SumServerSettings
+    from roost.wire.refusal import Refused
 
 _FETCH_TIMEOUT_S: Final = 30.0
 
