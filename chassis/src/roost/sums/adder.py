@@ -8,7 +8,7 @@ import atexit
 import functools
 import math
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
@@ -119,11 +119,12 @@ class _Instance:
 
         engine, module, linker = _compiled()
         self._store = Store(engine)
-        self._exports: Any = linker.instantiate(self._store, module).exports(self._store)
+        exports: Mapping[str, Any] = linker.instantiate(self._store, module).exports(self._store)
+        self._exports = exports
         self.encode, self.add, self.divide = map(self._function, ("encode", "add", "divide"))
         self.piece = self._function("piece")()
         size = self.piece * NUMBER_BYTES
-        memory = memoryview(self._exports["memory"].get_buffer_ptr(self._store)).cast("B")
+        memory = memoryview(exports["memory"].get_buffer_ptr(self._store)).cast("B")
         self.part, self.total = (
             memory[self._function(name)() :][:size] for name in ("part", "total")
         )
