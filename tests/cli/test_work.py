@@ -14,13 +14,15 @@ from typing import Any
 import psutil
 import pytest
 from roost.chassis.files import write_whole
+from roost.cli import working
 from roost.cli.allowed import is_told
 from roost.cli.digits_data import deal_digits
 from roost.cli.state import StateDir
 from roost.client import RoostError, aio, connect
 from roost.client.site import Roost as Client
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.site.board import Board
+from roost.site.board import Board, enrol
+from roost.site.invitations import JoinLine
 from roost.site.mosquitto import find_mosquitto
 
 from tests.computers import DEADLINE_S, Talking, going_on, said_on
@@ -227,6 +229,33 @@ def test_the_same_line_again_joins_no_second_time(house: House) -> None:
     assert "turtle_count" in (house.desk / "roost/work.toml").read_text("utf-8")
 
 
+@site_test
+def test_a_new_invitation_lets_in_who_was_revoked(house: House, tmp_path: Path) -> None:
+    """While its password is good an invitation is left unused, and that is said."""
+    at = ("--state", house.state.root)
+
+    def invited() -> str:
+        return str(answer("proplet", "invite", "--name", "laptop", *at)["line"])
+
+    enrol(Board(tmp_path), JoinLine.parse(invited()))
+    answer("proplet", "revoke", "laptop", *at)
+    line = f"'{invited()}'"  # cmd.exe hands single quotes on
+    for news in ("was shut out", "has joined already"):
+        with going_on("win32", "work", line, "--dir", tmp_path, cwd=tmp_path) as laptop:
+            laptop.notes(news)
+            laptop.notes("laptop waits for tasks")
+
+
+def test_its_name_again_keeps_the_broker(roost: Roost, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only --broker changes it."""
+    monkeypatch.setattr(os, "environ", os.environ.copy())
+    monkeypatch.setattr(working, "run_proplet", lambda _out, _program: 0)
+    for words in (("--broker", "mqtt://attic.invalid"), ()):
+        os.environ.pop("ROOST_BROKER", None)
+        assert roost("work", "--dir", "here", "--node", "pc", *words).code == 0
+        assert os.environ["ROOST_BROKER"] == "mqtt://attic.invalid"
+
+
 @pytest.mark.parametrize("words", [("work", "--node", "pc"), ("program", "allow", "x")])
 def test_without_a_sandbox_it_asks_first(words: tuple[str, ...], tmp_path: Path) -> None:
     """Nothing is allowed or written before the owner has read what cannot be guarded."""
@@ -246,6 +275,8 @@ def test_without_a_sandbox_it_asks_first(words: tuple[str, ...], tmp_path: Path)
         (("--node", "pc", "--set", "slot=2"), "no such setting"),
         (("--node", "pc", "--program", "x"), "write --"),
         (("--node", "pc", "--", "no-such-program"), "no program 'no-such-program'"),
+        (("--node", "pc", "--", sys.executable, "trian.py"), "no script 'trian.py'"),
+        (("--node", "pc", "--broker", "127.0.0.1:1883"), "write it as mqtt://"),
         (("roost-join://x", "--node", "pc"), "leave out --node"),
     ],
 )

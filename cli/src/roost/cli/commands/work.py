@@ -11,7 +11,9 @@ import click
 from roost.cli import programs
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local, pairs
+from roost.cli.output import Output
 from roost.cli.state import holder
+from roost.client.connection import broker_settings
 from roost.client.finding import broker_url
 from roost.client.ids import require_id
 from roost.proplet.adapters.device import resources
@@ -19,8 +21,10 @@ from roost.proplet.runtimes.program.entries import GPU, NAME
 from roost.proplet.settings import PropletSettings
 from roost.site.board import Board, enrol
 from roost.site.invitations import JoinLine
+from roost.site.login import broker_of, why_refused
 
 _INVITATION = "roost-join:"
+_SHUT_OUT = "Not authorized"
 #: Allows COMMAND. It is written anew at each start, so that nothing stays allowed.
 _COMMAND_FILE = "work.toml"
 
@@ -82,27 +86,28 @@ def work(
 
     On battery no task begins. A computer that slept goes on by itself.
     """
-    is_invited = bool(words) and (words[0] == "-" or words[0].startswith(_INVITATION))
+    first = words[0].strip("'") if words else ""  # cmd.exe knows no single quotes
+    is_invited = first == "-" or first.startswith(_INVITATION)
     command = words[1:] if is_invited else words
     place = Board((directory or call.state.board).absolute())
     said = _checked(pairs("--set", settings))
     if program is not None and not command:
         raise UsageProblem("--program names a command: write -- and the command after it")
-    if command and shutil.which(command[0]) is None:
-        raise UsageProblem(f"there is no program {command[0]!r} here")
     name = require_id("program", program or _name_of(command)) if command else None
     entry = None
     if command:
+        _demand_there(command)
         programs.demand_consent(call.out, is_given=no_sandbox)
         entry = programs.entry_of(
             command, Path.cwd(), devices=[GPU], memory_mb=resources().memory_mb
         )
+    _refuse_second(place)
     if is_invited:
         if node is not None or broker is not None:
             raise UsageProblem("the invitation names node and broker: leave out --node, --broker")
-        _join(place, JoinLine.parse(sys.stdin.readline() if words[0] == "-" else words[0]))
+        _join(call.out, place, JoinLine.parse(sys.stdin.readline() if first == "-" else first))
     elif node is not None:
-        _name(place, require_id("node", node), broker_url(broker, call.state.root))
+        _name(place, require_id("node", node), broker, call.state.root)
     elif broker is not None or not place.settings.exists():
         raise UsageProblem(
             "say where to work: `roost work INVITATION`, with the line that `roost proplet invite` "
@@ -110,7 +115,6 @@ def work(
         )
     from roost.cli.working import run_proplet  # noqa: PLC0415 - not for --help
 
-    _refuse_second(place)
     own = place.root / _COMMAND_FILE
     own.unlink(missing_ok=True)
     if name is not None and entry is not None:
@@ -136,24 +140,42 @@ def _checked(said: Mapping[str, str]) -> dict[str, str]:
     return {f"ROOST_{names[given].upper()}": value for given, value in said.items()}
 
 
+def _demand_there(command: Sequence[str]) -> None:
+    """Refuse now what would fail in every task."""
+    if shutil.which(command[0]) is None:
+        raise UsageProblem(f"there is no program {command[0]!r} here")
+    script = next(iter(command[1:]), "")
+    if re.fullmatch(r"[^-].*\.py", script) and not Path(script).is_file():
+        raise UsageProblem(f"there is no script {script!r} in {Path.cwd()}")
+
+
 def _name_of(command: Sequence[str]) -> str:
     """What `roost try` calls the script of a command; without one, the command's own name."""
     file = next((word for word in command if word.endswith(".py")), command[0])
     return re.sub(r"[^A-Za-z0-9_-]+", "-", Path(file).stem).strip("-_")[:48] or "script"
 
 
-def _join(place: Board, line: JoinLine) -> None:
-    """Join, unless that was done with this site: people call a command again as it was."""
-    if not place.is_taken(line):
-        enrol(place, line)
-    elif not place.is_of(line):
-        raise UsageProblem(
-            f"{place.root} belongs to another site already: leave out the invitation to work "
-            "for that one, or name another folder with --dir"
-        )
+def _join(out: Output, place: Board, line: JoinLine) -> None:
+    """Join, unless this site still knows the computer: people call a command again as it was."""
+    has_service = place.unit.exists()
+    if place.is_taken(line):
+        if not place.is_of(line):
+            raise UsageProblem(
+                f"{place.root} belongs to another site already: leave out the invitation to work "
+                "for that one, or name another folder with --dir"
+            )
+        known = place.read()
+        name = known["ROOST_PROPLET_ID"]
+        if why_refused(broker_of(known)) != _SHUT_OUT:
+            out.note(f"{name} has joined already, and does not use the invitation")
+            return
+        out.note(f"{name} was shut out, and joins anew")
+    enrol(place, line)
+    if not has_service:  # else `roost program allow` would tell how to restart it
+        place.unit.unlink(missing_ok=True)
 
 
-def _name(place: Board, node: str, broker: str) -> None:
+def _name(place: Board, node: str, broker: str | None, state: Path) -> None:
     """Keep who this computer is at a broker that needs no invitation."""
     known = place.read() if place.settings.exists() else {}
     if "ROOST_PASSWORD" in known or known.get("ROOST_PROPLET_ID", node) != node:
@@ -161,10 +183,11 @@ def _name(place: Board, node: str, broker: str) -> None:
             f"{place.root} belongs to {known.get('ROOST_PROPLET_ID')} already: leave out --node "
             "to work as that one, or name another folder with --dir"
         )
+    url = broker_url(broker or known.get("ROOST_BROKER"), state)
     data = place.root / "data"
     place.keep(
         {
-            "ROOST_BROKER": broker,
+            "ROOST_BROKER": broker_settings(broker=url).broker,
             "ROOST_PROPLET_ID": node,
             "ROOST_STATE_DIR": str(place.state),
             "ROOST_DATA_DIR": str(data),
