@@ -29,6 +29,7 @@ __all__ = [
     "NotFinite",
     "TrainError",
     "WrongModel",
+    "batches",
     "data_folder",
     "evaluate",
     "has_test_set",
@@ -39,6 +40,7 @@ __all__ = [
     "rounds",
     "settings",
     "shard",
+    "steps",
     "version",
 ]
 
@@ -57,6 +59,8 @@ if _trainer.is_in_task:
 round = _trainer.round  # noqa: A001 - called as fl.round
 rounds = _trainer.rounds
 evaluate = _trainer.evaluate
+batches = _trainer.batches
+steps = _trainer.steps
 log = _trainer.log
 private = _trainer.private
 settings = _trainer.settings

@@ -31,6 +31,7 @@ from roost.train.printing import warn
 from roost.train.privacy import NAME
 from roost.train.repeats import Repeats
 from roost.train.seeds import seed_all, seed_of
+from roost.train.steps import METRIC
 from roost.train.tasks import Task
 from roost.train.totals import share_of, write_total
 from roost.train.unchanged import in_words, unchanged
@@ -184,10 +185,12 @@ class Participation:
             _NUM_SAMPLES: self._samples,
             **({} if self._task.privacy is None else {NAME: True}),
         }
-        metrics: dict[str, Any] = dict(self.metrics)
+        steps = self._task.steps
+        steps.check_taken(is_summed=self._is_summed)
+        metrics: dict[str, Any] = {**self.metrics, **({METRIC: steps.taken} if steps.taken else {})}
         if self._measured:
             metrics["base"] = self._measured
-        typed = in_types_of(self._base, new)
+        typed = in_types_of(self._base, steps.scaled(self._base, new, fixed))
         if self._is_summed:
             self._write_total(typed)
             self._kept.write(own)

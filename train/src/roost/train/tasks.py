@@ -17,6 +17,7 @@ from typing import Any
 
 from roost.train.errors import Misused
 from roost.train.privacy import NAME, Privacy
+from roost.train.steps import Steps
 
 
 @dataclass(frozen=True)
@@ -75,6 +76,11 @@ class Task:
     def privacy(self) -> Privacy | None:
         """How the round wants its noise; None: it is a plain one."""
         return Privacy.of(self.settings[NAME]) if NAME in self.settings else None
+
+    @cached_property
+    def steps(self) -> Steps:
+        """The steps that the round gives to this device, if it gives any."""
+        return Steps(self.env)
 
     @property
     def is_asked(self) -> bool:

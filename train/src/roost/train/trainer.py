@@ -9,7 +9,7 @@ import json
 import math
 import os
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any, TypeVar
@@ -247,6 +247,33 @@ class Trainer:
         if not self._tasks.are_given or (self._present and not self._private()):
             return loader
         return Batches(model, optimizer, loader, loss_reduction, self._private)
+
+    def batches(self, loader: Iterable[Data], *, epochs: int = 1) -> Iterator[Data]:
+        """Yield a batch for each step that the round gives to this device (``--work``).
+
+        It goes through the loader as often as that takes. The steps are those of the whole round,
+        so this stands in the place of the loop over epochs.
+
+        Args:
+            loader: Anything that can be gone through again and again. Let it shuffle: a slow
+                device may get only as far as the first batches.
+            epochs: How often to go through it in other rounds, and alone.
+        """
+        if self._tasks.are_given and self._now().steps.given:
+            yield from self._now().steps.batches(loader)
+            return
+        for _ in range(epochs):
+            yield from loader
+
+    def steps(self, otherwise: int) -> int:
+        """Return how many steps the round gives to this device (``--work``); call it in each round.
+
+        For a script that counts them itself. A step is whatever it repeats: a batch, or an epoch.
+
+        Args:
+            otherwise: What to return in other rounds, and alone.
+        """
+        return (self._now().steps.take_all() if self._tasks.are_given else 0) or otherwise
 
     def log(self, **metrics: Any) -> None:
         """Report how training goes, such as ``log(loss=0.3, accuracy=0.9)``.
