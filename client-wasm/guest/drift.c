@@ -18,8 +18,8 @@ static part part_of(const model *m, size_t index) {
     return (part){(parameters *)&l->bias, l->bias_before, l->padded_outputs};
 }
 
-drift correct_drift(model *m, float strength, size_t steps) {
-    drift d = {open_memory(m, "drift"), (float)steps};
+drift correct_drift(model *m, float strength, float steps) {
+    drift d = {open_memory(m, "drift"), steps};
     remember_base(m);
     bool moved = false;
     for (size_t i = 0; i < 2 * m->net.depth; i++) {

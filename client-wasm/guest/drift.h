@@ -12,7 +12,7 @@ typedef struct {
 } drift;
 
 /* Corrects the `steps` that training is about to take; by `strength`, 0 .. 1. */
-drift correct_drift(model *m, float strength, size_t steps);
+drift correct_drift(model *m, float strength, float steps);
 
 /* After training: remembers how far this device moved the model, without the correction. */
 void remember_drift(drift *d, const model *m);

@@ -72,6 +72,7 @@ static const bounds part = {0, 1, true, true, "from 0 to 1"};
 static const bounds half = {0, 0.5, true, true, "from 0 to 0.5"};
 static const bounds deviation = {0.01, 1e6, true, true, "from 0.01 to 1e6"};
 static const bounds probability = {0, 1, false, true, "above 0 and at most 1"};
+static const bounds stretch = {0, 10, false, true, "above 0 and at most 10"};
 static const bounds norm = {1e-6, 1000, true, true, "from 1e-6 to 1000"};
 
 static double real(json *j, const char *name, const bounds *b) {
@@ -169,6 +170,7 @@ hyperparams parse_hyperparams(const char *text) {
                      .lr = 0.1f,
                      .batch_size = 32,
                      .scale = 1,
+                     .update_scale = 1,
                      .holdout = 0.1,
                      .holdout_from = 200,
                      .dataset = "train"};
@@ -193,4 +195,18 @@ hyperparams parse_hyperparams(const char *text) {
                       "leave one of them out");
     }
     return h;
+}
+
+void parse_steps(hyperparams *h, const char *steps, const char *update_scale) {
+    if (steps == NULL || *steps == '\0') return;
+    json j = json_open(steps, strlen(steps), "STEPS");
+    h->steps = (size_t)whole(&j, "steps", 1, 10000000);
+    json_finish(&j);
+    if (h->is_private) {
+        fail(EXIT_BAD_INPUT, "STEPS would change what \"dp_sgd\" spends; leave one of them out");
+    }
+    if (update_scale == NULL || *update_scale == '\0') return;
+    j = json_open(update_scale, strlen(update_scale), "UPDATE_SCALE");
+    h->update_scale = real32(&j, "scale", &stretch);
+    json_finish(&j);
 }

@@ -31,9 +31,14 @@ typedef struct {
     char dataset[NAME_CAPACITY]; /* the folder below /data */
     bool is_private; /* then `dp` stands in the place of epochs, batch_size and seed */
     dp_sgd dp;
+    size_t steps; /* from STEPS, in the place of epochs; 0: there is none */
+    float update_scale; /* from UPDATE_SCALE: multiplies what these steps changed */
 } hyperparams;
 
 /* `text` may be NULL or blank: all defaults. */
 hyperparams parse_hyperparams(const char *text);
+
+/* Takes in STEPS and UPDATE_SCALE, which are this device's own; each may be NULL or empty. */
+void parse_steps(hyperparams *h, const char *steps, const char *update_scale);
 
 #endif

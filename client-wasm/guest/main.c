@@ -81,6 +81,7 @@ static void run_training(void) {
     const char *round_id = required("ROUND_ID"), *proplet_id = required("PROPLET_ID");
     update_header header = {.round_id = round_id, .base_model_uri = required("MODEL_URI")};
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
+    parse_steps(&h, getenv("STEPS"), getenv("UPDATE_SCALE"));
     model *m = base_model(&h);
     m->uri = header.base_model_uri;
     dataset data = matching_data(m, &h);

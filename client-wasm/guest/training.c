@@ -7,7 +7,7 @@
 #include "random.h"
 #include "text.h"
 
-enum { EVALUATION_BATCH = 256 };
+enum { EVALUATION_BATCH = 256, REPORTS = 100 };
 
 samples no_samples(size_t room) {
     return (samples){allocate(room, sizeof(uint32_t), "the order of samples"), 0};
@@ -109,6 +109,19 @@ static void split_as_told(const dataset *data, const hyperparams *h, samples *le
     split(data->count, data->count < h->holdout_from ? 0 : h->holdout, learned, held);
 }
 
+static void scale_change(float *now, const float *before, size_t count, float scale) {
+    for (size_t i = 0; i < count; i++) now[i] = before[i] + scale * (now[i] - before[i]);
+}
+
+static void scale_update(network *net, float scale) {
+    for (size_t i = 0; i < net->depth; i++) {
+        layer *l = &net->layers[i];
+        size_t count = l->padded_inputs * l->padded_outputs;
+        scale_change(l->weights.values, l->weights_before, count, scale);
+        scale_change(l->bias.values, l->bias_before, l->padded_outputs, scale);
+    }
+}
+
 training train(model *m, const dataset *data, const hyperparams *h, uint64_t seed) {
     samples learned, held;
     split_as_told(data, h, &learned, &held);
@@ -119,15 +132,28 @@ training train(model *m, const dataset *data, const hyperparams *h, uint64_t see
     step_rule rule = prepare_steps(&m->net, h);
     size_t batch_size = h->batch_size < learned.count ? h->batch_size : learned.count;
     workspace w = make_workspace(&m->net, batch_size, true);
-    size_t steps = (learned.count + batch_size - 1) / batch_size * h->epochs;
+    size_t batches = (learned.count + batch_size - 1) / batch_size;
+    size_t epochs = h->steps ? (h->steps + batches - 1) / batches : h->epochs;
+    size_t report_every = h->steps ? (epochs + REPORTS - 1) / REPORTS : 1;
+    float steps = h->steps ? (float)h->steps * h->update_scale : (float)(batches * epochs);
+    if (h->update_scale != 1) remember_base(m);
     drift drifted = {.steps = 0};
     bool corrects = h->scaffold > 0 && can_keep();
     if (corrects) drifted = correct_drift(m, h->scaffold, steps);
-    for (size_t epoch = 1; epoch <= h->epochs; epoch++) {
+    for (size_t epoch = 1; epoch <= epochs; epoch++) {
         shuffle(learned.order, learned.count, &seed);
-        result.last = run_all(m, &w, data, &learned, batch_size, &rule);
+        samples taken = learned;
+        /* The first epoch is the short one, so that the last one measures on all samples. */
+        if (epoch == 1 && h->steps % batches != 0) taken.count = h->steps % batches * batch_size;
+        result.last = run_all(m, &w, data, &taken, batch_size, &rule);
         check_finite(m, result.last.loss, h, epoch);
-        report(result.last, epoch, h->epochs);
+        if (epoch % report_every == 0 || epoch == epochs) report(result.last, epoch, epochs);
+    }
+    result.last.num_samples = learned.count; /* the update's weight, however few were taken */
+    result.steps = h->steps;
+    if (h->update_scale != 1) {
+        scale_update(&m->net, h->update_scale);
+        check_finite(m, result.last.loss, h, epochs);
     }
     if (corrects) remember_drift(&drifted, m);
     return result;

@@ -17,6 +17,7 @@ typedef struct {
     metrics base; /* of the model as it came, on the samples held out; without any: zeros */
     metrics last; /* of the last epoch, each sample judged just before the step that learns it */
     bool is_private;
+    size_t steps; /* how many were taken, if the task said how many; else 0 */
 } training;
 
 /* Samples by their indexes, ascending at first. */
@@ -30,8 +31,8 @@ samples no_samples(size_t room);
 /* The rule of a step; makes room for what that needs beside the parameters. */
 step_rule prepare_steps(network *net, const hyperparams *h);
 
-/* Minibatch SGD in place, on the samples that are not held out. Prints one line per epoch. Fails
- * where training leaves the finite. */
+/* Minibatch SGD in place, on the samples that are not held out. Prints one line per epoch; with
+ * `steps`, about a hundred at most. Fails where training leaves the finite. */
 training train(model *m, const dataset *data, const hyperparams *h, uint64_t seed);
 
 metrics evaluate(model *m, const dataset *data);

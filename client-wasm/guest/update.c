@@ -60,8 +60,12 @@ static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     put_text(out, "num_samples");
     put_big_endian(out, 0xCE, last.num_samples, 4);
     put_text(out, "metrics");
-    fputc((is_private ? 0x80 : 0x82) + (base.num_samples > 0), out);
+    fputc((is_private ? 0x80 : 0x82) + (base.num_samples > 0) + (u->trained.steps > 0), out);
     if (!is_private) put_scores(out, last);
+    if (u->trained.steps > 0) {
+        put_text(out, "steps");
+        put_big_endian(out, 0xCE, u->trained.steps, 4);
+    }
     if (base.num_samples > 0) {
         put_text(out, "base");
         fputc(0x83, out);
@@ -88,6 +92,7 @@ static void write_json(FILE *out, const update_header *u, const model *m) {
     if (is_private) fputs(",\"dp_sgd\":true", out);
     fprintf(out, ",\"num_samples\":%zu,\"metrics\":{", last.num_samples);
     if (!is_private) put_metrics(out, last);
+    if (u->trained.steps > 0) fprintf(out, ",\"steps\":%zu", u->trained.steps);
     if (base.num_samples > 0) {
         fputs(is_private ? "\"base\":{" : ",\"base\":{", out);
         put_metrics(out, base);

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "10f79e081b0f91570da64a2d1c0e69fece65ce86475a520bf97cd471f7c00c01";
+    return "87906791ee3f1b5ed36ac2d969070f0c9de733ca7555c0397157083cfb620752";
 }

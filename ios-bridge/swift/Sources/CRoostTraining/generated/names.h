@@ -56,6 +56,7 @@
 #define open_to_write roost_training_open_to_write
 #define padded roost_training_padded
 #define parse_hyperparams roost_training_parse_hyperparams
+#define parse_steps roost_training_parse_steps
 #define prepare_steps roost_training_prepare_steps
 #define put_json_string roost_training_put_json_string
 #define put_metrics roost_training_put_metrics
