@@ -102,3 +102,18 @@ def test_look_up() -> None:
     assert look_up({"a": {"b": None}}, "a.b") == (True, None)
     assert look_up({"a": [1]}, "a.0") == (False, None)
     assert look_up({"a.b": 1}, "a.b") == (False, None)
+
+
+@pytest.mark.parametrize(
+    ("message", "result"),
+    [
+        ({"a": {"p.1": "own", "p": {"1": "other"}}}, "own"),
+        ({"a": {"p.2": "other"}}, "by default"),
+        ({"a": "p.1"}, "by default"),
+        ({}, "by default"),
+    ],
+)
+def test_each_element_has_a_value_of_its_own(message: Mapping[str, object], result: str) -> None:
+    """Or the default; a dot in its name leads nowhere (BIND-024)."""
+    assert filled("{a[each]}", message, defaults={"a": "by default"}, each="p.1") == result
+    assert parse("{a[each]}", "f.toml:7").needs_each

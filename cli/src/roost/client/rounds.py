@@ -54,6 +54,8 @@ class Policy(TypedDict, total=False):
         hyperparams: settings for the guest, such as `{"lr": 0.05}`.
         k: close the round after this many updates; left out, all participants.
         timeout_s: end the round after this many seconds.
+        work_s: give each device the steps that take it about so many seconds, in the place of
+            epochs.
         guest_s: end a guest after this many seconds.
         on_timeout: what to do if too few updates arrive in time.
         min_updates: with `on_timeout="aggregate"`: fail with fewer updates than this.
@@ -94,6 +96,7 @@ class Policy(TypedDict, total=False):
     sum_of: int
     model_type: Literal["F32", "I8"]
     epsilon: float
+    work_s: float
     at_least: int
     reserve: Sequence[str]
     reserve_after_s: float

@@ -73,13 +73,13 @@ def _launch_problems(rule: LaunchRule) -> Iterator[Problem]:
         yield _problem(
             rule.key.where, "the key has no {field}, so only the first message would launch a task"
         )
-    if EACH in rule.key.fields:
+    if rule.key.needs_each:
         yield _problem(
             rule.key.where, f"the key stands for the whole message: leave out {{{EACH}}}"
         )
     if rule.for_each is None:
         for template in _templates(rule.task):
-            if EACH in template.fields:
+            if template.needs_each:
                 yield _problem(template.where, f"{{{EACH}}} needs 'for_each'")
     yield from _task_problems(rule)
 

@@ -1,4 +1,4 @@
-"""Templates of workload bindings: ``text {field} {outer.inner} {{literal}}``, and no more.
+"""Templates of workload bindings: ``text {field} {outer.inner} {table[each]} {{literal}}``.
 
 There is no code in a template: a field is looked up in the launching message, else among the
 binding's defaults, and written as text (``roost.wire.json.as_text``). Anything else is refused when
@@ -15,6 +15,7 @@ from roost.wire.json import Json, as_text
 from roost.wire.refusal import Refused
 
 EACH: Final = "each"
+_OF_EACH: Final = f"[{EACH}]"
 _NAME: Final = r"[A-Za-z_][A-Za-z0-9_-]*"
 _FIELD: Final = re.compile(rf"{_NAME}(?:\.{_NAME})*")
 _TOKEN: Final = re.compile(r"\{\{|\}\}|\{[^{}]*\}|[{}]|[^{}]+")
@@ -47,6 +48,11 @@ class Template:
     def fields(self) -> tuple[str, ...]:
         """Names of the fields that it needs."""
         return tuple(part.field for part in self.parts if isinstance(part, Ref))
+
+    @property
+    def needs_each(self) -> bool:
+        """Whether it names the present element, or looks something up by it."""
+        return any(name == EACH or name.endswith(_OF_EACH) for name in self.fields)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +90,7 @@ def is_field(name: str) -> bool:
 
 def _field_name(token: str) -> str:
     name = token[1:-1]
-    if not is_field(name):
+    if not is_field(name.removesuffix(_OF_EACH)):
         raise TemplateError(f"'{token}' names no field; use letters, digits, _ and - as in {{a.b}}")
     return name
 
@@ -104,11 +110,15 @@ def fill(template: Template, source: Source) -> str:
 def _text_of(field: str, template: Template, source: Source) -> str:
     if field == EACH and source.each is not None:
         return source.each
-    found, value = look_up(source.message, field)
+    name = field.removesuffix(_OF_EACH)
+    found, value = look_up(source.message, name)
+    if found and name != field:
+        members = value if isinstance(value, Mapping) else {}
+        found, value = source.each in members, members.get(source.each or "")
     if found:
         return as_text(value)
-    if field in source.defaults:
-        return source.defaults[field]
+    if name in source.defaults:
+        return source.defaults[name]
     raise Refused(LAUNCH_FIELD, f"the field '{field}' is missing ({template.where} needs it)")
 
 

@@ -18,6 +18,7 @@ DEFAULT_STRATEGY: Final = "fedavg"
 MAX_PARTICIPANTS: Final = 10_000
 MAX_RESERVE: Final = 20
 MAX_SAMPLES: Final = 1_000_000_000
+MAX_STEPS: Final = 10_000_000
 MAX_VERSION: Final = 999_999_999
 _FAR_FEWER: Final = 10
 _HALF: Final = 2
@@ -32,6 +33,8 @@ ShortText = Annotated[str, StringConstraints(max_length=4096)]
 StrategyName = Annotated[str, StringConstraints(pattern=r"^[a-z][a-z0-9_]{0,31}$")]
 StrategySettings = Annotated[dict[str, int | float], Field(max_length=64)]
 Metrics = Annotated[dict[str, float], Field(max_length=64)]
+Steps = Annotated[int, Field(ge=1, le=MAX_STEPS)]
+UpdateScale = Annotated[float, Field(gt=0, le=10)]
 Evaluation = dict[str, int | float]
 """How good a model is on samples that it was not trained on: means by name, and ``num_samples``."""
 Order = dict[str, AnyJson]
@@ -150,6 +153,13 @@ class RoundPolicy(Part):
     reserve_after_s: float | None = Field(
         default=None, gt=0, le=604_800, description="absent: half of timeout_s"
     )
+    work_s: float | None = Field(
+        default=None,
+        gt=0,
+        le=604_800,
+        description="each participant gets the steps that take it about so many seconds, in the "
+        "place of epochs; see uneven-fleets.md. A round's start needs `steps` beside it",
+    )
 
 
 class RoundStart(Message, RoundPolicy):
@@ -159,6 +169,14 @@ class RoundStart(Message, RoundPolicy):
     model_uri: ModelUri = Field(
         description="retained topic of the base model, or of its copy in a quarter of the bytes, "
         "fl/models/I8/…"
+    )
+    steps: Annotated[dict[Id, Steps], Field(max_length=MAX_PARTICIPANTS)] | None = Field(
+        default=None,
+        description="how many steps to take, by participant; who is not named trains as its "
+        "hyperparameters say. Experiments, the API and the client library choose them for work_s",
+    )
+    update_scales: Annotated[dict[Id, UpdateScale], Field(max_length=MAX_PARTICIPANTS)] | None = (
+        Field(default=None, description="by what to multiply what these steps changed; absent: 1")
     )
     reserve_for: DerivedId | None = Field(
         default=None,
@@ -255,6 +273,36 @@ class RoundState(Message):
     reserve: dict[str, ReserveCall] | None = Field(default=None, description=_CALLED)
 
 
+class Work(Part):
+    """The steps that a participant was given, and how it did."""
+
+    steps: Steps = Field(description="how many it was given")
+    update_scale: float | None = Field(default=None, description="absent: 1")
+    taken: Count | None = Field(
+        default=None,
+        description="how many it took, as its update says or a sum lets assume; 0: its program "
+        "ignores them; absent: it did not finish",
+    )
+    seconds: Seconds | None = Field(default=None, description="how long its task ran, if known")
+    next_steps: Steps | None = Field(default=None, description="how many fit work_s from now on")
+
+
+class Speed(Part):
+    """How fast a device is: its last task, and the smallest one, which tells the fixed costs."""
+
+    steps: Steps
+    seconds: float = Field(gt=0, le=604_800)
+    finished: bool = Field(default=True, description="false: it had not taken them by then")
+    fewest_steps: Steps
+    shortest_s: float = Field(gt=0, le=604_800)
+
+
+class Speeds(Message):
+    """Retained speeds of devices with one program, model and size of a step."""
+
+    devices: dict[str, Speed] = Field(default_factory=dict, description="the last measured last")
+
+
 class RoundComplete(Message):
     """Retained outcome of a round; written only after the index lists the new version."""
 
@@ -315,6 +363,9 @@ class RoundComplete(Message):
         description="how many of the model's tensors devices do not learn but measure, or leave as "
         "they are; their plain mean was taken, see strategies.md. Absent: it was not, as in "
         "earlier versions of Roost",
+    )
+    work: dict[str, Work] | None = Field(
+        default=None, description="by participant, of those that were given steps"
     )
     unchanged: tuple[str, ...] = Field(
         default=(), description="participants whose updates changed nothing that training learns"

@@ -16,6 +16,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundStart,
     RoundState,
+    Speeds,
 )
 from roost.wire.topic import Topic
 
@@ -151,6 +152,14 @@ EXPERIMENT_CURVE: Final = Topic(
     retained=True,
     about="Numbers of its rounds 1 to 50 (n is 0), 51 to 100 (1) and so on.",
 )
+SPEEDS: Final = Topic(
+    "fl/speeds/{name}",
+    Speeds,
+    (COORDINATOR,),
+    (OPERATOR,),
+    retained=True,
+    about="How fast devices are with one program and model, from rounds that gave them steps.",
+)
 COORDINATOR_STATE: Final = Topic(
     "fl/coordinator/state",
     CoordinatorState,
@@ -185,7 +194,7 @@ TOPICS: Final = (
     ROUND_START, ROUND_EVALUATE, ROUND_UPDATE, ROUND_TOTAL, FORWARDED_UPDATE, ROUND_STATE,
     ROUND_COMPLETE,
     MODEL_PUBLISH, MODEL, MODEL_COPY, MODEL_INDEX, MODEL_ROLLBACK, MODEL_ADOPT, EXPERIMENT_START,
-    EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, COORDINATOR_STATE, TABLE,
+    EXPERIMENT_STOP, EXPERIMENT_STATE, EXPERIMENT_CURVE, SPEEDS, COORDINATOR_STATE, TABLE,
 )  # fmt: skip
 
 
