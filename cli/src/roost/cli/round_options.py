@@ -97,6 +97,15 @@ epsilon_option = click.option(
     help="Train with noise, so that the model tells little of any one row (differential privacy): "
     "1 is strict, 3 usual, 8 weak. It counts all rounds since the model's first version.",
 )
+work_option = click.option(
+    "--work",
+    "work_s",
+    type=click.FloatRange(0, 604_800, min_open=True),
+    metavar="S",
+    show_default="the same epochs for all",
+    help="Give each device as many steps as it takes in about S seconds, in the place of epochs. "
+    "Roost learns from past rounds how fast each is: see specs/uneven-fleets.md.",
+)
 _ROUND: dict[str, Row | Option] = {
     "model_uri": Row(
         "--model NAME|TOPIC",
@@ -125,6 +134,7 @@ _ROUND: dict[str, Row | Option] = {
     "hyperparams": Row("--hyperparams JSON", "Settings for the guest, such as '{\"lr\":0.05}'."),
     "k_of_n": Row("-k", "Close the round after this many updates.", "all participants"),
     "timeout_s": Row("--time", "End the round after this many seconds."),
+    "work_s": work_option,
     "guest_s": Row("--guest-time", "Kill a guest after this many seconds.", "the round's time"),
     "on_timeout": Row("--on-timeout", "What to do if too few updates arrive in time."),
     "min_updates": Row(
