@@ -20,6 +20,7 @@ CELLS = st.one_of(
     st.sampled_from(["+5", "5.", ".5", "-0", "007", "1e5", "1e999", "1e-999", "1_0", "0x10", "5f"]),
     st.sampled_from([" 5", "5 ", "\t5", "\ufeff5", "\u00a05", "\u0665", "\u22125", "5*", "<5"]),
     st.sampled_from(['"5"', '"', '"1,234"', '"a\nb"', "1.234,5", "true", "no", "2026-03-01", "é"]),
+    st.sampled_from(["null", "false", "[5]", "5]", "{}", "-Infinity", "1,5", "9" * 400]),
 )
 PLAIN = st.integers(0, 999).map(lambda number: f"{number / 8}")
 
@@ -93,3 +94,25 @@ def test_pyarrow_changes_nothing(text: str) -> None:
             patch.setattr(quick, "WORTH", worth)
             found.append(outcome(text, Path(folder)))
     assert found[0] == found[1]
+
+
+@given(tables())
+@example("a;b;k\n1,5;-0;0\n2,5;3;1\n1.234;4;0\n2,5;5;1\n")
+def test_numbers_read_as_json_change_nothing(text: str) -> None:
+    """The same bytes or the same refusal as cell by cell."""
+    found = []
+    for read_all in (quick._as_numbers, lambda *_: None):
+        with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(quick, "_as_numbers", read_all)
+            found.append(outcome(text, Path(folder)))
+    assert found[0] == found[1]
+
+
+@pytest.mark.parametrize(
+    "line", ["true,1", "null,1", "[5],1", "{},1", "NaN,1", "1e999,1", "1,2,3\n4", "1", "1,2]"]
+)
+def test_what_json_alone_takes_for_a_row_is_left_to_the_usual_way(line: str) -> None:
+    """It may stand far below the rows that told what the columns hold."""
+    read = quick._as_numbers(Layout(",", ("a", "k"), ("", ""), 1), ".")
+    assert [list(column) for column in read("1.5,0\n-2,1") or ()] == [[1.5, -2], [0, 1]]
+    assert read(f"1.5,0\n{line}\n-2,1") is None

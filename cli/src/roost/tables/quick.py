@@ -5,6 +5,7 @@ They take over only what they read as the rest of this package does, and leave a
 
 from __future__ import annotations
 
+import json
 import math
 from array import array
 from collections.abc import Callable, Collection, Sequence
@@ -15,13 +16,15 @@ from typing import Any, Final, TypeAlias
 from roost.tables.layout import Layout
 from roost.tables.npy import packed
 from roost.tables.numbers import MISSING
-from roost.tables.source import ROWS, cut
+from roost.tables.source import ROWS
 
 __all__ = ["Cells", "quick_cutter"]
 
 #: Bytes of a file that takes longer to read than pyarrow to start.
 WORTH: Final = 1 << 23
 _NONE: Final = sorted({*MISSING, *map(str.upper, MISSING), *map(str.title, MISSING), "NaN"})
+#: Each other value of JSON has one of these: true, false, null, arrays, objects and strings.
+_NOT_IN_NUMBERS: Final = 'ul[{"'
 
 #: Rows that pyarrow takes at a time.
 _MANY_ROWS: Final = 10_000
@@ -50,16 +53,26 @@ def quick_cutter(
 
 
 def _as_numbers(layout: Layout, decimal: str) -> Cutter:
-    """Return what reads all cells in the order in which they lie in memory."""
+    """Return what reads lines as one array of JSON, which makes no string of each cell first."""
     width = len(layout.names)
+    decode = json.JSONDecoder(parse_int=float).decode
+    foreign = _NOT_IN_NUMBERS + "".join({".", ","} - {decimal, layout.separator})
+    as_json = str.maketrans({",": ".", layout.separator: ","})
 
     def read(text: str) -> Sequence[Cells] | None:
-        if "_" in text or (decimal != "." and ("." in text or "," in text)):
+        if any(sign in text for sign in foreign):
             return None
+        if layout.separator != ",":
+            text = text.translate(as_json)
+        rows = text.count("\n") + 1
         try:
-            found = [*map(float, cut(text, layout) or [""])]
+            found = decode("[" + text.replace("\n", ",null,") + ",null]")
         except ValueError:
             return None
+        # The end of a line is None. If all are where they should be, all lines are as wide.
+        if len(found) != (width + 1) * rows or found[width :: width + 1].count(None) != rows:
+            return None
+        del found[width :: width + 1]
         numbers = packed("d", found)
         return [numbers[at::width] for at in range(width)] if math.isfinite(sum(found)) else None
 
