@@ -68,6 +68,23 @@ def test_it_hands_in_the_same_part_again(hand_in: HandIn) -> None:
     assert struct.pack("<I", 21_500_000 & 0xFFFFF) not in part
 
 
+def test_no_part_leaves_before_the_disk_knows_of_it(
+    hand_in: HandIn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nor of its plan; also if a process wrote that down that was killed too soon (SUM-015)."""
+    records: list[int] = []
+
+    def sync(path: Path) -> None:
+        if path.is_file():
+            records.append(path.stat().st_size // 64)
+
+    monkeypatch.setattr("roost.proplet.adapters.once.sync", sync)
+    hand_in(b"21.5\n")
+    assert records == [2]
+    hand_in(b"21.5\n")
+    assert records == [2, 2]
+
+
 def test_a_second_run_hands_in_nothing_else(hand_in: HandIn) -> None:
     """Two parts with the same masks would tell the difference of their numbers (SUM-015)."""
     hand_in(b"21.5\n")

@@ -35,10 +35,10 @@ class Breakable(Once):
 
     instant: Callable[[], None] = lambda: None
 
-    def only(self, what: str, how: bytes) -> bool:
+    def only(self, what: str, how: bytes, *, durable: bool = True) -> bool:
         """Do as it does."""
         self.instant()
-        found = Once.only(self, what, how)
+        found = Once.only(self, what, how, durable=durable)
         self.instant()
         return found
 

@@ -13,15 +13,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
-from cryptography.hazmat.primitives.ciphers import Cipher, algorithms
-from roost.sums import PROGRAM
+from roost.sums import PROGRAM, keys
 from roost.sums.masks import Mask
 
 if TYPE_CHECKING:
     from wasmtime import Engine, Linker, Module
 
 NUMBER_BYTES: Final = 4
-_COUNTER_AND_NONCE: Final = bytes(16)
 _GUARD_BYTES: Final = 65_536
 _TAKEN_AWAY: Final = -1
 
@@ -69,10 +67,7 @@ def add(
         OSError: the total cannot be written.
     """
     program = _Instance()
-    streams = [
-        (Cipher(algorithms.ChaCha20(mask.key, _COUNTER_AND_NONCE), None).encryptor(), mask.added)
-        for mask in masks
-    ]
+    streams = [(keys.stream(mask.key), mask.added) for mask in masks]
     for first in range(0, count, program.piece):
         numbers = min(program.piece, count - first)
         size = numbers * NUMBER_BYTES

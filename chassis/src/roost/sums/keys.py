@@ -10,6 +10,7 @@ from roost.protocol.task.sums import DeviceKeys
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+    from cryptography.hazmat.primitives.ciphers import CipherContext
 
 LABEL: Final = b"roost-sum/1 "
 NONCE_BYTES: Final = 12
@@ -140,8 +141,13 @@ def is_signed(key: bytes, text: bytes, signature: bytes) -> bool:
     return True
 
 
-def stream_bytes(key: bytes, size: int) -> bytes:
-    """Return the beginning of a key's stream: ChaCha20, nonce 0, counter from 0."""
+def stream(key: bytes) -> "CipherContext":
+    """Return what makes a key's stream of zeros: ChaCha20, nonce 0, counter from 0."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms  # noqa: PLC0415
 
-    return Cipher(algorithms.ChaCha20(key, bytes(16)), mode=None).encryptor().update(bytes(size))
+    return Cipher(algorithms.ChaCha20(key, bytes(16)), mode=None).encryptor()
+
+
+def stream_bytes(key: bytes, size: int) -> bytes:
+    """Return the beginning of a key's stream."""
+    return stream(key).update(bytes(size))

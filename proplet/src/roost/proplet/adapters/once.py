@@ -24,10 +24,11 @@ class Once:
     file: Path
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def only(self, what: str, how: bytes) -> bool:
+    def only(self, what: str, how: bytes, *, durable: bool = True) -> bool:
         """Tell whether something may be done so: for the first time, or exactly as before.
 
-        It is on the disk before this returns.
+        It is on the disk before this returns, with all before it; unless it need not be `durable`,
+        because nothing follows from it until something else is.
 
         Raises:
             OSError: the disk does not keep it, so it must not be done.
@@ -37,6 +38,8 @@ class Once:
             before = self._find(key)
             if before is None:
                 self._append(key + value)
+            if durable:  # also what was there: its process may have been killed before this
+                sync(self.file)
             return before in (None, value)
 
     def _find(self, key: bytes) -> bytes | None:
@@ -58,7 +61,5 @@ class Once:
             # A loss of power may have left half a record, which nobody relied on.
             file.seek(os.fstat(handle).st_size // len(record) * len(record))
             file.write(record)
-            file.flush()
-            os.fsync(handle)
         if is_new:
             sync(self.file.parent)

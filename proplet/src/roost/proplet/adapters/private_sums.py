@@ -103,7 +103,8 @@ class PrivateSums:
             raise DataRefused(
                 "the plan of this sum is for fewer devices, or other numbers", cure=""
             )
-        if not self.once.only(f"sum {wanted.id}", plan.text):
+        # No part leaves before its own record is durable.
+        if not self.once.only(f"sum {wanted.id}", plan.text, durable=False):
             raise DataRefused(
                 "this sum had another plan before: two totals tell more than one", cure=""
             )

@@ -1,6 +1,7 @@
 """Parts of sums on disk: durable before their arrival is committed."""
 
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
@@ -9,6 +10,7 @@ from roost.protocol.task.sums import PartHead
 from roost.wire.refusal import MALFORMED, Refused
 
 _LINE_END: Final = b"\n"
+_SYNCS: Final = 8
 
 
 class PartFiles:
@@ -23,6 +25,7 @@ class PartFiles:
         """
         self.folder, self._nonce = folder, nonce
         self._unsettled: list[Path] = []
+        self._syncing = ThreadPoolExecutor(_SYNCS, thread_name_prefix="sync")
         folder.mkdir(parents=True, exist_ok=True)
         self._left = frozenset(path.name for path in folder.iterdir())
 
@@ -51,8 +54,7 @@ class PartFiles:
         try:
             with path.open("rb") as file:
                 found = read_head(file.readline(PartHead.MAX_BYTES + 1), path.stat().st_size)
-            sync(path)
-            sync(self.folder)
+            self._sync([path])
         except BaseException:
             path.unlink()
             raise
@@ -62,8 +64,11 @@ class PartFiles:
         """Wait for the disk, before it is committed that these parts have come."""
         if self._unsettled:
             paths, self._unsettled = self._unsettled, []
-            for path in (*paths, self.folder):
-                sync(path)
+            self._sync(paths)
+
+    def _sync(self, paths: Iterable[Path]) -> None:
+        """Side by side, with their names: a disk writes many at once hardly later than one."""
+        list(self._syncing.map(sync, (*paths, self.folder)))
 
     def drop(self, names: Iterable[str]) -> None:
         """Remove files that nobody needs any more."""
