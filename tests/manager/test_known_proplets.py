@@ -1,8 +1,8 @@
 """Every proplet that ever joined stays known, with since when it is away and why (TASK-215)."""
 
 from roost.chassis.core import Connected, Disconnected
-from roost.manager.core.calendar import in_words
 from roost.manager.core.known_proplets import HEARD_EVERY_S, LOOK_EVERY_S, RIVALS_TOLD_S, SILENT_S
+from roost.protocol.task.calendar import in_words
 
 from .world import EPOCH, World, starts
 

@@ -9,11 +9,12 @@ from zoneinfo import ZoneInfo
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from roost.manager.core import calendar, schedules
+from roost.manager.core import schedules
 from roost.manager.core.effects import ReadClock
 from roost.manager.core.events import ClockRead
 from roost.manager.core.schedule import ON_TIME_S
 from roost.manager.core.schedules import MAX_SCHEDULES
+from roost.protocol.task import calendar
 
 from .world import IMAGE, World, bindings_of
 
@@ -384,7 +385,7 @@ def test_a_zone_that_is_gone(world: Timed, monkeypatch: pytest.MonkeyPatch) -> N
     world.schedule()
     world.wait(8 * HOUR)
     world.receive("tasks/schedules/other/set", {**NIGHTLY, "zone": "UTC"})
-    monkeypatch.setattr("roost.manager.core.calendar.ZoneInfo", _only_utc)
+    monkeypatch.setattr("roost.protocol.task.calendar.ZoneInfo", _only_utc)
     world.restart()
     world.connect()
     assert "no time zone 'Europe/Berlin'" in world.job()["problem"]

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 from roost.manager.core.binding import BindingsInvalid
-from roost.manager.core.calendar import in_words
 from roost.manager.core.events import ImageNotOffered, ImageResolved, ImageUnresolved
+from roost.protocol.task.calendar import in_words
 from roost.protocol.task.report import FailureReason
 
 from .world import IMAGE, World, bindings_of, make_world, starts

@@ -3,16 +3,19 @@
 import itertools
 import sys
 
-from roost.chassis.service import STORE_NAME, Context, Wiring, load_settings, serve
-from roost.coordinator.adapters.decode import SUBSCRIPTIONS, Decode
-from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_models
-from roost.coordinator.adapters.models import Models
-from roost.coordinator.adapters.performers import Performers
-from roost.coordinator.adapters.spool import Spool
-from roost.coordinator.core.facts import Retention
-from roost.coordinator.core.handle import CoordinatorCore
-from roost.coordinator.core.strategy_loader import add_folder
-from roost.coordinator.settings import CoordinatorSettings
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.service import STORE_NAME, Context, Wiring, load_settings, serve
+    from roost.coordinator.adapters.decode import SUBSCRIPTIONS, Decode
+    from roost.coordinator.adapters.learning_metrics import GAUGES, LABEL, read_models
+    from roost.coordinator.adapters.models import Models
+    from roost.coordinator.adapters.performers import Performers
+    from roost.coordinator.adapters.spool import Spool
+    from roost.coordinator.core.facts import Retention
+    from roost.coordinator.core.handle import CoordinatorCore
+    from roost.coordinator.core.strategy_loader import add_folder
+    from roost.coordinator.settings import CoordinatorSettings
 
 
 def build(settings: CoordinatorSettings, context: Context) -> Wiring:

@@ -8,10 +8,10 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
-from roost.manager.core.calendar import in_words
 from roost.manager.core.changes import Changes
 from roost.manager.core.proplet import Proplet, quiet_since
 from roost.manager.core.states import HEARD, KNOWN, THE, KnownProplet
+from roost.protocol.task.calendar import in_words
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.topics import PROPLET_STATE

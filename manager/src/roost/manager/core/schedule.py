@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Final
 
-from roost.manager.core import calendar
 from roost.manager.core.control_topics import refuse_control_outputs
+from roost.protocol.task import calendar
 from roost.protocol.task.refusals import SCHEDULE_INVALID
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.schedule import (
@@ -23,8 +23,6 @@ from roost.protocol.task.state import TaskStatus
 from roost.wire.json import compact
 from roost.wire.refusal import Refused
 
-NOT_SET: Final = 1_735_689_600.0
-"""The year 2025: a wall clock that is behind it was not set since its machine started."""
 ON_TIME_S: Final = 300.0
 """A run that is so late is not missed: a machine may have been restarted."""
 
@@ -139,7 +137,7 @@ def read_schedule(schedule_id: str, payload: bytes) -> Schedule:
         if request.stays_up:
             text = "a scheduled task cannot have restart 'always'; launch it once"
         raise Refused(SCHEDULE_INVALID, f"'{schedule_id}': {text}")
-    calendar.first_after(wanted.cron, wanted.zone, NOT_SET)
+    calendar.first_after(wanted.cron, wanted.zone, calendar.NOT_SET)
     digest = sha256(payload).hexdigest()
     return Schedule(request, wanted.cron, wanted.zone, wanted.missed, digest)
 

@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, Publish, SetTimer, note
-from roost.manager.core import calendar
 from roost.manager.core.binding import ScheduleRule
 from roost.manager.core.changes import Changes
 from roost.manager.core.dispatch import add_task
@@ -17,9 +16,10 @@ from roost.manager.core.effects import ReadClock
 from roost.manager.core.events import ClockRead, Ordered
 from roost.manager.core.images import look_up
 from roost.manager.core.proplet import is_away
-from roost.manager.core.schedule import NOT_SET, Now, Run, Schedule, due, plan, read_schedule
+from roost.manager.core.schedule import Now, Run, Schedule, due, plan, read_schedule
 from roost.manager.core.states import CLOCK, SCHEDULE, TASK, THE
 from roost.manager.core.task import CancelAsked, Task
+from roost.protocol.task import calendar
 from roost.protocol.task.refusals import SCHEDULE_INVALID, UNKNOWN_SCHEDULE
 from roost.protocol.task.schedule import PauseSchedule
 from roost.protocol.task.state import Launch, TaskStatus
@@ -182,7 +182,7 @@ def _ends_now(changes: Changes, schedule: Schedule, now: Now) -> bool:
 
 
 def _plan(changes: Changes, schedule: Schedule, now: Now, *, came: bool) -> Schedule:
-    if now.wall < NOT_SET:
+    if now.wall < calendar.NOT_SET:
         # What was planned stays: the clock will most likely be set to a time close to it.
         text = "this machine's clock shows a date before 2025; runs wait until it is set"
         return replace(schedule, problem=text)

@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, SetTimer, note
-from roost.manager.core.calendar import in_words
 from roost.manager.core.changes import Changes
 from roost.manager.core.dispatch import place_or_wait, why_refused
 from roost.manager.core.images import ask, may_move, reaches
@@ -17,6 +16,7 @@ from roost.manager.core.service_update import Device, Given, Next, Update, go_on
 from roost.manager.core.states import TASK, UPDATE, Resolving
 from roost.manager.core.task import Replaced, Task
 from roost.manager.core.task_effects import state_of
+from roost.protocol.task.calendar import in_words
 from roost.protocol.task.health import Health
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.request import TaskRequest

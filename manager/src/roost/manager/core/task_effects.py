@@ -5,9 +5,9 @@ from math import ceil
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, Effect, Note, Publish, SetTimer, note
-from roost.manager.core.calendar import in_words
 from roost.manager.core.task import Reported, Task, TaskEvent, Trigger
 from roost.manager.core.task_steps import Step, is_current, step
+from roost.protocol.task.calendar import in_words
 from roost.protocol.task.orders import StartTask, StopReason, StopTask
 from roost.protocol.task.outcome import TEXT_CHARS
 from roost.protocol.task.report import Report

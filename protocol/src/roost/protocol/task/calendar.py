@@ -14,6 +14,8 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from roost.protocol.task.refusals import SCHEDULE_INVALID
 from roost.wire.refusal import Refused
 
+NOT_SET: Final = 1_735_689_600.0
+"""The year 2025: a wall clock that is behind it was not set since its machine started."""
 _FIELDS: Final = 5
 _NICKNAMES: Final = {
     "@hourly": "0 * * * *",
