@@ -25,6 +25,7 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
 )
 from roost.coordinator.core.experiment_invitations import Power
+from roost.coordinator.core.facts import Card
 from roost.protocol.round.messages import Adopt
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.task.state import Launch, TaskState, TaskStatus
@@ -159,7 +160,7 @@ def test_others_states_are_read(bench: Bench) -> None:
     assert said(bench, "proplets/p-1/presence") == PropletGone(5.0, "p-1")
     for status, offline in (("online", False), ("asleep", False), ("offline", True)):
         card = json.dumps({"proplet_id": "p-1", "status": status, "boot_id": "b"}).encode()
-        seen = PropletSeen(5.0, "p-1", offline=offline)
+        seen = PropletSeen(5.0, "p-1", offline, Card(asleep=status == "asleep"))
         assert said(bench, "proplets/p-1/presence", card, retain=True) == seen
     state = {
         "task_id": "e:0001:p-1",

@@ -31,7 +31,7 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
 )
 from roost.coordinator.core.experiment_invitations import LOW, MAINS, Power
-from roost.coordinator.core.facts import TaskInfo
+from roost.coordinator.core.facts import Card, TaskInfo
 from roost.protocol.round.messages import (
     Adopt,
     EvaluationStart,
@@ -89,7 +89,9 @@ _STARTS: Final = (ROUND_START.template, ROUND_EVALUATE.template)
 _DERIVED: Final = rf"{ID_PATTERN}(?:{DERIVED_SEPARATOR}{ID_PATTERN})*"
 _ID: Final = re.compile(_DERIVED)
 _ROUND_ID: Final = re.compile(rf'"round_id"\s*:\s*"({_DERIVED})"'.encode())
-_BATTERY_OR_HEAT: Final = re.compile(rb'"battery"\s*:\s*[0-9]|"(?:serious|critical)"')
+_NOT_MAINS: Final = re.compile(
+    rb'"battery"\s*:\s*[0-9]|"on_power"\s*:\s*false|"(?:serious|critical|standby|paused)"'
+)
 _LOAD: Final = re.compile(rb'"load"\s*:\s*([0-9]+)')
 _HOT: Final = ("serious", "critical")
 _LONGEST_DETAIL: Final = 300
@@ -151,15 +153,16 @@ class Decode:
             return PropletSeen(at, proplet_id)
         if told.resources is not None:
             self._cpus[proplet_id] = told.resources.cpus
-        return PropletSeen(at, proplet_id, offline=told.status is PresenceStatus.OFFLINE)
+        return PropletSeen(at, proplet_id, told.status is PresenceStatus.OFFLINE, _card(told))
 
     def _telemetry(self, received: Received, at: float, proplet_id: str) -> PowerChanged | None:
         """Tell of a device when that changes something: telemetry comes every 10 s from all."""
         load, power = _LOAD.search(received.payload), MAINS
-        if _BATTERY_OR_HEAT.search(received.payload) is not None:
+        if _NOT_MAINS.search(received.payload) is not None:
             told = Telemetry.decode(received.payload)
             is_low = told.battery is not None and told.battery < LOW
             power = Power(is_low, told.on_power is True, told.thermal in _HOT)
+            power = replace(power, unplugged=told.on_power is False, rests=told.rests)
         cpus = self._cpus.get(proplet_id)
         if load is not None and cpus is not None:
             power = replace(power, busy=int(load[1]) >= cpus)
@@ -200,6 +203,19 @@ class Decode:
             )
 
 
+def _card(told: Presence) -> Card:
+    return Card(
+        asleep=told.status is PresenceStatus.ASLEEP,
+        draining=told.draining,
+        labels=told.selected_by,
+        runtimes=told.runtimes,
+        programs=told.programs,
+        mounts=told.mounts,
+        sums_of=told.sums_of,
+        works_for=frozenset(each.partition(DERIVED_SEPARATOR)[0] for each in told.unfinished),
+    )
+
+
 def _order(decoder: Decoder) -> Decoder:
     """Refuse retained orders, and make every refusal an event that is counted and shown."""
 
@@ -219,7 +235,7 @@ def _sha256(payload: bytes) -> str:
     return hashlib.sha256(payload).hexdigest()
 
 
-def _round_start(received: Received, at: float) -> RoundOrdered | RoundUnreadable:
+def _round_start(received: Received, at: float) -> RoundOrdered | RoundUnreadable | None:
     payload, sha256 = received.payload, _sha256(received.payload)
     kind = EvaluationStart if received.topic == ROUND_EVALUATE.template else RoundStart
     try:
@@ -229,7 +245,8 @@ def _round_start(received: Received, at: float) -> RoundOrdered | RoundUnreadabl
         if round_id is None:
             raise
         return RoundUnreadable(at, round_id, sha256, error.refusal, error.detail)
-    return RoundOrdered(at, start, payload.decode(), sha256)
+    # A call of a reserve is for the manager; the round that it is for has made it.
+    return None if start.reserve_for else RoundOrdered(at, start, payload.decode(), sha256)
 
 
 def _readable_id(payload: bytes) -> str | None:

@@ -15,6 +15,7 @@ from roost.chassis.ports import SessionPort
 from roost.chassis.transfer import send_all
 from roost.coordinator.adapters.models import Models
 from roost.coordinator.adapters.spool import Spool
+from roost.coordinator.adapters.wall_clock import wall_clock
 from roost.coordinator.core.effects import (
     Average,
     DropOutgoing,
@@ -24,6 +25,7 @@ from roost.coordinator.core.effects import (
     FetchUpdate,
     FindLost,
     PublishModel,
+    ReadClock,
     Tidy,
 )
 from roost.coordinator.core.errors import StrategyFailed
@@ -113,6 +115,7 @@ class Performers:
             DropOutgoing: self.drop_outgoing,
             DropSpools: self.drop_spools,
             Tidy: self.tidy,
+            ReadClock: wall_clock(self._clock),
         }
 
     def fetch_model(self, effect: FetchModel) -> Iterable[Any]:

@@ -153,6 +153,13 @@ class Tidy:
     lane = "files"
 
 
+@dataclass(frozen=True, slots=True)
+class ReadClock:
+    """Read the wall clock."""
+
+    lane = "clock"
+
+
 SERVICE_EFFECTS = (
     FetchModel,
     FetchUpdate,
@@ -163,4 +170,5 @@ SERVICE_EFFECTS = (
     DropOutgoing,
     DropSpools,
     Tidy,
+    ReadClock,
 )

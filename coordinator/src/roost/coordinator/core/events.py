@@ -1,12 +1,12 @@
 """What happens to the coordinator. Every event carries its time in epoch seconds."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from roost.chassis.core import Event
 from roost.coordinator.core.effects import FetchUpdate
 from roost.coordinator.core.experiment_invitations import Power
-from roost.coordinator.core.facts import TaskInfo
+from roost.coordinator.core.facts import Card, TaskInfo
 from roost.coordinator.core.participants import Arrival
 from roost.coordinator.core.summed_updates import Summed
 from roost.coordinator.core.tensor_shapes import Tensors
@@ -150,6 +150,7 @@ class PropletSeen(Event):
 
     proplet_id: str
     offline: bool = False
+    card: Card = field(default_factory=Card)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +166,13 @@ class PowerChanged(Event):
 
     proplet_id: str
     power: Power
+
+
+@dataclass(frozen=True, slots=True)
+class ClockRead(Event):
+    """The wall clock was read, and showed these Unix seconds."""
+
+    wall: float
 
 
 @dataclass(frozen=True, slots=True)

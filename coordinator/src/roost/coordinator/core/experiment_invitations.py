@@ -20,12 +20,16 @@ class Power:
         charging: Whether it is on the charger.
         hot: Whether it is so hot that it slows down.
         busy: Whether its processors have more to do than they can.
+        unplugged: Whether it runs on its battery.
+        rests: Whether it begins nothing now, such as a phone without its charger.
     """
 
     low: bool = False
     charging: bool = False
     hot: bool = False
     busy: bool = False
+    unplugged: bool = False
+    rests: bool = False
 
     @property
     def suffices(self) -> bool:
@@ -56,6 +60,11 @@ def drawn(participants: tuple[str, ...], count: int | None, round_id: str) -> tu
 def able(participants: Sequence[str], power: Mapping[str, Power]) -> list[str]:
     """Return who has enough in its battery and is not too hot, in the given order."""
     return [each for each in participants if power.get(each, MAINS).suffices]
+
+
+def with_turn(turns: Mapping[str, int], invited: Sequence[str]) -> dict[str, int]:
+    """Return how often each was invited, after one more round."""
+    return {**turns, **{each: turns.get(each, 0) + 1 for each in invited}}
 
 
 def choose(

@@ -15,10 +15,12 @@ from roost.coordinator.core import (
     experiment_invitations,
     experiment_measuring,
     experiment_pace,
+    experiment_rule,
 )
-from roost.coordinator.core.experiment_invitations import Power
+from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.experiment_measuring import Measuring
 from roost.coordinator.core.model_versioning import model_name
+from roost.coordinator.core.readiness import Fleet
 from roost.coordinator.core.round_outcome import in_words, order_fields
 from roost.coordinator.core.states import Experiment, Round
 from roost.protocol.round.messages import (
@@ -108,14 +110,17 @@ def current_start(experiment: Experiment) -> bytes:
     kind = experiment_measuring.kind_of(experiment.current_round or "")
     if kind is not None and experiment.current_round is not None:
         who, within_s = experiment.measurers or _free(experiment, order), experiment.within_s
+        k = experiment.quorum
+        quorum = (k, max(k, len(experiment.invited))) if k else None
         return experiment_measuring.start(
-            order, experiment.current_round, model_uri, kind, who, within_s
+            order, experiment.current_round, model_uri, kind, who, within_s, quorum
         )
     policy = {name: getattr(order, name) for name in RoundPolicy.model_fields}
     round_id = experiment.current_round or round_of(experiment, 1)
     policy["participants"] = experiment.invited or experiment_invitations.drawn(
         order.participants, order.participants_per_round, round_id
     )
+    policy["k_of_n"] = experiment.quorum or order.k_of_n
     if copied_from(order.model_uri) != order.model_uri:
         model_uri = copy_of(model_uri)
     return RoundStart(round_id=round_id, model_uri=model_uri, **policy).encode()
@@ -124,13 +129,15 @@ def current_start(experiment: Experiment) -> bytes:
 def _free(experiment: Experiment, order: ExperimentStart) -> tuple[str, ...]:
     """Return the participants that do not train for an earlier round still."""
     busy = frozenset(experiment.busy)
-    return tuple(each for each in order.participants if each not in busy)
+    return tuple(each for each in experiment.ready or order.participants if each not in busy)
 
 
-def order_round(experiment: Experiment, at: float, power: Mapping[str, Power]) -> Judged:
+def order_round(experiment: Experiment, at: float, fleet: Fleet) -> Judged:
     """Order the next round, or wait until enough participants are able to take part."""
     order, round_id = order_of(experiment), round_of(experiment, experiment.completed + 1)
     after = replace(experiment, current_round=round_id, invited=())
+    if order.at_least is not None:
+        return _by_rule(after, at, fleet, has_waited=experiment.current_round == round_id)
     free, busy, count = _free(after, order), len(after.busy), order.participants_per_round
     if count is not None:
         count = max(1, count - busy)
@@ -138,22 +145,42 @@ def order_round(experiment: Experiment, at: float, power: Mapping[str, Power]) -
         if after.max_staleness:
             after = replace(after, invited=experiment_invitations.drawn(free, count, round_id))
         return after, order_again(after, at)
-    able = experiment_invitations.able(free, power)
+    able = experiment_invitations.able(free, fleet.power)
     if not able or len(able) + busy < order.k_of_n:
         there = f"{len(able) + busy} of {len(order.participants)} participants"
         least = f"{experiment_invitations.LOW:g} % in their batteries and are not too hot"
         why = f"waits: {there} have {least}, {order.k_of_n} have to"
         return replace(after, message=why), (_come_back(after, at),)
-    invited = experiment_invitations.choose(able, count or len(able), after.turns, power, round_id)
-    turns = {**after.turns, **{each: after.turns.get(each, 0) + 1 for each in invited}}
+    count = count or len(able)
+    invited = experiment_invitations.choose(able, count, after.turns, fleet.power, round_id)
+    turns = experiment_invitations.with_turn(after.turns, invited)
     after = replace(after, invited=invited, turns=turns, message=None)
     return after, order_again(after, at)
 
 
+def _by_rule(experiment: Experiment, at: float, fleet: Fleet, *, has_waited: bool) -> Judged:
+    """Order the current round for those who are ready, or say what it waits for."""
+    order = order_of(experiment)
+    after, wait = experiment_rule.invite(experiment, order, fleet)
+    if wait is None:
+        began_at = at if has_waited else after.round_ended_at  # waiting is no time of a round
+        after = replace(after, message=None, round_ended_at=began_at)
+        return after, order_again(after, at)
+    seconds = order.until and order.until.seconds
+    if seconds and at - after.started_at >= seconds:
+        status = _S.COMPLETED if after.completed else _S.FAILED
+        return _end(after, status, f"its {seconds:g} s have passed, and it still {wait.why}")
+    timer = SetTimer(timer_key(after.experiment_id), at + wait.seconds)
+    reads = (ReadClock(),) if order.cron is not None and fleet.wall is None else ()
+    return replace(after, message=wait.why), (timer, *reads)
+
+
 def is_waiting(experiment: Experiment) -> bool:
-    """Tell whether its next round waits for participants that are able to take part."""
-    is_fair = order_of(experiment).choose is Choose.FAIR
-    return is_fair and not experiment.invited
+    """Tell whether its next round waits for its time, or for participants that can take part."""
+    if experiment.status.final or experiment.invited:
+        return False
+    order = order_of(experiment)
+    return order.choose is Choose.FAIR or order.at_least is not None
 
 
 def _come_back(experiment: Experiment, at: float) -> SetTimer:
@@ -173,7 +200,7 @@ def round_ended(
     round_: Round,
     at: float,
     measured: Mapping[str, float],
-    power: Mapping[str, Power],
+    fleet: Fleet,
     last: Trained = NOBODY,
 ) -> Judged:
     """Go on after the current round has ended.
@@ -183,7 +210,7 @@ def round_ended(
         round_: How it ended.
         at: The time.
         measured: How good the model was before the round, or else in its training.
-        power: What devices run on, as far as they say.
+        fleet: What is known of the devices.
         last: Who measured in the last round that made a version.
     """
     ours = hashlib.sha256(current_start(experiment)).hexdigest() == round_.start_sha256
@@ -191,7 +218,7 @@ def round_ended(
     if kind is not None:
         is_measured = ours and round_.status is RoundStatus.COMPLETED
         after = _note_measuring(experiment, round_, kind, is_measured=is_measured)
-        return _go_on(after, at, measured if is_measured else {}, power, last)
+        return _go_on(after, at, measured if is_measured else {}, fleet, last)
     if round_.status is not RoundStatus.COMPLETED or not ours or round_.model_topic is None:
         why = in_words(round_) if ours else "its id was used by another start"
         ended, effects = _give_up(experiment, f"round {round_.round_id}: {why}")
@@ -203,7 +230,7 @@ def round_ended(
         measured = {}  # of an older version, and by others than those who measure the new ones
     # A version to which it goes back was measured when it was new.
     after = replace(after, measured=tuple(Measuring) if round_.goes_back else ())
-    return _go_on(after, at, measured, power, last)
+    return _go_on(after, at, measured, fleet, last)
 
 
 def _note_measuring(
@@ -222,11 +249,7 @@ def _note_measuring(
 
 
 def _go_on(
-    after: Experiment,
-    at: float,
-    measured: Mapping[str, float],
-    power: Mapping[str, Power],
-    last: Trained,
+    after: Experiment, at: float, measured: Mapping[str, float], fleet: Fleet, last: Trained
 ) -> Judged:
     """Measure the newest version, end the experiment or order its next round.
 
@@ -234,7 +257,7 @@ def _go_on(
         after: With the last round counted.
         at: The time.
         measured: How good a version is.
-        power: What devices run on.
+        fleet: What is known of the devices.
         last: Who measured in the last round that trained.
     """
     if after.status.final:
@@ -249,7 +272,7 @@ def _go_on(
     after, reached = experiment_goals.judge(after, measured, at)
     if after.completed == after.rounds or reached is not None:
         return _close(after, _S.COMPLETED, reached or after.message, at, last)
-    return order_round(after, at, power)
+    return order_round(after, at, fleet)
 
 
 def _close(
@@ -378,6 +401,7 @@ def _end(experiment: Experiment, status: ExperimentStatus, message: str | None) 
 
 def tell(experiment: Experiment, expiry_s: float) -> Publish:
     """Return the retained state; it expires once the experiment has ended."""
+    waits, table = is_waiting(experiment), experiment.timetable
     state = ExperimentState(
         experiment_id=experiment.experiment_id,
         state=experiment.status,
@@ -388,7 +412,9 @@ def tell(experiment: Experiment, expiry_s: float) -> Publish:
         in_use=experiment.in_use,
         continues=experiment.continues,
         measuring=experiment.measuring,
-        time_left_s=experiment_pace.time_left_s(experiment),
+        time_left_s=None if waits or table else experiment_pace.time_left_s(experiment),
+        waits=waits if experiment.ready or waits else None,
+        next_round_at=table.next_at if table and waits else None,
         message=experiment.message,
         privacy=experiment.privacy,
         order=order_fields(experiment.order),

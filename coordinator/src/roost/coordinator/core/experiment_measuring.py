@@ -11,6 +11,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.task.sums import LEAST
 from roost.wire.ids import DERIVED_SEPARATOR, derive
 
 _SEPARATOR = "."
@@ -82,14 +83,16 @@ def start(
     kind: Measuring,
     everybody: tuple[str, ...],
     within_s: float | None = None,
+    quorum: tuple[int, int] | None = None,
 ) -> bytes:
     """Return the bytes of a round that measures; the same whenever they are asked for.
 
     As large a share of ``everybody`` has to answer as in a round that trains. Those who do not
     within the time are left out; it is that of the order, or ``within_s`` if that is less.
+    ``quorum`` is k and n of a round that trains, where the order does not tell them.
     """
-    invited = order.participants_per_round or len(order.participants)
-    k, on = math.ceil(len(everybody) * order.k_of_n / invited), MeasureOn.HELD_OUT
+    of, invited = quorum or (order.k_of_n, order.participants_per_round or len(order.participants))
+    k, on = math.ceil(len(everybody) * of / invited), MeasureOn.HELD_OUT
     if kind is Measuring.TEST and order.test_on is not None:
         everybody, k, on = (order.test_on,), 1, MeasureOn.ALL
     # A test set says nothing of those who train.
@@ -111,6 +114,7 @@ def start(
         update_type=UpdateType.SUM if summed else None,
         sum_of=order.sum_of,
         measure_on=on,
+        at_least=order.at_least and ((order.sum_of or LEAST) if summed else 1),
     ).encode()
 
 

@@ -2,12 +2,14 @@
 
 from dataclasses import replace
 
-from roost.chassis.effects import note
+from roost.chassis.effects import SetTimer, note
 from roost.coordinator.core import experiment_curves, experiment_measuring, late_updates
 from roost.coordinator.core import experiment_lifecycle as lifecycle
 from roost.coordinator.core.changes import Changes
-from roost.coordinator.core.events import ExperimentOrdered, ExperimentStopOrdered
+from roost.coordinator.core.effects import ReadClock
+from roost.coordinator.core.events import ClockRead, ExperimentOrdered, ExperimentStopOrdered
 from roost.coordinator.core.policy import experiment_problem
+from roost.coordinator.core.readiness import Fleet
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_outcome import (
     base_evaluation,
@@ -51,7 +53,7 @@ def ordered(changes: Changes, event: ExperimentOrdered) -> None:
     elif (busy := lifecycle.conflict(experiment, changes.all("experiment").values())) is not None:
         judged = lifecycle.fail(experiment, busy)
     else:
-        judged = lifecycle.order_round(experiment, event.at, changes.all("power"))
+        judged = lifecycle.order_round(experiment, event.at, Fleet.of(changes))
         changes.emit(note("experiment.started", experiment_id=order.experiment_id))
     _take_over(changes, judged, event.at)
 
@@ -101,8 +103,8 @@ def round_ended(changes: Changes, round_: Round, at: float) -> None:
         outcome: Outcome = changes.get("outcome", round_.round_id)
         traffic, privacy = known.traffic + outcome.traffic, round_.privacy or known.privacy
         known = replace(known, traffic=traffic, privacy=privacy)
-        known, power = _with_busy(known, trained), changes.all("power")
-        _take_over(changes, lifecycle.round_ended(known, round_, at, measured, power, last), at)
+        known, fleet = _with_busy(known, trained), Fleet.of(changes)
+        _take_over(changes, lifecycle.round_ended(known, round_, at, measured, fleet, last), at)
 
 
 def keep_numbers(changes: Changes, round_id: str) -> None:
@@ -147,8 +149,11 @@ def timer_fired(changes: Changes, experiment_id: str, at: float) -> None:
         # Of a round that is as old as that no start is taken any more: asking on would be in vain.
         _take_over(changes, lifecycle.round_was_used(known, past.outcome), at)
     elif round_ is None and lifecycle.is_waiting(known):
-        known = _with_busy(known, late_updates.last_trained(changes, known, at))
-        _take_over(changes, lifecycle.order_round(known, at, changes.all("power")), at)
+        if lifecycle.order_of(known).cron is None:
+            _ask_anew(changes, known, at, Fleet.of(changes))
+        else:
+            again = SetTimer(lifecycle.timer_key(experiment_id), at + lifecycle.START_AGAIN_S)
+            changes.emit(again, ReadClock())
     elif round_ is None:
         start, timer = lifecycle.order_again(known, at)
         # Without a broker one start after the other would wait in memory.
@@ -156,6 +161,23 @@ def timer_fired(changes: Changes, experiment_id: str, at: float) -> None:
     elif round_.status.final:
         # It had ended before the experiment ordered it: somebody used its id.
         round_ended(changes, round_, at)
+
+
+def clock_read(changes: Changes, event: ClockRead) -> None:
+    """Let the experiments that wait for their time look whether it has come."""
+    for known in list(changes.all("experiment").values()):
+        if lifecycle.is_waiting(known) and lifecycle.order_of(known).cron is not None:
+            _ask_anew(changes, known, event.at, Fleet.of(changes, event.wall))
+
+
+def _ask_anew(changes: Changes, known: Experiment, at: float, fleet: Fleet) -> None:
+    """Order the round that an experiment waits with, if it may; a night's wait tells no news."""
+    busy = _with_busy(known, late_updates.last_trained(changes, known, at))
+    after, effects = lifecycle.order_round(busy, at, fleet)
+    if after == known:
+        changes.emit(*effects)
+    else:
+        _take_over(changes, (after, effects), at)
 
 
 def _take_over(changes: Changes, judged: lifecycle.Judged, at: float) -> None:

@@ -1,6 +1,7 @@
 """What rounds are judged with beside themselves: others' states, and the settings."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from roost.protocol.task.state import TaskStatus
 
@@ -24,14 +25,43 @@ class Connection:
 
 
 @dataclass(frozen=True, slots=True)
+class Card:
+    """What of a presence tells whether its proplet is ready for a round.
+
+    Attributes:
+        asleep: Whether it is a phone that sleeps.
+        draining: Whether it takes no new task.
+        labels: By which it is chosen.
+        runtimes: What it can run.
+        programs: What its owner allowed.
+        mounts: Names of its data.
+        sums_of: Of these nothing leaves but private sums of so many devices.
+        works_for: How the ids of its unfinished tasks begin; for an experiment's, with its id.
+    """
+
+    asleep: bool = False
+    draining: bool = False
+    labels: Mapping[str, str] = field(default_factory=dict)
+    runtimes: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+    mounts: tuple[str, ...] = ()
+    sums_of: Mapping[str, int] = field(default_factory=dict)
+    works_for: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
 class PropletInfo:
     """What is known of a proplet; not stored, its topic is retained.
 
     Attributes:
         offline: Whether its last presence says so.
+        card: What else that says.
+        away_since: When it was first heard to be offline or asleep; None: it is neither.
     """
 
     offline: bool = False
+    card: Card = field(default_factory=Card)
+    away_since: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,7 @@ from roost.coordinator.core.events import (
     AverageFailed,
     BaseRead,
     BaseUnavailable,
+    ClockRead,
     EvaluationArrived,
     ExperimentOrdered,
     ExperimentStopOrdered,
@@ -177,7 +178,8 @@ def _index_read(changes: Changes, event: IndexRead) -> None:
 
 def _proplet_seen(changes: Changes, event: PropletSeen) -> None:
     before: PropletInfo | None = changes.get("proplet", event.proplet_id)
-    info = PropletInfo(offline=event.offline)
+    is_away, since = event.offline or event.card.asleep, before and before.away_since
+    info = PropletInfo(event.offline, event.card, (since or event.at) if is_away else None)
     if before == info:
         return
     known: int = changes.get("proplet_count", "") or 0
@@ -188,7 +190,8 @@ def _proplet_seen(changes: Changes, event: PropletSeen) -> None:
     changes.put("proplet", event.proplet_id, info)
     changes.put("proplet_count", "", known + (before is None))
     if before is not None:
-        rounds.presence_changed(changes, event.proplet_id, event.at)
+        if before.offline != info.offline:
+            rounds.presence_changed(changes, event.proplet_id, event.at)
         return
     connection: Connection | None = changes.get("connection", "")
     if connection is not None:
@@ -200,9 +203,10 @@ def _proplet_gone(changes: Changes, event: PropletGone) -> None:
     """Forget a proplet that an operator gave up, unless a round that runs invited it."""
     who = event.proplet_id
     running = rounds.running(changes)
-    if changes.get("proplet", who) is None or any(
-        changes.get(PARTICIPANT, participant_key(each.round_id, who)) for each in running
-    ):
+    if changes.get("proplet", who) is None:
+        return
+    if any(changes.get(PARTICIPANT, participant_key(each.round_id, who)) for each in running):
+        _proplet_seen(changes, PropletSeen(event.at, who, offline=True))
         return
     changes.put("proplet", who, None)
     changes.put("proplet_count", "", changes.get("proplet_count", "") - 1)
@@ -370,6 +374,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[Changes, Any], None]]] = {
     PropletSeen: _proplet_seen,
     PropletGone: _proplet_gone,
     PowerChanged: _power_changed,
+    ClockRead: experiments.clock_read,
     StartsRefused: _starts_refused,
     TaskChanged: _task_changed,
     UpdateArrived: _update,

@@ -20,7 +20,8 @@ from roost.coordinator.core.update_judging import refuse_held
 def awaited(context: RoundContext) -> Mapping[str, Training]:
     """Return whose updates may count in the round after this one, which has closed.
 
-    Neither who has had its time is among them, nor who trains a version that was rolled back.
+    Neither who has had its time is among them, nor who trains a version that was rolled back, nor
+    the reserve: the next round calls it if it needs it.
     """
     round_ = context.round
     if not round_.max_staleness:
@@ -32,7 +33,8 @@ def awaited(context: RoundContext) -> Mapping[str, Training]:
         is_in_time = participant.held is not None or context.at < training.deadline
         is_good = newest is None or training.version <= newest
         is_young = training.staleness < round_.max_staleness
-        if is_in_time and is_good and is_young and not participant.out:
+        is_wanted = not participant.out and not context.is_reserve(who)
+        if is_in_time and is_good and is_young and is_wanted:
             found[who] = replace(training, staleness=training.staleness + 1)
     return found
 

@@ -1,15 +1,16 @@
 """What a policy must keep to beside the form of its fields."""
 
+import re
 from collections import Counter
 
-from roost.coordinator.core import experiment_measuring
+from roost.coordinator.core import experiment_clock, experiment_measuring, reserve
 from roost.coordinator.core.states import Policy
 from roost.coordinator.core.strategy_loader import strategy_problem
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DpSgd, dp_sgd_of, remembers
 from roost.protocol.round.topics import copied_from
 from roost.protocol.task.sums import LEAST
-from roost.wire.ids import MAX_DERIVED_LENGTH, derive
+from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive
 
 _SHOWN = 5
 _ROUNDED = (
@@ -19,6 +20,10 @@ _ROUNDED = (
 _NOT_CHOSEN = (
     "epsilon adds no noise by itself: order with `--epsilon`, the client library or the API, which "
     "choose the hyperparameter dp_sgd for it"
+)
+_SUM_HAS_NO_RESERVE = (
+    "a private sum has no reserve: who is in it is fixed when it begins, and a server's own "
+    "machines would hide no device in it. Let at_least wait for enough devices instead"
 )
 _NOTHING_HELD_OUT = (
     "evaluate_every has participants measure on samples that they do not train on, and with the "
@@ -30,7 +35,9 @@ _NOTHING_HELD_OUT = (
 def experiment_problem(order: ExperimentStart, id_: str) -> str | None:
     """Say why an experiment cannot be carried out, its longest round id being this one, or None."""
     count, there = order.participants_per_round, len(order.participants)
-    if count is not None and count > there:
+    if problem := _rule_problem(order) or experiment_clock.problem(order):
+        return problem
+    if count is not None and count > there and order.among is None:
         return f"participants_per_round is {count}, but there are only {there} participants"
     if count is not None and order.k_of_n > count:
         return f"k_of_n is {order.k_of_n}, but each round invites only {count}"
@@ -40,7 +47,27 @@ def experiment_problem(order: ExperimentStart, id_: str) -> str | None:
         and not experiment_measuring.has_samples(order)
     ):
         return _NOTHING_HELD_OUT
-    return policy_problem(order, id_)
+    if order.at_least is None:
+        return policy_problem(order, id_)
+    # Its rounds differ in who takes part; none is smaller than this one.
+    fewest = min(order.k_of_n, order.at_least)
+    smallest = order.model_copy(update={"k_of_n": fewest})
+    return policy_problem(smallest, id_, fewest if order.among else 0)
+
+
+def _rule_problem(order: ExperimentStart) -> str | None:
+    """Say why an experiment could not ask who is ready, or never get enough, or None."""
+    if order.test_on in (order.reserve or ()):
+        return f"{order.test_on} has the test set, so it cannot be in the reserve"
+    if order.at_least is None:
+        said = [name for name in ("among", "idle", "on_power", "cron") if getattr(order, name)]
+        return f"{said[0]} wants at_least: how many devices a round waits for" if said else None
+    if order.among is not None:
+        return "give among or participants, not both" if order.participants else None
+    most = len(order.participants) + len(order.reserve or ())
+    if order.at_least > most:
+        return f"at_least is {order.at_least}, but only {most} are named"
+    return None
 
 
 def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0) -> str | None:
@@ -55,17 +82,37 @@ def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0
     longest = max((len(derive(id_, each)) for each in invited), default=0)
     if longest > MAX_DERIVED_LENGTH:
         return f"round id and participant have {longest} letters, {MAX_DERIVED_LENGTH} are allowed"
-    if not invited:
+    if not invited and not getattr(policy, "among", None):
         return "participants is empty"
     twice = sorted(each for each, count in Counter(invited).items() if count > 1)
     if twice:
         return f"participants names {', '.join(twice[:_SHOWN])} more than once"
-    if policy.k_of_n > len(invited) + late:
+    if policy.k_of_n > len(invited) + late + len(policy.reserve or ()):
         return f"k_of_n is {policy.k_of_n}, but only {len(invited)} are invited"
-    if policy.min_updates > policy.k_of_n:
-        return f"min_updates is {policy.min_updates}, more than k_of_n, which is {policy.k_of_n}"
+    for name, most in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
+        if most is not None and policy.min_updates > most:
+            return f"min_updates is {policy.min_updates}, more than {name}, which is {most}"
     problem = _sum_problem(policy) or _rounding_problem(policy) or _noise_problem(policy)
+    problem = problem or _reserve_problem(policy, id_)
     return problem or strategy_problem(policy, Policy.of(policy).fewest)
+
+
+def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | None:
+    """Say why the reserve of an order could not be called, or None."""
+    names, after_s = policy.reserve, policy.reserve_after_s
+    if not names:
+        return None if after_s is None else "reserve_after_s is given, and no reserve"
+    if policy.update_type is UpdateType.SUM:
+        return _SUM_HAS_NO_RESERVE
+    twice = [each for each, n in Counter((*policy.participants, *names)).items() if n > 1]
+    if twice:
+        return f"reserve names {twice[0]} again: it takes part always, or when too few answer"
+    if after_s is not None and after_s >= policy.timeout_s:
+        return f"reserve_after_s is {after_s:g}, but the round ends after {policy.timeout_s:g} s"
+    task_id = derive(reserve.launch_id(id_, len(names)), max(names, key=len))
+    if len(task_id) > MAX_DERIVED_LENGTH or not re.match(WHOLE_DERIVED_ID, task_id):
+        return f"the round's id is too long for a reserve, whose task would be {task_id}"
+    return None
 
 
 def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
@@ -73,11 +120,12 @@ def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
     if policy.update_type is not UpdateType.SUM:
         return None
     least = policy.sum_of or LEAST
-    if policy.k_of_n < least:
-        return (
-            f"k_of_n is {policy.k_of_n}, and with update_type sum at least {least}: the sum of "
-            "fewer devices tells too much of each"
-        )
+    for name, count in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
+        if count is not None and count < least:
+            return (
+                f"{name} is {count}, and with update_type sum at least {least}: the sum of "
+                "fewer devices tells too much of each"
+            )
     if isinstance(policy, ExperimentStart) and policy.max_staleness:
         return "a sum is closed once, so late updates cannot count: leave max_staleness out"
     return None

@@ -99,7 +99,7 @@ def _close(context: RoundContext) -> None:
 
 def _timers(round_: Round) -> tuple[str, ...]:
     """Return the keys of all timers a round may have."""
-    kinds = ("prepare", "deadline", "grace", "base")
+    kinds = ("prepare", "deadline", "grace", "base", "attend")
     return (*(f"{kind}/{round_.round_id}" for kind in kinds), check_timer(round_))
 
 

@@ -79,6 +79,12 @@ class RoundContext:
             diverged=sum(each.diverged for each in taken),
         )
 
+    def add(self, who: str, launch: str) -> None:
+        """Invite one more, whose task the start with this `round_id` launches."""
+        self.changes.put(INVITED, self.round.round_id, Invited((*self.invited, who)))
+        self.changes.put(PARTICIPANT, self._id(who), Participant(since=launch))
+        self.change(invited=self.round.invited + 1)
+
     def change_participant(self, who: str, **fields: Any) -> None:
         """Learn something of an invited participant, and count it."""
         before: Participant = self.changes.get(PARTICIPANT, self._id(who))
@@ -201,9 +207,13 @@ class RoundContext:
         )
 
     def is_late(self, who: str) -> bool:
-        """Tell whether a participant's task is that of an earlier round."""
+        """Tell whether a participant's task is that of an earlier round, or of a reserve's call."""
         participant = self.participant(who)
         return participant is not None and participant.since is not None
+
+    def is_reserve(self, who: str) -> bool:
+        """Tell whether a participant was called from the reserve."""
+        return any(each.who == who for each in self.round.called)
 
     @property
     def refused_start(self) -> RefusedStart | None:

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 from roost.chassis.core import Connected, Event, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer
-from roost.coordinator.core import model_versioning
+from roost.coordinator.core import departures, model_versioning, reserve
 from roost.coordinator.core.effects import DropSpools, FetchTotal
 from roost.coordinator.core.errors import IllegalTransition
 from roost.coordinator.core.events import (
@@ -30,6 +30,7 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
 )
 from roost.coordinator.core.participants import Accepted
+from roost.coordinator.core.readiness import knows_all
 from roost.coordinator.core.round_actions import ENTER, fetch_base
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_lifecycle import (
@@ -68,6 +69,7 @@ from roost.protocol.task.topics import SUM_DISCARD
 from roost.wire.refusal import Refusal
 
 BASE_RETRY_S: Final = 2.0
+ATTEND_EVERY_S: Final = 2.0
 
 
 def begin(context: RoundContext) -> list[Transition]:
@@ -178,11 +180,26 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
             _await_connection(context)
         case "check" if round_.status is RoundStatus.OPEN:
             ask_again(context)
+            reserve.call_again(context)
+        case "attend" if round_.status is RoundStatus.OPEN:
+            _attend(context)
         case "base" if round_.base and round_.base.shapes is None:
             fetch_base(context, round_.base)
         case "publish" if round_.status is RoundStatus.PUBLISHING:
             _pursue(context, again=True)
             context.change(message="waits for the model server to list the model; is it running?")
+
+
+def _attend(context: RoundContext) -> None:
+    """Look who is still there, if the round has a reserve or does without those who leave."""
+    round_ = context.round
+    if not (round_.policy.reserve or round_.policy.at_least):
+        return
+    if knows_all(context.changes):
+        reserve.call(context)
+        departures.give_up(context)
+    due, soon = round_.started_at + round_.policy.reserve_after_s, context.at + ATTEND_EVERY_S
+    context.emit(SetTimer(f"attend/{round_.round_id}", due if context.at < due < soon else soon))
 
 
 def _pursue(context: RoundContext, *, again: bool) -> None:
@@ -266,6 +283,8 @@ def _settle(context: RoundContext) -> list[Transition]:
             break
         move(context, transition)
         transitions.append(transition)
+        if context.round.status is RoundStatus.OPEN:
+            _attend(context)
     if context.round.status is RoundStatus.PUBLISHING and not context.round.measures:
         _pursue(context, again=False)
     return transitions
@@ -276,6 +295,9 @@ def _watch_quorum(context: RoundContext) -> None:
     round_ = context.round
     since, timer = round_.unreachable_since, f"grace/{round_.round_id}"
     is_stuck = round_.status is RoundStatus.OPEN and stuck(round_)
+    if is_stuck and round_.policy.reserve:
+        reserve.call(context)
+        is_stuck = stuck(context.round) and knows_all(context.changes)
     if is_stuck and since is None:
         context.change(unreachable_since=context.at)
         context.emit(SetTimer(timer, context.at + GRACE_S))

@@ -11,7 +11,14 @@ from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_tasks import TOLD_IN_FULL
 from roost.coordinator.core.states import Outcome, Round
 from roost.protocol.round.means import fleet_evaluation, mean_evaluation, weighted_metrics
-from roost.protocol.round.messages import Evaluation, Order, RoundComplete, RoundState, RoundStatus
+from roost.protocol.round.messages import (
+    Evaluation,
+    Order,
+    ReserveCall,
+    RoundComplete,
+    RoundState,
+    RoundStatus,
+)
 from roost.protocol.round.refusals import UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.protocol.round.update import NUM_SAMPLES
@@ -81,7 +88,7 @@ def traffic(context: RoundContext) -> int:
     shortened = _SHORTENED if round_.short_copy and round_.base.binary else 1
     for who, participant in context.participants():
         accepted, is_late = participant.accepted, participant.since is not None
-        if not is_late and (accepted or not context.is_offline(who)):
+        if (not is_late or context.is_reserve(who)) and (accepted or not context.is_offline(who)):
             found += round_.base.size // shortened
         found += accepted.size if accepted else 0
     return found
@@ -98,6 +105,14 @@ def staleness(context: RoundContext) -> dict[str, int]:
 def unchanged(context: RoundContext) -> tuple[str, ...]:
     """Return whose updates changed nothing that training learns."""
     return tuple(who for who, participant in context.participants() if participant.unchanged)
+
+
+def reserve_calls(round_: Round) -> dict[str, ReserveCall] | None:
+    """Return who of the reserve was called; None: nobody was."""
+    return {
+        each.who: ReserveCall(why=each.why, after_s=each.after_s, launch=each.launch)
+        for each in round_.called
+    } or None
 
 
 def state_message(context: RoundContext, expiry_s: float) -> Publish:
@@ -127,6 +142,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         if is_measured and not round_.policy.only_counts
         else {},
         privacy=round_.privacy,
+        reserve=reserve_calls(round_),
     )
     topic = ROUND_STATE.format(round_id=round_.round_id)
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
@@ -171,6 +187,7 @@ def make_outcome(context: RoundContext) -> Outcome:
         strategy_resumed=round_.resumed,
         non_trainable=round_.non_trainable,
         unchanged=unchanged(context),
+        reserve=reserve_calls(round_),
         privacy=round_.privacy,
         order=order_fields(context.start),
     )
@@ -241,6 +258,7 @@ def log_event(context: RoundContext) -> Note:
 def verdicts(context: RoundContext) -> dict[str, str]:
     """Return what became of each participant, in the order of the start."""
     absent = absences(context) if context.round.status is RoundStatus.FAILED else {}
+    absent = {each.who: MISSING for each in context.round.called} | absent
     other = MISSING_YET if context.round.max_staleness else MISSING
     said = {
         who: ACCEPTED if participant.accepted else participant.trouble or absent.get(who, other)

@@ -11,7 +11,6 @@ from roost.coordinator.core.model_versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.states import Round
-from roost.protocol.round.messages import OnTimeout
 from roost.protocol.round.refusals import OTHER_LAUNCH
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.request import CancelTask
@@ -46,18 +45,18 @@ def take_in(context: RoundContext, event: TaskChanged) -> None:
         if unwanted and not task.status.final:
             context.emit(cancel(task, "not wanted"))
         if round_.collecting and participant is not None:
-            _fail(context, who, OTHER_LAUNCH.name)
+            fail(context, who, OTHER_LAUNCH.name)
     elif participant.accepted is None and task.status is TaskStatus.SUCCEEDED:
         context.change_participant(who, succeeded=True)
         if round_.collecting:
             # Its update may be on its way still; if it does not come, it is asked for.
             check_by(context, event.at + UPDATE_ON_ITS_WAY_S)
     elif participant.accepted is None and task.status.final:
-        _fail(context, who, task.why if round_.failures < TOLD_IN_FULL else task.name)
+        fail(context, who, task.why if round_.failures < TOLD_IN_FULL else task.name)
         context.change_participant(who, failed_by_numbers=_NOT_FINITE.search(task.why) is not None)
 
 
-def _fail(context: RoundContext, who: str, why: str) -> None:
+def fail(context: RoundContext, who: str, why: str) -> None:
     """Note why a task cannot bring an update; the first reason stands."""
     participant, first = context.participant(who), context.round.first_failed
     if participant is None or participant.failed is not None:
@@ -123,9 +122,7 @@ def stuck(round_: Round) -> bool:
     policy, possible = round_.policy, round_.invited - round_.out
     if possible >= round_.quorum:
         return False
-    if policy.on_timeout is OnTimeout.FAIL:
-        return True
-    return possible < policy.min_updates or possible == round_.updates
+    return possible < policy.fewest or possible == round_.updates
 
 
 def ask_again(context: RoundContext) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.coordinator.core.experiment_clock import Timetable
 from roost.coordinator.core.experiment_measuring import Measuring
 from roost.protocol.round.messages import (
     Evaluation,
@@ -54,6 +55,9 @@ class Policy:
         strategy_needs: How many updates the strategy must have.
         is_summed: Whether only the sum of all updates becomes readable.
         dp_sgd: With what noise participants train or measure; None: without.
+        at_least: So many updates suffice, and who left is not waited for; None: k must answer.
+        reserve: Who is called, in this order, if too few answer.
+        reserve_after_s: After how long too few answers are too few.
     """
 
     k: int = 0
@@ -67,6 +71,9 @@ class Policy:
     strategy_needs: int = 1
     is_summed: bool = False
     dp_sgd: DpSgd | None = None
+    at_least: int | None = None
+    reserve: tuple[str, ...] = ()
+    reserve_after_s: float = 0.0
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
@@ -80,6 +87,9 @@ class Policy:
             policy.on_worse,
             measure_on=policy.measure_on if isinstance(policy, EvaluationStart) else None,
             is_summed=policy.update_type is UpdateType.SUM,
+            at_least=policy.at_least,
+            reserve=policy.reserve or (),
+            reserve_after_s=policy.reserve_after_s or policy.timeout_s / 2,
         )
 
     @property
@@ -95,7 +105,29 @@ class Policy:
     @property
     def fewest(self) -> int:
         """How many updates suffice when no more can come."""
-        return self.min_updates if self.on_timeout is OnTimeout.AGGREGATE else self.k
+        return self.min_updates if self.on_timeout is OnTimeout.AGGREGATE else self.wanted
+
+    @property
+    def wanted(self) -> int:
+        """With fewer updates than these, too few have answered."""
+        return min(self.k, self.at_least or self.k)
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """That a proplet of the reserve was asked to take part.
+
+    Attributes:
+        who: Its id.
+        why: For people.
+        after_s: Seconds since the round began.
+        launch: The `round_id` of the start that launched its task.
+    """
+
+    who: str
+    why: str
+    after_s: float
+    launch: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,12 +220,13 @@ class Round:
         worse_than: If the model became much worse, the version to go back to.
         max_staleness: In how many later rounds its updates still count once it has closed; 0 also
             when the next one took them over.
-        earlier: Rounds whose participants still trained when it began.
+        earlier: Rounds whose participants still trained when it began, and calls of its reserve.
         short_copy: Whether devices fetch the short copy of the base model.
         non_trainable: How many of the model's tensors training does not learn; None if it was not
             looked at.
         privacy: What is spent with it; None: nothing is promised.
         carried: What of that was spent by other rounds that began with its base.
+        called: Who of its reserve was called.
     """
 
     round_id: str
@@ -231,6 +264,7 @@ class Round:
     non_trainable: int | None = None
     privacy: Spent | None = None
     carried: Sums = ()
+    called: tuple[Call, ...] = ()
 
     @property
     def deadline(self) -> float:
@@ -325,6 +359,9 @@ class Experiment:
         round_ended_at: When its last round ended; 0: none has, or one of an earlier version.
         lasted: How many seconds its last rounds took.
         privacy: What is spent with the last of its rounds that had noise.
+        ready: With `at_least`: who was ready when its last round began.
+        quorum: With `at_least`: how many updates close that round.
+        timetable: With `cron`: which times have passed.
     """
 
     experiment_id: str
@@ -354,6 +391,9 @@ class Experiment:
     round_ended_at: float = 0.0
     lasted: tuple[float, ...] = ()
     privacy: Spent | None = None
+    ready: tuple[str, ...] = ()
+    quorum: int = 0
+    timetable: Timetable | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,54 @@
+"""An experiment with `at_least` asks before each round whom it invites, or waits (RULE-001 ff.)."""
+
+from dataclasses import replace
+from typing import Final
+
+from roost.coordinator.core import experiment_clock, experiment_invitations, readiness
+from roost.coordinator.core.experiment_clock import Timetable, Wait
+from roost.coordinator.core.readiness import Fleet
+from roost.coordinator.core.states import Experiment
+from roost.protocol.round.messages import MAX_PARTICIPANTS, Choose, ExperimentStart
+
+ASK_EVERY_S: Final = 5.0
+
+
+def invite(
+    experiment: Experiment, order: ExperimentStart, fleet: Fleet
+) -> tuple[Experiment, Wait | None]:
+    """Return an experiment with those whom its current round invites, or what it waits for."""
+    if order.cron is None:
+        return _by_readiness(experiment, order, fleet)
+    if fleet.wall is None:
+        return experiment, Wait(f"waits for the next time of '{order.cron}'", ASK_EVERY_S)
+    table, wait = experiment_clock.look(experiment.timetable or Timetable(), order, fleet.wall)
+    if wait is None:
+        experiment, wait = _by_readiness(experiment, order, fleet)
+        past = wait and wait.why.replace("waits", "it waited", 1)
+        table = replace(table, hindrance=past) if past else Timetable(fleet.wall)
+    return replace(experiment, timetable=table), wait
+
+
+def _by_readiness(
+    experiment: Experiment, order: ExperimentStart, fleet: Fleet
+) -> tuple[Experiment, Wait | None]:
+    if not fleet.is_whole:
+        return experiment, Wait("waits to hear from the broker who is there", ASK_EVERY_S)
+    hindered, needed = readiness.ask(order, fleet), order.at_least or 1
+    ready = tuple(who for who, why in hindered.items() if why is None)
+    busy = frozenset(experiment.busy)
+    free = tuple(who for who in ready if who not in busy)
+    spare = readiness.reserve_there(order, fleet)
+    # The reserve is there for a few that lack: alone it would use up the rounds for nothing.
+    if not free or len(ready) + spare < needed:
+        hindered |= {who: "still training" for who in ready if not free}
+        told = readiness.shortage(len(ready) if free else 0, needed, hindered)
+        return experiment, Wait(f"waits with {told}", ASK_EVERY_S)
+    count = max(1, (order.participants_per_round or MAX_PARTICIPANTS) - len(busy))
+    round_id, turns = experiment.current_round or "", experiment.turns
+    if order.choose is Choose.FAIR:
+        invited = experiment_invitations.choose(free, count, turns, fleet.power, round_id)
+        turns = experiment_invitations.with_turn(turns, invited)
+    else:
+        invited = experiment_invitations.drawn(free, count, round_id)
+    quorum = min(order.k_of_n, max(needed, len(invited) + len(ready) - len(free)))
+    return replace(experiment, invited=invited, turns=turns, ready=ready, quorum=quorum), None

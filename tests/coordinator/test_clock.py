@@ -1,0 +1,108 @@
+"""Experiments whose rounds begin by the clock."""
+
+from typing import Any
+
+import pytest
+from roost.protocol.task import calendar
+
+from .fleet import Fleet
+
+MINUTE, HOUR = 60.0, 3600.0
+
+
+def nightly(now: str = "2026-01-10T01:00+01:00", **more: Any) -> Fleet:
+    """Return a fleet of two with an experiment that has a round each night at two in Berlin."""
+    fleet = Fleet().wake("a", "b")
+    fleet.set_clock(now)
+    fleet.begin(**{"cron": "0 2 * * *", "zone": "Europe/Berlin", **more})
+    return fleet
+
+
+def show(fleet: Fleet, time: str) -> None:
+    """Set the wall clock, and let the coordinator notice."""
+    fleet.set_clock(time)
+    fleet.pass_time(MINUTE)
+
+
+def test_one_round_begins_at_each_time() -> None:
+    """Not before, and the state says when (RULE-007)."""
+    fleet = nightly()
+    assert fleet.message == "waits until 2026-01-10T02:00:00+01:00"
+    fleet.pass_time(HOUR - 1)
+    assert not fleet.starts
+    fleet.pass_time(1.0)
+    assert (fleet.experiment("e").next_round_at, fleet.message) == (None, "")
+    fleet.train("e:0001")
+    fleet.pass_time(10 * MINUTE)
+    state = fleet.experiment("e")
+    assert (state.next_round_at, state.time_left_s) == ("2026-01-11T02:00:00+01:00", None)
+    assert list(fleet.starts) == ["e:0001"]
+
+
+def test_a_time_that_had_passed_when_it_was_ordered_has_no_round() -> None:
+    """Though it is less than an hour ago (RULE-007)."""
+    assert nightly("2026-01-10T02:10+01:00").message == "waits until 2026-01-11T02:00:00+01:00"
+
+
+def test_daylight_saving_leaves_no_night_out_and_doubles_none() -> None:
+    """Half past two is missing in spring, and comes twice in autumn (RULE-007)."""
+    spring = nightly("2026-03-29T01:00+01:00", cron="30 2 * * *")
+    assert spring.message == "waits until 2026-03-29T03:00:00+02:00"
+    autumn = nightly("2026-10-25T02:29+02:00", cron="30 2 * * *")
+    autumn.pass_time(MINUTE)
+    autumn.train("e:0001")
+    show(autumn, "2026-10-25T02:30+01:00")
+    assert autumn.message == "waits until 2026-10-26T02:30:00+01:00"
+
+
+@pytest.mark.parametrize(("back_at", "rounds"), [("10T02:50", 1), ("10T03:10", 0), ("14T12:00", 0)])
+def test_a_coordinator_that_was_down_makes_up_within_the_hour(back_at: str, rounds: int) -> None:
+    """Later the round waits for the next time, and says so; none is lost (RULE-008)."""
+    fleet = nightly()
+    fleet.restart()
+    fleet.wake("a", "b")
+    show(fleet, f"2026-01-{back_at}+01:00")
+    assert len(fleet.starts) == rounds
+    assert rounds or "2026-01-10T02:00:00+01:00 had no round: the coordinator was" in fleet.message
+
+
+@pytest.mark.parametrize(("within_s", "rounds"), [(None, 0), (4 * HOUR, 1)])
+def test_it_waits_for_devices_so_long(within_s: float | None, rounds: int) -> None:
+    """A round of the night does not begin at noon (RULE-008)."""
+    fleet = nightly(on_power=True, within_s=within_s)
+    fleet.feel("b", unplugged=True)
+    show(fleet, "2026-01-10T02:00+01:00")
+    assert fleet.message == "waits with 1 of 2 devices ready; on battery: b"
+    show(fleet, "2026-01-10T04:00+01:00")
+    fleet.feel("b")
+    fleet.pass_time(MINUTE)
+    assert len(fleet.starts) == rounds
+    assert rounds or fleet.message == (
+        "waits until 2026-01-11T02:00:00+01:00; 2026-01-10T02:00:00+01:00 had no round: it waited "
+        "with 1 of 2 devices ready; on battery: b"
+    )
+
+
+def test_a_clock_that_is_set_back_repeats_no_round() -> None:
+    """Unless it was far off; one that was never set is not believed (RULE-009)."""
+    fleet = nightly()
+    show(fleet, "2026-01-10T02:00+01:00")
+    fleet.train("e:0001")
+    show(fleet, "2026-01-10T01:59:30+01:00")
+    assert fleet.message == "waits until 2026-01-11T02:00:00+01:00"
+    show(fleet, "1970-01-02T00:00+00:00")
+    assert "clock is set" in fleet.message
+    show(fleet, "2025-06-01T12:00+02:00")
+    assert fleet.message == "waits until 2025-06-02T02:00:00+02:00"
+
+
+def test_a_zone_that_is_gone_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An update may drop one; the experiment goes on when it is back (RULE-009)."""
+    fleet = nightly()
+
+    def unknown(name: str) -> None:
+        raise ValueError(name)
+
+    monkeypatch.setattr(calendar, "ZoneInfo", unknown)
+    fleet.pass_time(MINUTE)
+    assert fleet.message.startswith("waits in vain: there is no time zone 'Europe/Berlin'")
