@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, run_guest
+from roost.proplet.guest.engine import bytecode_flags
 from roost.proplet.guest.starter import Starter
 from roost.protocol.task.report import FailureReason
 
@@ -80,3 +81,13 @@ def test_a_device_that_can_start_no_process_says_so(
     monkeypatch.setattr(starter, "_begin", lambda _bytecode: None)
     with pytest.raises(OSError, match="ended at once"):
         starter.start([], tmp_path)
+
+
+@pytest.mark.parametrize("may_write", [True, False])
+def test_python_files_are_compiled_once(
+    may_write: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Into the installation, or where that is read-only into the proplet's folder."""
+    monkeypatch.setattr(os, "access", lambda *_: may_write)
+    monkeypatch.setattr(Path, "exists", lambda _: True)
+    assert bytecode_flags(tmp_path) == ([] if may_write else ["-X", f"pycache_prefix={tmp_path}"])

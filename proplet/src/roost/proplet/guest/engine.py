@@ -4,9 +4,10 @@ import os
 import platform
 import re
 import sys
+from contextlib import suppress
 from functools import cache
 from importlib.metadata import version
-from importlib.util import find_spec
+from importlib.util import cache_from_source, find_spec
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +25,21 @@ def packages() -> list[str]:
     """Return where this package and wasmtime lie."""
     here = str(Path(__file__).resolve().parents[3])
     return list(dict.fromkeys((here, str(_wasmtime().parent))))
+
+
+def bytecode_flags(folder: Path) -> list[str]:
+    """Return the options of a worker's Python, with which it keeps what it compiles.
+
+    Beside the sources if it may write there. In a folder of its own it compiles all anew, the
+    standard library too, which on a new device takes longer than compiling a guest.
+    """
+    comes_compiled = Path(cache_from_source(platform.__file__)).exists()
+    sources = [Path(__file__).parents[1] / "worker"]
+    with suppress(RuntimeError):  # programs run without it
+        sources.append(_wasmtime())
+    if comes_compiled and all(os.access(each, os.W_OK) for each in sources):
+        return []
+    return ["-X", f"pycache_prefix={folder}"]
 
 
 @cache

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import IO, Any, Final
 
-from roost.proplet.guest.engine import packages
+from roost.proplet.guest.engine import bytecode_flags, packages
 from roost.proplet.guest.process import LOOK_S, READ_BYTES, Ended, Watch
 
 _CODE: Final = (
@@ -182,7 +182,7 @@ class PortableProcess:
 
 def _start(news: Path, bytecode: Path) -> "subprocess.Popen[bytes]":
     """Start a worker, which a terminal's Ctrl-C does not reach: the proplet ends it."""
-    flags = ["-I", "-X", f"pycache_prefix={bytecode}"]
+    flags = ["-I", *bytecode_flags(bytecode)]
     return subprocess.Popen(  # noqa: S603 - this very interpreter
         [sys.executable, *flags, "-c", _CODE, str(news), *packages()],
         stdin=subprocess.PIPE,

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from roost.proplet.guest.engine import engine_library, packages
+from roost.proplet.guest.engine import bytecode_flags, engine_library, packages
 
 START_LIMIT_S: Final = 60.0
 _CODE: Final = (
@@ -78,7 +78,7 @@ class Starter:
             self._end()
         control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         control.settimeout(START_LIMIT_S)
-        flags = ["-I", "-S", "-X", f"pycache_prefix={bytecode}"]
+        flags = ["-I", "-S", *bytecode_flags(bytecode)]
         with theirs:
             process = subprocess.Popen(  # noqa: S603 - this very interpreter
                 [sys.executable, *flags, "-c", _CODE, engine_library(), *packages()],

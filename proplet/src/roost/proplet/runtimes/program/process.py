@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from roost.proplet.guest.engine import bytecode_flags
 from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.guest.process import LOOK_S, READ_BYTES, Ended, Watch
 from roost.proplet.guest.starter import START_LIMIT_S
@@ -114,7 +115,7 @@ def _start(command: Command, bytecode: Path) -> _Keeper:
         with open(order, "wb", closefd=False) as target:
             marshal.dump(_order(command, passed[2:]), target)
         os.lseek(order, 0, os.SEEK_SET)
-        flags = ["-I", "-S", "-X", f"pycache_prefix={bytecode}"]
+        flags = ["-I", "-S", *bytecode_flags(bytecode)]
         process = subprocess.Popen(  # noqa: S603 - this very interpreter
             [sys.executable, *flags, "-c", _CODE, str(order), str(tells), _PACKAGES],
             stdin=held,
