@@ -1,16 +1,18 @@
 """Fixtures for all tests: a real mosquitto on a free loopback port, and a registry of images."""
 
+import gc
 import os
 import shutil
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from roost.chassis.quick_imports import quick_imports
 
 from tests.ports import free_port
 from tests.properties import choose_examples
@@ -39,8 +41,9 @@ LONGEST = (
     "readme/test_readme.py",
     "examples/test_guests.py",
     "examples/test_edge_fog_cloud.py",
-    "cli/test_demo.py",
     "faults/test_kill_matrix.py",
+    "cli/test_demo.py",
+    "faults/test_sums.py",
     "hostile/test_fuzz.py",
     "client_wasm/test_package.py",
     "simulation/test_simulation.py",
@@ -56,6 +59,17 @@ LONGEST = (
     "recovery/test_task_side.py",
     "architecture/test_manager_alone.py",
     "architecture/test_verbatim.py",
+    "browser/test_dashboard_newcomer.py",
+    "install/test_other_systems.py",
+    "cli/test_api_generated.py",
+    "security/test_board_update.py",
+    "train/test_pytorch.py",
+    "train/test_private.py",
+    "train/test_examples.py",
+    "upgrade/test_neighbours.py",
+    "upgrade/test_upgrade.py",
+    "security/test_vouched_sums.py",
+    "web/test_build.py",
     "security/test_board.py",
     "deploy/test_units_run.py",
     "ios_bridge/test_night.py",
@@ -99,6 +113,14 @@ os.environ["PYTHONPATH"] = os.pathsep.join(
     [str(Path(__file__).with_name("as_installed")), os.environ.get("PYTHONPATH", "")]
 ).rstrip(os.pathsep)
 
+# Idle threads of NumPy and PyTorch sleep at once. They would spin, on cores that other tests want:
+# for a tenth of a second in each process that only imports NumPy.
+os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
+os.environ.setdefault("OMP_WAIT_POLICY", "passive")
+
+# Property tests make many objects that go by themselves, without a search for garbage.
+gc.set_threshold(10_000)
+
 # A shell starts its background jobs with SIGINT ignored, and all their children inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
@@ -107,6 +129,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Divide the tests in two."""
     parts = "quick: what `make test` runs; rest: all others"
     parser.addoption("--part", choices=["quick", "rest"], help=parts)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Tests stay as long as the process, as modules do."""
+    with quick_imports():
+        return (yield)
 
 
 def wants_more(path: Path) -> bool:
