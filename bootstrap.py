@@ -77,9 +77,9 @@ ENGINE_TESTS = ("test_worker.py", "test_modules.py", "test_guest.py", "test_gues
 
 # The tests of one file stay together, for they may share a running site.
 SIDE_BY_SIDE = ("--maxprocesses=8", "--dist=loadfile", "--no-loadscope-reorder")
-# The fast ones compute; those with real processes wait for them a third of the time.
+# The fast ones compute; those with real processes wait for them up to half of the time.
 ON_ALL_CORES = ("-n", "auto", *SIDE_BY_SIDE)
-BESIDE_WAITING_ONES = ("-n", str(((os.cpu_count() or 1) * 3 + 1) // 2), *SIDE_BY_SIDE)
+BESIDE_WAITING_ONES = ("-n", str((os.cpu_count() or 1) * 2), *SIDE_BY_SIDE)
 
 
 def fail(message: str) -> None:
