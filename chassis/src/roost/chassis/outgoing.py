@@ -12,7 +12,7 @@ from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.client import Client
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
-from roost.chassis.packets import Expiring, packet_bytes, publish_properties
+from roost.chassis.packets import Expiring, publish_properties, too_large
 from roost.chassis.ports import Done
 
 Prepared: TypeAlias = tuple[Publish, Properties | None]
@@ -85,11 +85,7 @@ class Outgoing:
 
     def too_large(self, message: Publish) -> str | None:
         """Say by how much a message is larger than the broker takes; None: it is not."""
-        limit = self.max_packet_bytes
-        size = packet_bytes(self._prefix, message)
-        if limit is None or size <= limit:
-            return None
-        return f"{message.topic}: {size} bytes, the broker allows {limit}"
+        return too_large(self._prefix, message, self.max_packet_bytes)
 
     def _on_publish(
         self,

@@ -31,6 +31,13 @@ def packet_bytes(prefix: str, message: Publish) -> int:
     return 1 + _varint_bytes(rest) + rest
 
 
+def too_large(prefix: str, message: Publish, limit: int | None) -> str | None:
+    """Say by how much a message is larger than a broker's limit; None: it is not."""
+    if limit is None or (size := packet_bytes(prefix, message)) <= limit:
+        return None
+    return f"{message.topic}: {size} bytes, the broker allows {limit}"
+
+
 def _varint_bytes(number: int) -> int:
     return 1 + bisect_right(_VARINT_STEPS, number)
 

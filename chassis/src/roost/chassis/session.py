@@ -8,8 +8,7 @@ for answers that are known before ``publish`` returns.
 
 import random
 import socket
-import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -29,11 +28,12 @@ from roost.chassis.client import (
 from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.errors import TrustUnusable
-from roost.chassis.incoming import AckOrder, Subscriptions, several
+from roost.chassis.incoming import AckOrder
 from roost.chassis.logs import get_logger
 from roost.chassis.outgoing import Outgoing
 from roost.chassis.packets import received_from
-from roost.chassis.ports import Done, Handler, Token
+from roost.chassis.ports import Done, Token
+from roost.chassis.session_base import SessionBase
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.tls import trust_as_well, why_distrusted, why_silent
 
@@ -43,15 +43,11 @@ MAX_BACKOFF_S: Final = (15.0, 30.0)
 _NO_CONNECTION: Final = 0  # they are counted from 1
 
 
-class Session:
+class Session(SessionBase):
     """One MQTT 5 connection that comes back by itself.
 
     Attributes:
-        generation: Counts the connections from 1.
         fault: Why there is no point in going on; None: there is.
-        on_connected: Hears the number of each new connection, before its first message.
-        on_disconnected: Hears that it was lost.
-        on_fatal: Hears why there is no point in going on.
         on_refused: Hears why the broker refused the connection, which is tried again; None: that
             is fatal, unless it passes by itself.
         on_forbidden: Hears of each filter whose messages the broker does not send, and why.
@@ -82,6 +78,7 @@ class Session:
                 of it. For who publishes again by himself, as everything then comes twice.
             clock: Seconds, running evenly and through suspensions too.
         """
+        super().__init__(self._send_subscribe, self._send_unsubscribe)
         self._prefix = settings.topic_prefix
         self._settings = settings
         self._client_id = client_id
@@ -89,16 +86,10 @@ class Session:
         self._resends, self._clock = resends, clock
         self._log = get_logger(client_id=client_id)
         self._acks = AckOrder(lambda mid: self._client.ack(mid, 1))
-        self._subscriptions = Subscriptions(self._send_subscribe, self._send_unsubscribe)
         self._faults = FaultFinder(client_id)
         self._silence = Silence(lambda: find_old_broker(settings, client_id), self._tell_silence)
-        self._connected = threading.Event()
         self._distrust: str | None = None
-        self.generation = 0
         self.fault: Fault | None = None
-        self.on_connected: Callable[[int], None] = lambda _generation: None
-        self.on_disconnected: Callable[[], None] = lambda: None
-        self.on_fatal: Callable[[str], None] = lambda _reason: None
         self.on_refused: Callable[[str], None] | None = None
         self.on_forbidden: Callable[[str, str], None] = lambda _topic_filter, _reason: None
         self._client = self._make_client(rng, will)
@@ -152,11 +143,6 @@ class Session:
         self._client._reset_sockets()  # noqa: SLF001
 
     @property
-    def connected(self) -> bool:
-        """Whether the broker has accepted the present connection."""
-        return self._connected.is_set()
-
-    @property
     def username(self) -> str | None:
         """As whom it connects."""
         return self._settings.username
@@ -170,42 +156,6 @@ class Session:
         except OSError:  # it has just ended
             return None
         return None if found is None else (str(found[0]), int(found[1]))
-
-    def wait_connected(self, timeout_s: float) -> bool:
-        """Wait until connected; False when the time ended first."""
-        return self._connected.wait(timeout_s)
-
-    def subscribe(
-        self,
-        topic_filters: str | Sequence[str],
-        handler: Handler,
-        *,
-        retained: bool = True,
-        as_published: bool = False,
-        queued: bool = True,
-        once: bool = False,
-    ) -> None:
-        """Subscribe now and after every reconnect.
-
-        Args:
-            topic_filters: Without the prefix; several go in one packet.
-            handler: Called for each message; must acknowledge it, now or later.
-            retained: False: the broker's retained messages are not wanted.
-            as_published: Keep the retain flag of messages that are sent now, too. Otherwise
-                the flag means: not sent now, but kept by the broker.
-            queued: False: what comes while this side is away is not wanted later.
-            once: True: retained messages are wanted only if the broker's session is new to this.
-        """
-        options = SubscribeOptions(
-            qos=int(queued),
-            retainHandling=int(once) if retained else 2,
-            retainAsPublished=as_published,
-        )
-        self._subscriptions.add(several(topic_filters), handler, options)
-
-    def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
-        """End subscriptions; while disconnected it is remembered."""
-        self._subscriptions.remove(several(topic_filters))
 
     def wait_subscribed(self, timeout_s: float) -> bool:
         """Wait until the broker has answered all changes of subscriptions; False: not in time.

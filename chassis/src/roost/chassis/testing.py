@@ -9,7 +9,7 @@ from pathlib import Path
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeout, PacketTooLarge
 from roost.chassis.incoming import several
-from roost.chassis.packets import packet_bytes
+from roost.chassis.packets import packet_bytes, too_large
 from roost.chassis.ports import Done, Handler, Token
 from roost.chassis.received import Received
 from roost.wire.blob import MAX_BLOB_BYTES
@@ -166,11 +166,7 @@ class MemorySession:
 
     def too_large(self, message: Publish) -> str | None:
         """Say by how much a message is larger than the broker takes; None: it is not."""
-        limit = self.max_packet_bytes
-        size = packet_bytes("", message)
-        if limit is None or size <= limit:
-            return None
-        return f"{message.topic}: {size} bytes, the broker allows {limit}"
+        return too_large("", message, self.max_packet_bytes)
 
     def deliver(self, message: Publish) -> None:
         """Take a message of the broker in, if a filter covers it."""

@@ -2,8 +2,7 @@
 
 import asyncio
 import socket
-import threading
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 from typing import Any, Final
@@ -14,9 +13,9 @@ from paho.mqtt.client import MQTTMessage
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.client import SEND_MAXIMUM
 from roost.chassis.effects import Publish
-from roost.chassis.incoming import Subscriptions, several
-from roost.chassis.packets import packet_bytes, publish_properties, received_from
-from roost.chassis.ports import Done, Handler, Token
+from roost.chassis.packets import publish_properties, received_from, too_large
+from roost.chassis.ports import Done, Token
+from roost.chassis.session_base import SessionBase
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.tls import tls_context
 
@@ -60,7 +59,7 @@ class _Client(aiomqtt.Client):
             raise _Refused(self._refused.pop(mid))
 
 
-class LoopSession:
+class LoopSession(SessionBase):
     """A `SessionPort` without a session at the broker. For any thread but that of its loop."""
 
     def __init__(
@@ -71,24 +70,19 @@ class LoopSession:
         Raises:
             TrustUnusable: a certificate or key file cannot be used.
         """
+        super().__init__(self._subscribe, self._unsubscribe)
         self._settings, self._client_id, self._loop = settings, client_id, loop
         self._prefix = settings.topic_prefix
         self._tls = tls_context(settings) if settings.tls else None
         if self._tls is not None:  # aiomqtt would verify the address, not the site's name
             wrap, name = self._tls.wrap_socket, {"server_hostname": settings.server_name}
             vars(self._tls)["wrap_socket"] = lambda sock, **how: wrap(sock, **{**how, **name})
-        self._subscriptions = Subscriptions(self._subscribe, self._unsubscribe)
-        self._up = threading.Event()
         self._numbers = count()
         self._unanswered: dict[int, tuple[Publish, Done | None]] = {}
         self._client: _Client | None = None
         self._jobs: set[asyncio.Task[None]] = set()
         self._cancel: Callable[[], object] = lambda: None
-        self.generation = 0
         self.max_packet_bytes: int | None = None
-        self.on_connected: Callable[[int], None] = lambda _generation: None
-        self.on_disconnected: Callable[[], None] = lambda: None
-        self.on_fatal: Callable[[str], None] = lambda _reason: None
 
     def start(self) -> None:
         """Open the connection, and keep it open until `stop`."""
@@ -99,34 +93,6 @@ class LoopSession:
         with suppress(RuntimeError):  # the loop has ended, and the connection with it
             self._cancel()
 
-    @property
-    def connected(self) -> bool:
-        """Whether the broker has accepted the present connection."""
-        return self._up.is_set()
-
-    def wait_connected(self, timeout_s: float) -> bool:
-        """Wait until connected; False when the time ended first."""
-        return self._up.wait(timeout_s)
-
-    def subscribe(
-        self,
-        topic_filters: str | Sequence[str],
-        handler: Handler,
-        *,
-        retained: bool = True,
-        as_published: bool = False,
-        queued: bool = True,
-    ) -> None:
-        """Subscribe now and after every reconnect."""
-        options = SubscribeOptions(
-            qos=int(queued), retainHandling=0 if retained else 2, retainAsPublished=as_published
-        )
-        self._subscriptions.add(several(topic_filters), handler, options)
-
-    def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
-        """End subscriptions."""
-        self._subscriptions.remove(several(topic_filters))
-
     def publish(self, message: Publish, done: Done | None = None) -> None:
         """Publish with QoS 1, again after a reconnect; `done` hears the broker's answer."""
         if (problem := self.too_large(message)) is None:
@@ -136,10 +102,7 @@ class LoopSession:
 
     def too_large(self, message: Publish) -> str | None:
         """Say by how much a message is larger than the broker takes; None: it is not."""
-        size, limit = packet_bytes(self._prefix, message), self.max_packet_bytes
-        if limit is None or size <= limit:
-            return None
-        return f"{message.topic}: {size} bytes, the broker allows {limit}"
+        return too_large(self._prefix, message, self.max_packet_bytes)
 
     def ack(self, token: Token) -> None:
         """Do nothing: aiomqtt has acknowledged each message."""
@@ -220,13 +183,13 @@ class LoopSession:
             self._subscriptions.opened()
             for number in list(self._unanswered):  # after the subscriptions that hear the answers
                 self._loop.call_soon(self._do, lambda client, n=number: self._send(client, n))
-            self._up.set()
+            self._connected.set()
             self.on_connected(self.generation)
             async for message in client.messages:
                 self._hand_over(message)
         finally:
             self._client, client.timeout = None, _AGAIN_S
-            self._up.clear()
+            self._connected.clear()
             self._subscriptions.closed()
             for job in self._jobs:
                 job.cancel()
