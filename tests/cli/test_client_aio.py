@@ -3,6 +3,8 @@
 import asyncio
 import getpass
 import inspect
+import subprocess
+import sys
 import threading
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,21 @@ from .conftest import PROPLETS, Running
 
 NOTEBOOK = Path(__file__).parents[2] / "examples/digits.ipynb"
 DEADLINE_S = 120.0
+LEAVES = """
+import asyncio, sys
+from roost.client import aio
+
+async def main():
+    roost = await aio.connect(state=sys.argv[1])
+    task = await roost.tasks.launch(sys.argv[2], proplet="never-comes", deadline_s=3600)
+    changes = roost.tasks.watch(task.task_id)
+    await anext(changes)
+    global waiting
+    waiting = asyncio.ensure_future(anext(changes))
+    await roost.proplets()
+
+asyncio.new_event_loop().run_until_complete(main())
+"""
 needs_mosquitto = pytest.mark.skipif(mosquitto_path() is None, reason="SKIPPED LOUDLY: mosquitto")
 
 
@@ -83,6 +100,25 @@ def test_calls_go_side_by_side_and_leave_nothing_when_cancelled(running: Running
     asyncio.run(main())
 
 
+@pytest.mark.system
+def test_many_calls_log_nothing(running: Running, caplog: pytest.LogCaptureFixture) -> None:
+    """Each closes its connection while answers of the broker are on their way."""
+
+    async def main() -> None:
+        roost = await aio.connect(state=running.state.root)
+        await asyncio.gather(*(roost.proplets() for _ in range(50)))
+
+    asyncio.run(main())
+    assert caplog.messages == []
+
+
+@pytest.mark.system
+def test_a_program_ends_while_it_watches(running: Running) -> None:
+    """As a notebook's kernel does, whose loop nobody asks to cancel its tasks."""
+    words = (str(running.state.root), running.ready["image"])
+    subprocess.run([sys.executable, "-c", LEAVES, *words], check=True, timeout=DEADLINE_S)
+
+
 async def _published(session: LoopSession, message: Publish) -> str | None:
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[str | None] = loop.create_future()
@@ -107,7 +143,8 @@ def test_the_connection_tells_refusals_and_outlives_its_broker(
         came: asyncio.Queue[Received] = asyncio.Queue()
         session.subscribe("open/#", lambda received, _token: came.put_nowait(received))
         session.start()
-        assert "Not authorized" in (await _published(session, Publish("shut", b"x")) or "")
+        refused = await _published(session, Publish("shut", b"x"))
+        assert refused == "shut: the broker refused it: Not authorized"
         assert "allows 1000" in (session.too_large(Publish("open/a", bytes(1000))) or "")
         broker.kill()
         again = asyncio.create_task(_published(session, Publish("open/a", b"x", content_type="t")))

@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import queue
 import sys
+import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import closing
 from contextvars import ContextVar
 from pathlib import Path
@@ -49,18 +51,35 @@ class _Call:
         self.loop = asyncio.get_running_loop()
         self.wires: list[_Wire] = []
         self.is_over = False
-        self._thread = ThreadPoolExecutor(1, "roost-client", _CALL.set, (self,))
+        self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
+        # Not an executor's: Python waits for those at its end, and a watch may last for ever.
+        threading.Thread(target=self._serve, name="roost-client", daemon=True).start()
+
+    def _serve(self) -> None:
+        _CALL.set(self)
+        while (job := self._jobs.get()) is not None:
+            job()
 
     async def run(self, work: Callable[[], Result]) -> Result:
-        return await self.loop.run_in_executor(self._thread, work)
+        answer: Future[Result] = Future()
+
+        def job() -> None:
+            if answer.set_running_or_notify_cancel():
+                try:
+                    answer.set_result(work())
+                except BaseException as problem:  # noqa: BLE001 - raised where it is awaited
+                    answer.set_exception(problem)
+
+        self._jobs.put(job)
+        return await asyncio.wrap_future(answer)
 
     def close(self, last: Callable[[], object] = lambda: None) -> None:
         """End what it waits for, and then its thread."""
         self.is_over = True
         for wire in self.wires:
             wire.wake()
-        self._thread.submit(last)
-        self._thread.shutdown(wait=False)
+        self._jobs.put(last)
+        self._jobs.put(None)
 
 
 class _Wire(Wire):

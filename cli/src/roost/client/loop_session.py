@@ -140,7 +140,7 @@ class LoopSession(SessionBase):
         try:
             await client.publish(topic, message.payload, 1, message.retain, properties)
         except _Refused as refused:
-            problem = str(refused)
+            problem = f"{message.topic}: {refused}"
         del self._unanswered[number]
         if done is not None:
             done(problem)
@@ -156,6 +156,9 @@ class LoopSession(SessionBase):
                     return
             except aiomqtt.MqttError:
                 pass  # whoever waits says so, once it takes too long
+            finally:  # no sooner: aiomqtt logs an error for each answer that nobody awaits
+                for job in self._jobs:
+                    job.cancel()
             await asyncio.sleep(_AGAIN_S)
 
     def _new_client(self) -> _Client:
@@ -191,8 +194,6 @@ class LoopSession(SessionBase):
             self._client, client.timeout = None, _AGAIN_S
             self._connected.clear()
             self._subscriptions.closed()
-            for job in self._jobs:
-                job.cancel()
             self.on_disconnected()
 
     def _hand_over(self, message: aiomqtt.Message) -> None:
