@@ -11,6 +11,7 @@ from itertools import count
 import segno
 from roost.chassis.effects import Publish
 from roost.chassis.settings import BrokerSettings
+from roost.chassis.visit import visit
 from roost.client.clearing import clear, retained_sizes
 from roost.client.connection import Wire, kept
 from roost.client.errors import RoostError, UsageProblem
@@ -148,6 +149,7 @@ def revoke(folder: BrokerFolder, name: str) -> Revoked:
         if not was_invited:
             raise RoostError(f"there is no proplet {name} here; `roost broker show` names them")
         return Revoked.UNINVITED
+    _end_session(folder, name)
     password = new_password()
     with folder.changing() as store:
         store(folder.users().changing(name, hash_password(password)))
@@ -162,6 +164,20 @@ def revoke(folder: BrokerFolder, name: str) -> Revoked:
         return Revoked.DISCONNECTED
     finally:
         folder.remove(name)
+
+
+def _end_session(folder: BrokerFolder, name: str) -> None:
+    """Drop what waits for a proplet, before its password changes: else mosquitto 2.0 may crash.
+
+    It lists a waiting session for expiry once more when it finds its password wrong, and later
+    frees it once.
+    """
+    site = folder.site()
+    if running_pid(folder.paths) is not None and site.loopback_port is not None:
+        anybody = BrokerSettings(
+            broker=site.service_url, username=None, password=None, topic_prefix=""
+        )
+        visit(anybody, folder.user_name(name))
 
 
 def _goodbye(site: Site, name: str) -> list[Publish]:
