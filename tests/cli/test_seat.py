@@ -120,7 +120,7 @@ def test_data_for_a_device_goes_to_a_folder_first(tmp_path: Path) -> None:
 def test_a_schedule_goes_by_no_wrong_zone(tmp_path: Path) -> None:
     """Windows has names of its own for time zones; UTC would be hours away."""
     program = (
-        "from pathlib import Path\nfrom roost.cli.commands import schedule\n"
-        "schedule._LOCAL_TIME = schedule._ZONE_NAME = Path('nowhere')\nprint(schedule._zone_here())"
+        "from pathlib import Path\nfrom roost.client import zone\n"
+        "zone._LOCAL_TIME = zone._ZONE_NAME = Path('nowhere')\nprint(zone.zone_here())"
     )
     assert "say --zone" in play("win32", program, tmp_path, TZ="").stderr

@@ -3,35 +3,35 @@
 from pathlib import Path
 
 import pytest
-from roost.cli.commands import schedule
 from roost.cli.errors import UsageProblem
+from roost.client import zone
 
 
 @pytest.fixture
 def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Let this machine have a folder of the test for /etc."""
     monkeypatch.delenv("TZ", raising=False)
-    monkeypatch.setattr(schedule, "_LOCAL_TIME", tmp_path / "localtime")
-    monkeypatch.setattr(schedule, "_ZONE_NAME", tmp_path / "timezone")
+    monkeypatch.setattr(zone, "_LOCAL_TIME", tmp_path / "localtime")
+    monkeypatch.setattr(zone, "_ZONE_NAME", tmp_path / "timezone")
     return tmp_path
 
 
 def test_a_link_names_it(etc: Path) -> None:
     """As systemd makes it; a machine without any has UTC."""
-    assert schedule._zone_here() == "UTC"
+    assert zone.zone_here() == "UTC"
     (etc / "zoneinfo/Europe").mkdir(parents=True)
     (etc / "zoneinfo/Europe/Berlin").touch()
     (etc / "localtime").symlink_to("zoneinfo/Europe/Berlin")
-    assert schedule._zone_here() == "Europe/Berlin"
+    assert zone.zone_here() == "Europe/Berlin"
 
 
 def test_a_copy_has_its_name_elsewhere(etc: Path) -> None:
     """Regression: such a machine's schedules went by UTC without a word."""
     (etc / "localtime").touch()
     with pytest.raises(UsageProblem, match="say --zone"):
-        schedule._zone_here()
+        zone.zone_here()
     (etc / "timezone").write_text("America/Santiago\n")
-    assert schedule._zone_here() == "America/Santiago"
+    assert zone.zone_here() == "America/Santiago"
 
 
 def test_a_variable_counts_first(etc: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -40,7 +40,7 @@ def test_a_variable_counts_first(etc: Path, monkeypatch: pytest.MonkeyPatch) -> 
     (etc / "timezone").write_text("UTC")
     for said, found in ((":Asia/Tokyo", "Asia/Tokyo"), (f":{etc}/localtime", "UTC")):
         monkeypatch.setenv("TZ", said)
-        assert schedule._zone_here() == found
+        assert zone.zone_here() == found
     monkeypatch.setenv("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")
     with pytest.raises(UsageProblem, match="CET-1CEST"):
-        schedule._zone_here()
+        zone.zone_here()

@@ -1,10 +1,7 @@
 """`roost schedule`: run tasks at times of the day, as cron does."""
 
-import os
-import sys
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import click
 from roost.cli.commands.task import launch
@@ -25,11 +22,9 @@ from roost.client.schedules import (
 )
 from roost.client.tasks import run_schedule
 from roost.client.words import image_text
+from roost.client.zone import zone_here
 from roost.protocol.task.schedule import MissedRule, ScheduleState, SetSchedule
 
-_ZONES = "zoneinfo/"
-_LOCAL_TIME = Path("/etc/localtime")
-_ZONE_NAME = Path("/etc/timezone")
 #: Options of `task launch` that say nothing about the task itself.
 _NOT_OF_TASKS = {"task_id", "detach", "as_json", "state", "team", "broker", "wait_s", *AFTER}
 
@@ -72,7 +67,7 @@ def add(
         request = as_owners_want(call, cards, request)
         demand_enough(request)
         fields = request.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
-        given = {"cron": cron, "zone": zone or _zone_here(), "missed": missed, "task": fields}
+        given = {"cron": cron, "zone": zone or zone_here(), "missed": missed, "task": fields}
         state = set_schedule(wire, name, decode_order(SetSchedule, given), call.timeout_s)
     _show(call, state)
     if (note := nowhere(cards, request) or left_out(cards, request)) is not None:
@@ -141,29 +136,6 @@ def remove(call: Call, name: str) -> None:
     with call.wire() as wire:
         remove_schedule(wire, name, call.timeout_s)
     call.out.result({"schedule": name, "removed": True}, f"schedule {name} removed")
-
-
-def _zone_here() -> str:
-    """The time zone of this machine, which cron uses as well.
-
-    Raises:
-        UsageProblem: it has one without a name, so nobody else could tell the time there.
-    """
-    said = os.environ.get("TZ", "").removeprefix(":")
-    if not said or said.startswith("/"):
-        file = Path(said or _LOCAL_TIME)
-        if not file.exists() and sys.platform != "win32":  # which has its zones elsewhere
-            return "UTC"
-        said = os.path.realpath(file).partition(_ZONES)[2]
-        if not said and _ZONE_NAME.exists():  # the file is a copy
-            said = _ZONE_NAME.read_text(encoding="utf-8").strip()
-    try:
-        return ZoneInfo(said).key
-    except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise UsageProblem(
-            f"this machine's time zone ({said or file}) has no name that others know: say --zone, "
-            "such as --zone Europe/Berlin"
-        ) from None
 
 
 def _row(state: ScheduleState) -> Row:
