@@ -61,6 +61,7 @@ class LocalRoost:
             invitation, or `off`; None: as before.
         site: the name of this site there.
         forked: whether services are copies of this process, which start sooner.
+        slow: how many times slower the last proplet plays to be; None: not at all.
         alerts: the manager's settings about whom it tells of boards that are away.
     """
 
@@ -77,6 +78,7 @@ class LocalRoost:
     site: str | None = None
     backups: Path | None = None
     forked: bool = False
+    slow: float | None = None
     alerts: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
@@ -198,10 +200,10 @@ class LocalRoost:
         services = programs(
             self.state, plan, self.proplets, self.workloads, credentials, bridge, door
         )
-        services = [
-            replace(each, env={**each.env, **self.alerts}) if each.name == MANAGER else each
-            for each in services
-        ]
+        more = {MANAGER: self.alerts}
+        if self.slow is not None and self.proplets:
+            more[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
+        services = [replace(each, env={**each.env, **more.get(each.name, {})}) for each in services]
         if self.forked and sys.platform == "linux":  # the libraries of macOS do not survive a fork
             services = [replace(each, module=each.argv[-1]) for each in services]
             load({each.argv[-1]: None for each in services})

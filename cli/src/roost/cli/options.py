@@ -236,3 +236,11 @@ def pairs(option: str, given: tuple[str, ...]) -> dict[str, str]:
             raise UsageProblem(f"{option}: {name!r} is given twice")
         found[name] = value
     return found
+
+
+slow_option = click.option(
+    "--slow",
+    type=click.FloatRange(1, 1000),
+    metavar="N",
+    help="Let the last proplet play a device that is N times slower, to try an uneven fleet.",
+)

@@ -1,5 +1,6 @@
 """``python -m roost.proplet``: one proplet as one process, configured by the environment."""
 
+from roost.proplet.adapters.slowdown import Slowdown
 from roost.updater.launch import launch
 
 if __name__ == "__main__":
@@ -274,6 +275,7 @@ def _executor(
         slots=threading.Semaphore(settings.slots),
         pause=RestartPause(lambda: context.session.connected, rests=partial(rests, settings)),
         note=sent.add,
+        slowdown=Slowdown(settings.slowdown),
     )
 
 

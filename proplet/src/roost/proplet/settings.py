@@ -77,6 +77,12 @@ class PropletSettings(RegistrySettings, ServiceSettings):
         description="which part of this machine's data programs take, such as 2/3, where it plays "
         "several proplets; they get it as ROOST_SHARD",
     )
+    slowdown: float = Field(
+        default=1.0,
+        ge=1,
+        le=1000,
+        description="play a device that is so many times slower: what a task made is held back",
+    )
     images_dir: Path | None = Field(
         default=None, description="folder of fetched images; default: images in the state folder"
     )

@@ -31,7 +31,8 @@ Whole = Annotated[int, Field(ge=-MAX_WHOLE, le=MAX_WHOLE)]
 Count = Annotated[int, Field(ge=0, le=MAX_WHOLE)]
 """A whole number from 0."""
 
-Seconds = Annotated[float, Field(ge=0, le=604_800)]
+MAX_SECONDS: Final = 604_800
+Seconds = Annotated[float, Field(ge=0, le=MAX_SECONDS)]
 """A duration in seconds, at most a week. Only durations cross the wire, never clock times."""
 
 

@@ -8,7 +8,7 @@ import click
 from roost.cli.errors import UsageProblem
 from roost.cli.local import LocalRoost
 from roost.cli.open_files import allow_many
-from roost.cli.options import Call, broker_hosts, local
+from roost.cli.options import Call, broker_hosts, local, slow_option
 
 
 @click.command("up")
@@ -89,6 +89,7 @@ from roost.cli.options import Call, broker_hosts, local
     show_default="10",
     help="Minutes that a board is away before you are told.",
 )
+@slow_option
 @click.option("--forked", is_flag=True, hidden=True, help="Start sooner, for a short time.")
 @local
 def up(call: Call, **options: Any) -> int:

@@ -35,6 +35,7 @@ from roost.proplet.adapters.program_warnings import Warned
 from roost.proplet.adapters.restart_pause import RestartPause
 from roost.proplet.adapters.run_outcome import Unsettled, judge
 from roost.proplet.adapters.sent_log import Sent, nobody
+from roost.proplet.adapters.slowdown import Slowdown
 from roost.proplet.adapters.streams import Streams
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import Guard
@@ -83,6 +84,7 @@ class Executor:
         pause: Holds tasks back right after the proplet's start.
         unsettled: Outputs that the next commit makes durable.
         note: Hears what is about to leave.
+        slowdown: Lets this device play a slower one.
         meter: Measures the energy of runs.
     """
 
@@ -100,6 +102,7 @@ class Executor:
     pause: RestartPause
     unsettled: Unsettled = field(default_factory=Unsettled)
     note: Callable[[Sent], None] = nobody
+    slowdown: Slowdown = field(default_factory=Slowdown)
     meter: Meter = field(default_factory=Meter)
     _warned: Warned = field(default_factory=Warned)
     _guard: threading.Lock = field(default_factory=threading.Lock)
@@ -357,6 +360,7 @@ class Executor:
                 ended = Counted(ready.runs, budgets, self.mounts.ledgers).run(run, stopper)
             else:
                 ended = self.meter.measure(partial(ready.runs.run, run, stopper, heard))
+            ended = self.slowdown.after(ended, stopper)
         if watch is not None and watch.failure is not None:
             return Outcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
         if ended.stopped:
