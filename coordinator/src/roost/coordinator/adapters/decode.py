@@ -58,7 +58,7 @@ from roost.protocol.round.update import is_private, not_finite, parse_evaluation
 from roost.protocol.task.complaint import complaint
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.report import FailureReason
-from roost.protocol.task.state import TaskState
+from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
 from roost.protocol.task.topics import STATE as TASK_STATE
@@ -308,8 +308,20 @@ def _task_state(received: Received, at: float, task_id: str) -> TaskChanged | No
         return None
     participant = state.task_id.removeprefix(launch.key + DERIVED_SEPARATOR)
     detail = _detail(state)
-    task = TaskInfo(state.task_id, state.state, launch.sha256, state.reason, detail)
+    task = TaskInfo(
+        state.task_id, state.state, launch.sha256, state.reason, detail, ran_s=_ran_s(state)
+    )
     return TaskChanged(at, launch.key, participant, task)
+
+
+def _ran_s(state: TaskState) -> float | None:
+    """Return how long a task has run, if that tells how fast its device is."""
+    usage, spent = state.usage, state.durations
+    began = state.state is TaskStatus.RUNNING or spent.running_s or usage is not None
+    if not began or state.attempt > 1 or (usage is not None and usage.resumed):
+        return None
+    # The device's own figure has neither a first compilation in it, nor a manager that is behind.
+    return spent.running_s if usage is None or usage.wall_s is None else usage.wall_s
 
 
 def _sum_state(received: Received, at: float, sum_id: str) -> SumEnded | None:

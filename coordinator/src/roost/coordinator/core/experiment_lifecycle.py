@@ -33,6 +33,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.refusals import NOT_MEASURED
+from roost.protocol.round.speeds import update_scales
 from roost.protocol.round.topics import (
     EXPERIMENT_STATE,
     MODEL,
@@ -121,6 +122,8 @@ def current_start(experiment: Experiment) -> bytes:
         order.participants, order.participants_per_round, round_id
     )
     policy["k_of_n"] = experiment.quorum or order.k_of_n
+    policy["steps"] = dict(experiment.steps) or None
+    policy["update_scales"] = update_scales(experiment.steps, order.strategy)
     if copied_from(order.model_uri) != order.model_uri:
         model_uri = copy_of(model_uri)
     return RoundStart(round_id=round_id, model_uri=model_uri, **policy).encode()

@@ -8,6 +8,7 @@ from roost.coordinator.core import experiment_lifecycle as lifecycle
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.events import ClockRead, ExperimentOrdered, ExperimentStopOrdered
+from roost.coordinator.core.experiment_work import with_steps
 from roost.coordinator.core.policy import experiment_problem
 from roost.coordinator.core.readiness import Fleet
 from roost.coordinator.core.round_context import RoundContext
@@ -181,7 +182,7 @@ def _ask_anew(changes: Changes, known: Experiment, at: float, fleet: Fleet) -> N
 
 
 def _take_over(changes: Changes, judged: lifecycle.Judged, at: float) -> None:
-    after, effects = judged
+    after, effects = with_steps(changes, judged)
     last = late_updates.last_trained(changes, after, at) if after.status.final else None
     if last is not None:
         late_updates.let_go(last)

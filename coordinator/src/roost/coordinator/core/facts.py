@@ -75,6 +75,7 @@ class TaskInfo:
         reason: Name of its failure.
         detail: The failure, or what it waits for, in words, one short line.
         at: When this was learnt, in epoch seconds.
+        ran_s: How long it had run by then; None: not yet, or not in one go.
     """
 
     task_id: str
@@ -83,6 +84,7 @@ class TaskInfo:
     reason: str | None = None
     detail: str | None = None
     at: float = 0.0
+    ran_s: float | None = None
 
     @property
     def name(self) -> str:

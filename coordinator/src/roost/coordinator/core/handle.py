@@ -23,6 +23,7 @@ from roost.coordinator.core import (
     rollbacks,
     round_starts,
     rounds,
+    work,
 )
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
@@ -122,6 +123,7 @@ class CoordinatorCore:
         "rollback": Rollback,
         "rolled_back": RolledBack,
         "lineage": Lineage,
+        work.KIND: work.KnownSpeeds,
         STATUS: CoordinatorStatus,
     }
     cold = frozenset({"outcome", "past", "rolled_back", experiment_curves.KIND})

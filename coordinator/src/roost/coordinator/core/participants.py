@@ -156,6 +156,8 @@ class Participant:
         since: The earlier round that launched its task; None: this one did.
         unchanged: Whether its update changed nothing that training learns.
         failed_by_numbers: Whether its task failed because training ended in NaN or infinity.
+        steps: How many its task gives it; 0: it trains as its hyperparameters say.
+        update_scale: By what it multiplies what these changed; None: 1.
     """
 
     accepted: Accepted | None = None
@@ -167,6 +169,8 @@ class Participant:
     since: str | None = None
     unchanged: bool = False
     failed_by_numbers: bool = False
+    steps: int = 0
+    update_scale: float | None = None
 
     @property
     def diverged(self) -> bool:

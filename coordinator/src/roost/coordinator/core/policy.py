@@ -8,6 +8,7 @@ from roost.coordinator.core.states import Policy
 from roost.coordinator.core.strategy_loader import strategy_problem
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DpSgd, dp_sgd_of, remembers
+from roost.protocol.round.speeds import work_problem
 from roost.protocol.round.topics import copied_from
 from roost.protocol.task.sums import LEAST
 from roost.wire.ids import MAX_DERIVED_LENGTH, WHOLE_DERIVED_ID, derive
@@ -94,6 +95,7 @@ def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0
             return f"min_updates is {policy.min_updates}, more than {name}, which is {most}"
     problem = _sum_problem(policy) or _rounding_problem(policy) or _noise_problem(policy)
     problem = problem or _reserve_problem(policy, id_)
+    problem = problem or work_problem(policy)
     return problem or strategy_problem(policy, Policy.of(policy).fewest)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer
-from roost.coordinator.core import model_versioning, spending
+from roost.coordinator.core import model_versioning, spending, work
 from roost.coordinator.core.effects import Average, DropOutgoing, FetchModel, SpooledUpdate
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_tasks import (
@@ -75,7 +75,7 @@ def _completed(context: RoundContext) -> None:
     listed = {"version": version.version, "model_topic": version.topic}
     decline = find_decline(context)
     doubts = [decline.message if decline else None, nothing_learned(context), not_finite(context)]
-    message = ". ".join(each for each in doubts if each) or None
+    message = ". ".join(each for each in (*doubts, work.doubts(context)) if each) or None
     told = {"message": message, "worse_than": decline and decline.better}
     context.change(**listed, **told, ended_at=context.at)
     context.emit(model_versioning.settled(publication), DropOutgoing(context.round.round_id))

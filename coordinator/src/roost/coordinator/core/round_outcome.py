@@ -18,6 +18,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
     RoundState,
     RoundStatus,
+    Work,
 )
 from roost.protocol.round.refusals import UNKNOWN_PARTICIPANT
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
@@ -158,8 +159,8 @@ def first_failed(context: RoundContext) -> dict[str, str]:
     }
 
 
-def make_outcome(context: RoundContext) -> Outcome:
-    """Return the outcome of a round that ended."""
+def make_outcome(context: RoundContext, work: dict[str, Work] | None = None) -> Outcome:
+    """Return the outcome of a round that ended, with how its devices did their steps."""
     round_ = context.round
     completed = round_.status is RoundStatus.COMPLETED
     publication, by = round_.publication, round_.policy.averaging
@@ -186,6 +187,7 @@ def make_outcome(context: RoundContext) -> Outcome:
         strategy_settings=dict(by.settings) if by else None,
         strategy_resumed=round_.resumed,
         non_trainable=round_.non_trainable,
+        work=work,
         unchanged=unchanged(context),
         reserve=reserve_calls(round_),
         privacy=round_.privacy,

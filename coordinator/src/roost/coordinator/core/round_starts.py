@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from roost.chassis.effects import note
-from roost.coordinator.core import late_updates, round_event_handlers, rounds
+from roost.coordinator.core import late_updates, round_event_handlers, rounds, work
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.events import RoundOrdered, RoundUnreadable
 from roost.coordinator.core.policy import noise_of, policy_problem
@@ -36,6 +36,7 @@ def round_ordered(changes: Changes, event: RoundOrdered) -> None:
     else:
         needs = load(start.strategy, start.strategy_settings).fewest_updates
         context.change(policy=replace(policy, averaging=averaging(start), strategy_needs=needs))
+        work.give(context, start)
         changes.put("start", start.round_id, Start(event.payload))
         changes.emit(note("round.started", round_id=start.round_id, base=base))
         transitions = round_event_handlers.begin(context)

@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.chassis.core import Event
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
-from roost.coordinator.core import experiments, rollbacks, round_event_handlers, spending
+from roost.coordinator.core import experiments, rollbacks, round_event_handlers, spending, work
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.model_versioning import publications
@@ -112,7 +112,7 @@ def presence_changed(changes: Changes, who: str, at: float) -> None:
 
 def _finish(context: RoundContext) -> None:
     changes, round_id = context.changes, context.round.round_id
-    outcome = make_outcome(context)
+    outcome = make_outcome(context, work.learn(context))
     changes.put("outcome", round_id, outcome)
     changes.emit(outcome_message(round_id, outcome, changes.keep.expiry_s), log_event(context))
     changes.put("start", round_id, None)

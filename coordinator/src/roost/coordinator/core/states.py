@@ -358,6 +358,7 @@ class Experiment:
         continues: What made the version that it began with; None: that is its model's first.
         round_ended_at: When its last round ended; 0: none has, or one of an earlier version.
         lasted: How many seconds its last rounds took.
+        steps: What its current round gives to each participant, if its work is to fit.
         privacy: What is spent with the last of its rounds that had noise.
         ready: With `at_least`: who was ready when its last round began.
         quorum: With `at_least`: how many updates close that round.
@@ -390,6 +391,7 @@ class Experiment:
     continues: str | None = None
     round_ended_at: float = 0.0
     lasted: tuple[float, ...] = ()
+    steps: Mapping[str, int] = field(default_factory=dict)
     privacy: Spent | None = None
     ready: tuple[str, ...] = ()
     quorum: int = 0
