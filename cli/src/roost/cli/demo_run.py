@@ -29,6 +29,7 @@ from roost.client.ids import fresh_id
 from roost.client.models import find_version, fresh_model, publish_first
 from roost.client.retained import experiment_states, model_index
 from roost.client.words import percent
+from roost.client.work import patience_s
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     ExperimentStart,
@@ -54,6 +55,8 @@ def run_demo(
     broker: str,
     stays: bool,
     proplets: int = PROPLETS,
+    slow: float | None = None,
+    work_s: float | None = None,
 ) -> int:
     """Run the demo from data to last line.
 
@@ -65,6 +68,8 @@ def run_demo(
         broker: `auto`, `embedded` or `mosquitto`.
         stays: whether everything runs on after the last round, until Ctrl-C.
         proplets: how many devices share the digits.
+        slow: how many times slower the last one plays to be.
+        work_s: each takes the steps that fit so many seconds; None: its epochs.
 
     Returns:
         0 if the last model reached the target.
@@ -79,6 +84,7 @@ def run_demo(
         )
     test = _prepare_data(out, state, proplets)
     options = ["--proplets", str(proplets), "--broker", broker]
+    options += ["--slow", str(slow)] if slow else []
     with running_roost(state, "--port", str(port or choose_port(out, state)), *options) as roost:
         roost.on_ended = lambda event: out.note(_ended(event, state))
         out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")
@@ -93,7 +99,7 @@ def run_demo(
         with Wire.connect(plan.url) as wire:
             _prepare_model(out, wire)
             told = Told.of(state)
-            course = _course(out, wire, rounds, found, told)
+            course = _course(out, wire, rounds, found, told, work_s)
             measured, model = _learn(out, wire, test, course, told, proplets)
         is_good = _judge(out, measured, model)
         if stays:
@@ -172,7 +178,14 @@ class _Course:
     order: ExperimentStart | None = None
 
 
-def _course(out: Output, wire: Wire, rounds: int, found: Mapping[str, Any], told: Told) -> _Course:
+def _course(
+    out: Output,
+    wire: Wire,
+    rounds: int,
+    found: Mapping[str, Any],
+    told: Told,
+    work_s: float | None = None,
+) -> _Course:
     """An experiment from the newest model, or the one that an interrupted demo left running."""
     known = experiment_states(wire)
     base = find_version(wire, DEFAULT_MODEL_NAME, "latest")
@@ -198,7 +211,8 @@ def _course(out: Output, wire: Wire, rounds: int, found: Mapping[str, Any], told
         participants=tuple(found["proplets"]),
         hyperparams=dict(HYPERPARAMS),
         k_of_n=len(found["proplets"]),
-        timeout_s=_ROUND_S,
+        timeout_s=_ROUND_S if work_s is None else patience_s(work_s),
+        work_s=work_s,
     )
     return _Course(name, rounds, 0, order)
 
@@ -214,8 +228,9 @@ def _learn(
     seen = set(range(course.done + 1))
     teller = ExperimentTeller(out, course.rounds, proplets)
 
+    round_s = course.order.timeout_s if course.order else _ROUND_S
     earlier = all_kept(wire, ROUND_COMPLETE, RoundComplete) if course.order is None else []
-    ended = teller.follow(wire, course.experiment_id, course.order, _ROUND_S)
+    ended = teller.follow(wire, course.experiment_id, course.order, round_s)
     for complete in chain(earlier, ended):
         experiment, _, name = complete.round_id.rpartition(":")
         if experiment != course.experiment_id or not name.isdecimal():  # it only measured

@@ -8,6 +8,7 @@ from roost.cli.errors import CliError
 from roost.cli.output import Output
 from roost.cli.progress import RoundTeller, share_text
 from roost.cli.tasks.text import task_progress
+from roost.cli.work_lines import steps_text, work_lines
 from roost.client.connection import Wire
 from roost.client.faults import faults_of
 from roost.client.follow import (
@@ -137,7 +138,11 @@ class ExperimentTeller:
             printed: said in the place of numbers if there are none.
         """
         number = int(complete.round_id.rpartition(":")[2])
-        said = share_text(measured or complete.metrics) or printed
+        trained = {
+            n: v for n, v in complete.metrics.items() if not (complete.work and n == "steps")
+        }
+        said = share_text(measured or trained) or printed
+        said = "   ".join(filter(None, [said, steps_text(complete.work)]))
         spent = {"epsilon": complete.privacy.epsilon} if complete.privacy else {}
         said = "   ".join(filter(None, [said, *(f"epsilon {shown(e)}" for e in spent.values())]))
         self.out.result(
@@ -152,10 +157,13 @@ class ExperimentTeller:
                 "updates": complete.updates,
                 "seconds": complete.duration_s,
                 **spent,
+                **complete.model_dump(mode="json", include={"work"}, exclude_none=True),
             },
             f"round {number:>2} of {self.rounds}   {complete.updates} of {self.learning} updates   "
             f"{complete.duration_s:5.1f} s   {said}".rstrip(),
         )
+        for line in work_lines(complete.work) if number == self.rounds else ():
+            self.out.line(line)
         faults = [f"{who} handed in nothing: {why}" for who, why in faults_of(complete).items()]
         for odd in (complete.message, *faults):
             if odd is not None and odd not in self._odd:

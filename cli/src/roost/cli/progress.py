@@ -6,6 +6,7 @@ from typing import Final
 
 from roost.cli import success
 from roost.cli.output import Output
+from roost.cli.work_lines import work_lines
 from roost.client.devices import Numbers
 from roost.client.experiments import made_by
 from roost.client.faults import kind, some
@@ -284,6 +285,7 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
     lines += [f"  {said}{some(silent, _SHOWN)}"] if silent else []
     if complete.model_topic is None and complete.privacy is not None:
         lines.append(f"  it counts all the same{spent_text(complete.privacy)}")
+    lines += work_lines(complete.work)
     if complete.base_evaluation:
         measured = evaluation_text(complete.base_evaluation)
         lines.append(f"  its base {complete.base_model}: {measured} held out")

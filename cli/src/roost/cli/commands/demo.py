@@ -2,10 +2,12 @@
 
 import os
 import sys
+from typing import Any
 
 import click
 from roost.cli.demo_run import PROPLETS, run_demo
-from roost.cli.options import Call, local
+from roost.cli.options import Call, local, slow_option
+from roost.cli.round_options import work_option
 from roost.client.demo import ROUNDS
 
 
@@ -41,25 +43,17 @@ from roost.client.demo import ROUNDS
     help="Let everything run on after the last round, until Ctrl-C: the page in the browser needs "
     "it.",
 )
+@slow_option
+@work_option
 @local
-def demo(
-    call: Call, rounds: int, proplets: int, port: int | None, broker: str, stay: bool | None
-) -> int:
+def demo(call: Call, stay: bool | None, **options: Any) -> int:
     """Let five proplets learn handwritten digits; exit with 0 if the accuracy is 95 % or better.
 
     The accuracy is that of the published model, on test samples that no proplet has. The state
     folder is kept: `roost up` continues with it, and a second demo starts from the newest model.
     """
     stays = _has_a_person() if stay is None else stay
-    return run_demo(
-        call.out,
-        call.state,
-        rounds=rounds,
-        port=port,
-        broker=broker,
-        stays=stays,
-        proplets=proplets,
-    )
+    return run_demo(call.out, call.state, stays=stays, **options)
 
 
 def _has_a_person() -> bool:

@@ -1,0 +1,40 @@
+"""What steps a round gave to its devices and how fast they were, in words for people."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from roost.protocol.round.messages import Work
+
+_SHOWN: Final = 10
+
+
+def work_lines(work: Mapping[str, Work] | None) -> list[str]:
+    """Return a line for each device, those with the fewest steps first."""
+    given = sorted((work or {}).items(), key=lambda each: each[1].steps)
+    lines = [f"    {who}: {_text(own)}" for who, own in given[:_SHOWN]]
+    more = len(given) - len(lines)
+    return [*lines, f"    and {more} more, which `--json` shows"] if more else lines
+
+
+def steps_text(work: Mapping[str, Work] | None) -> str:
+    """Return the fewest and the most steps, such as `steps 40 to 400`; or nothing."""
+    steps = sorted({each.steps for each in (work or {}).values()})
+    if not steps:
+        return ""
+    return f"steps {steps[0]:,}" + (f" to {steps[-1]:,}" if len(steps) > 1 else "")
+
+
+def _text(work: Work) -> str:
+    parts = [f"{work.steps:,} step{'' if work.steps == 1 else 's'}"]
+    if work.taken == 0:
+        return f"{parts[0]}, which it did not take"
+    if work.taken is None:
+        parts.append("not finished" + (f" after {work.seconds:.1f} s" if work.seconds else ""))
+    elif work.seconds:
+        speed = work.taken / work.seconds
+        parts[0] += "" if work.taken == work.steps else f", of which it took {work.taken:,}"
+        parts[0] += f" in {work.seconds:.1f} s"
+        parts.append(f"{float(f'{speed:.3g}'):,.10g} a second")
+    if work.update_scale and work.taken:
+        parts.append(f"its update times {work.update_scale:g}")
+    return ", ".join(parts) + (f"; next {work.next_steps:,}" if work.next_steps else "")
