@@ -7,19 +7,18 @@ times as long (scaled).
 """
 
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 import numpy as np
+from roost.cli.chart import draw
 from roost.cli.digits import Split, deal, load_digits, split_off_test
 from roost.client.architectures import accuracy, fresh_mlp
 from roost.coordinator.adapters.models import Models
 from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
-
-from .plot import draw
 
 ABOUT: Final = (
     "Twelve devices learn the demo's digits. First: rounds until 90 % of the test digits are "
@@ -76,7 +75,7 @@ def measure() -> list[dict[str, Any]]:
     """Return the rows, and draw the attacks by round."""
     rounds, some = rounds_of(FAST, DEVICES), rounds_of(SOME, INVITED)
     found = {said: {name: curve(name, each) for name in ROBUST} for said, each in ATTACKS.items()}
-    PICTURE.write_text(draw(found))
+    PICTURE.write_text(picture(found))
     return [
         *(
             row(f"very uneven digits: {name}", value, rounds["fedavg"], "rounds")
@@ -92,6 +91,17 @@ def measure() -> list[dict[str, Any]]:
             for name, values in lines.items()
         ),
     ]
+
+
+def picture(found: Mapping[str, Mapping[str, Any]]) -> str:
+    """Return a chart of the strategies' accuracies for each attack, two by two."""
+    across, down = 680, 400
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{2 * across}" height="{2 * down}">']
+    parts.append('<rect width="100%" height="100%" fill="white"/>')
+    for at, (attack, lines) in enumerate(found.items()):
+        chart = draw(attack, {name: [[*enumerate(each, 1)]] for name, each in lines.items()})
+        parts.append(f'<g transform="translate({at % 2 * across} {at // 2 * down})">{chart}</g>')
+    return "\n".join([*parts, "</svg>", ""])
 
 
 def rounds_of(strategies: tuple[str, ...], invited: int) -> dict[str, int]:
