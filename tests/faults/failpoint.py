@@ -278,17 +278,20 @@ WATCHES: Final = {
 
 def main() -> None:
     """Wrap the service's methods, then become the service."""
+    from roost.chassis.quick_imports import quick_imports  # noqa: PLC0415 - as above
+
     module, folder, name, parent = sys.argv[1:5]
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != int(parent):
         os._exit(1)
     del sys.path[0]  # this folder; the service has no business here
     points = Failpoints(Path(folder), name)
-    watch_runner(points)
-    watch_effects(points)
-    watch_session(points)
-    if module in WATCHES:
-        WATCHES[module](points)
+    with quick_imports():
+        watch_runner(points)
+        watch_effects(points)
+        watch_session(points)
+        if module in WATCHES:
+            WATCHES[module](points)
     sys.argv[:] = [module]
     runpy.run_module(module, run_name="__main__", alter_sys=True)
 

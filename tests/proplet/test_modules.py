@@ -17,12 +17,10 @@ from . import guests
 
 
 @pytest.fixture
-def own(tmp_path: Path, modules: ModuleCache) -> ModuleCache:
-    """Return an empty cache that borrows the compiled Python files of all tests."""
+def own(tmp_path: Path) -> ModuleCache:
+    """Return an empty cache."""
     folder = tmp_path / "cache"
     folder.mkdir()
-    modules.bytecode.mkdir(exist_ok=True)
-    (folder / "bytecode").symlink_to(modules.bytecode)
     return ModuleCache(folder)
 
 

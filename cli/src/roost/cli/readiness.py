@@ -12,21 +12,24 @@ import time
 from itertools import count
 from pathlib import Path
 
-from roost.chassis.logs import configure, get_logger
-from roost.chassis.ports import Token
-from roost.chassis.received import Received
-from roost.cli.errors import CliError
-from roost.cli.processes import Patience
-from roost.cli.report import report
-from roost.cli.state import RELEASES
-from roost.client.connection import Wire, image_reference, read
-from roost.client.images import offer_image
-from roost.client.retained import all_rounds, model_index, online_proplets
-from roost.client_wasm import guest_digest, guest_path, released_guests
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, CoordinatorState
-from roost.protocol.round.topics import COORDINATOR_STATE
-from roost.site.phones import bridge_card, invite_phone, phones_state
-from roost.site.services import always_started
+from roost.chassis.quick_imports import quick_imports
+
+with quick_imports():
+    from roost.chassis.logs import configure, get_logger
+    from roost.chassis.ports import Token
+    from roost.chassis.received import Received
+    from roost.cli.errors import CliError
+    from roost.cli.processes import Patience
+    from roost.cli.report import report
+    from roost.cli.state import RELEASES
+    from roost.client.connection import Wire, image_reference, read
+    from roost.client.images import offer_image
+    from roost.client.retained import all_rounds, model_index, online_proplets
+    from roost.client_wasm import guest_digest, guest_path, released_guests
+    from roost.protocol.round.messages import DEFAULT_MODEL_NAME, CoordinatorState
+    from roost.protocol.round.topics import COORDINATOR_STATE
+    from roost.site.phones import bridge_card, invite_phone, phones_state
+    from roost.site.services import always_started
 
 #: Environment: the folder of images, and the proplets to wait for, separated by commas.
 IMAGES = "ROOST_DESK_IMAGES"
