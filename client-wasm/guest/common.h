@@ -9,7 +9,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Prefix of the paths /in, /data, /out and /keep. Empty in Wasm; native builds (benchmarks) set it. */
+/* Prefix of the folders below. Empty in Wasm; native builds (benchmarks) set it. */
 #ifndef GUEST_ROOT
 #define GUEST_ROOT ""
 #endif
@@ -18,6 +18,7 @@
 #define DATA_DIR GUEST_ROOT "/data"
 #define OUT_DIR GUEST_ROOT "/out"
 #define KEEP_DIR GUEST_ROOT "/keep"
+#define CHECKPOINT_DIR GUEST_ROOT "/checkpoint"
 
 /* Called before each batch. An app that has the guest compiled in stops it here. */
 #ifndef GUEST_MAY_STOP

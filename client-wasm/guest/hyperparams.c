@@ -18,12 +18,14 @@ enum key {
     SCALE,
     HOLDOUT,
     DP_SGD,
+    CHECKPOINT_S,
     KEYS
 };
 
 static const char *const names[KEYS] = {"epochs",       "lr",          "batch_size", "momentum",
                                         "weight_decay", "proximal_mu", "scaffold",   "seed",
-                                        "dataset",      "scale",       "holdout",    "dp_sgd"};
+                                        "dataset",      "scale",       "holdout",    "dp_sgd",
+                                        "checkpoint_s"};
 
 static enum key find_key(const json *j, const char *name) {
     for (int key = 0; key < KEYS; key++) {
@@ -31,7 +33,7 @@ static enum key find_key(const json *j, const char *name) {
     }
     json_fail(j,
               "unknown key \"%s\"; known are epochs, lr, batch_size, momentum, weight_decay, "
-              "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd",
+              "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd, checkpoint_s",
               name);
 }
 
@@ -73,6 +75,7 @@ static const bounds half = {0, 0.5, true, true, "from 0 to 0.5"};
 static const bounds deviation = {0.01, 1e6, true, true, "from 0.01 to 1e6"};
 static const bounds probability = {0, 1, false, true, "above 0 and at most 1"};
 static const bounds stretch = {0, 10, false, true, "above 0 and at most 10"};
+static const bounds duration = {0, 1e9, true, true, "from 0 to 1e9"};
 static const bounds norm = {1e-6, 1000, true, true, "from 1e-6 to 1000"};
 
 static double real(json *j, const char *name, const bounds *b) {
@@ -161,6 +164,7 @@ static void read_value(json *j, enum key key, hyperparams *h) {
         h->dp = read_dp_sgd(j);
         h->is_private = true;
         break;
+    case CHECKPOINT_S: h->checkpoint_s = real(j, name, &duration); break;
     case KEYS: break;
     }
 }
@@ -173,6 +177,7 @@ hyperparams parse_hyperparams(const char *text) {
                      .update_scale = 1,
                      .holdout = 0.1,
                      .holdout_from = 200,
+                     .checkpoint_s = -1,
                      .dataset = "train"};
     if (text == NULL) return h;
     json j = json_open(text, strlen(text), "HYPERPARAMS");

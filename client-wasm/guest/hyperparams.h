@@ -26,6 +26,7 @@ typedef struct {
     double scale; /* multiplies x; above 0, at most 1e12 */
     double holdout; /* share of the samples that measure the base model, 0 .. 0.5 */
     size_t holdout_from; /* smaller data sets hold nothing out */
+    double checkpoint_s; /* seconds between two checkpoints; below 0: by the model's size */
     bool has_seed; /* else the seed derives from ROUND_ID and PROPLET_ID */
     uint64_t seed;
     char dataset[NAME_CAPACITY]; /* the folder below /data */

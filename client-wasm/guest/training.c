@@ -3,6 +3,7 @@
 #include <math.h>
 #include <string.h>
 
+#include "checkpoint.h"
 #include "drift.h"
 #include "random.h"
 #include "text.h"
@@ -140,14 +141,20 @@ training train(model *m, const dataset *data, const hyperparams *h, uint64_t see
     drift drifted = {.steps = 0};
     bool corrects = h->scaffold > 0 && can_keep();
     if (corrects) drifted = correct_drift(m, h->scaffold, steps);
+    checkpoint saved = open_checkpoint(&m->net, data, h, epochs);
+    size_t done = resume(&saved);
     for (size_t epoch = 1; epoch <= epochs; epoch++) {
+        /* Also for those that are done: each order is made from the one before. */
         shuffle(learned.order, learned.count, &seed);
+        if (epoch <= done) continue;
         samples taken = learned;
         /* The first epoch is the short one, so that the last one measures on all samples. */
         if (epoch == 1 && h->steps % batches != 0) taken.count = h->steps % batches * batch_size;
         result.last = run_all(m, &w, data, &taken, batch_size, &rule);
         check_finite(m, result.last.loss, h, epoch);
-        if (epoch % report_every == 0 || epoch == epochs) report(result.last, epoch, epochs);
+        if (epoch % report_every != 0 && epoch < epochs) continue;
+        if (epoch < epochs) save_if_due(&saved, epoch);
+        report(result.last, epoch, epochs);
     }
     result.last.num_samples = learned.count; /* the update's weight, however few were taken */
     result.steps = h->steps;

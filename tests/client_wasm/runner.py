@@ -68,6 +68,8 @@ class Job:
     env: Mapping[str, str] = field(default_factory=lambda: dict(IDS))
     keep: Path | None = None
     """The folder that becomes `/keep`, if there is one."""
+    checkpoint: Path | None = None
+    """The same for `/checkpoint`."""
     input: str = "model"
     """What the model is called below /in."""
 
@@ -117,6 +119,8 @@ def _start(root: Path, job: Job, random_get: Callable[[int, int], int] | None) -
     wasi.preopen_dir(str(root / "out"), "/out", True)  # noqa: FBT003
     if job.keep is not None:
         wasi.preopen_dir(str(job.keep), "/keep", True)  # noqa: FBT003
+    if job.checkpoint is not None:
+        wasi.preopen_dir(str(job.checkpoint), "/checkpoint", True)  # noqa: FBT003
     store.set_wasi(wasi)
     linker = wasmtime.Linker(engine)
     linker.define_wasi()

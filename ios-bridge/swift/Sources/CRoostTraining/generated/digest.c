@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "87906791ee3f1b5ed36ac2d969070f0c9de733ca7555c0397157083cfb620752";
+    return "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445";
 }

@@ -52,6 +52,7 @@
 #define npy_read roost_training_npy_read
 #define npy_real roost_training_npy_real
 #define open_chance roost_training_open_chance
+#define open_checkpoint roost_training_open_checkpoint
 #define open_memory roost_training_open_memory
 #define open_to_write roost_training_open_to_write
 #define padded roost_training_padded
@@ -69,9 +70,11 @@
 #define remember roost_training_remember
 #define remember_base roost_training_remember_base
 #define remember_drift roost_training_remember_drift
+#define resume roost_training_resume
 #define run_batch roost_training_run_batch
 #define safetensors_size roost_training_safetensors_size
 #define sample_row roost_training_sample_row
+#define save_if_due roost_training_save_if_due
 #define send_differences roost_training_send_differences
 #define send_largest roost_training_send_largest
 #define shuffle roost_training_shuffle
