@@ -31,6 +31,7 @@ __all__ = [
     "WrongModel",
     "batches",
     "data_folder",
+    "epochs",
     "evaluate",
     "has_test_set",
     "load",
@@ -60,6 +61,7 @@ round = _trainer.round  # noqa: A001 - called as fl.round
 rounds = _trainer.rounds
 evaluate = _trainer.evaluate
 batches = _trainer.batches
+epochs = _trainer.epochs
 steps = _trainer.steps
 log = _trainer.log
 private = _trainer.private

@@ -1,6 +1,7 @@
 """What a script prints, as progress of its task: people see it wherever they watch the round."""
 
 import json
+import time
 import warnings
 from pathlib import Path
 from typing import Any, TextIO
@@ -11,6 +12,7 @@ PRINTED = "printed"
 WARNINGS = "warnings"
 _LONGEST = 500
 _MOST_WARNINGS = 5
+_COUNT_S = 1.0
 _LIBRARIES = "site-packages"
 
 
@@ -32,6 +34,8 @@ class Printing:
         self._begun = ""
         self._told: dict[str, Any] = {}
         self._warnings: list[str] = []
+        self._counts: dict[str, int] = {}
+        self._counted_at: float | None = None
         self.last = ""
 
     def take_warnings(self) -> None:
@@ -61,6 +65,16 @@ class Printing:
         text = " ".join(text.split())[:_LONGEST]
         if text not in self._warnings and len(self._warnings) < _MOST_WARNINGS:
             self._warnings.append(text)
+            self._send(self._told)
+            self._file.flush()
+
+    def count(self, counts: dict[str, int]) -> None:
+        """Let all progress say how far the script is, and tell that once a second; `{}` ends it."""
+        self._counts, now = counts, time.monotonic()
+        if not counts or self._counted_at is None:
+            self._counted_at = now if counts else None
+        elif now - self._counted_at >= _COUNT_S:
+            self._counted_at = now
             self._send(self._told)
             self._file.flush()
 
@@ -101,8 +115,9 @@ class Printing:
 
     def _send(self, found: dict[str, Any], said: str = "") -> None:
         self._told = found
-        if self._warnings:
-            said = json.dumps({WARNINGS: self._warnings, **found})
+        if self._warnings or self._counts:
+            warned = {WARNINGS: self._warnings} if self._warnings else {}
+            said = json.dumps({**warned, **self._counts, **found})
         self._file.write((said or json.dumps(found)) + "\n")
 
 
@@ -115,6 +130,12 @@ def warn(text: str) -> None:
         _people[-1].warn(text)
     else:
         print(text, flush=True)  # noqa: T201 - the script runs alone
+
+
+def count(counts: dict[str, int]) -> None:
+    """Tell people how far the script is, if a proplet runs it; see `Printing.count`."""
+    if _people:
+        _people[-1].count(counts)
 
 
 class Complaints:

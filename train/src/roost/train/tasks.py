@@ -30,6 +30,7 @@ class Task:
         inputs: Folder with the base model.
         outputs: Folder for the update.
         data: Folder with the device's private data, a folder for each mount.
+        checkpoint: Folder that outlives a kill, if the device has one for this task.
     """
 
     args: tuple[str, ...]
@@ -37,9 +38,12 @@ class Task:
     inputs: Path
     outputs: Path
     data: Path | None = None
+    checkpoint: Path | None = None
 
     @classmethod
-    def read(cls, file: str, inputs: str, outputs: str, data: str | None) -> Task:
+    def read(
+        cls, file: str, inputs: str, outputs: str, data: str | None, checkpoint: str | None = None
+    ) -> Task:
         """Read the file that describes a task."""
         told = json.loads(Path(file).read_text(encoding="utf-8"))
         return cls(
@@ -48,6 +52,7 @@ class Task:
             Path(inputs),
             Path(outputs),
             Path(data) if data else None,
+            Path(checkpoint) if checkpoint else None,
         )
 
     @property
@@ -135,7 +140,11 @@ class Tasks:
         if self._first is None:
             told = self.environ
             self._first = Task.read(
-                told["ROOST_TASK"], told["ROOST_IN"], told["ROOST_OUT"], told.get("ROOST_DATA")
+                told["ROOST_TASK"],
+                told["ROOST_IN"],
+                told["ROOST_OUT"],
+                told.get("ROOST_DATA"),
+                told.get("ROOST_CHECKPOINT"),
             )
         return self._first
 
@@ -152,7 +161,9 @@ class Tasks:
         told = self._control.next()
         if told is None:
             return None
-        return Task.read(told["task"], told["in"], told["out"], told.get("data"))
+        return Task.read(
+            told["task"], told["in"], told["out"], told.get("data"), told.get("checkpoint")
+        )
 
 
 class Control:
@@ -178,7 +189,7 @@ class Control:
             meanwhile: Called while nobody waits for this process.
 
         Returns:
-            ``task``, ``in``, ``out`` and ``data``; None if there is no further task.
+            ``task``, ``in``, ``out``, ``data``, ``checkpoint``; None if there is no further task.
         """
         try:
             self._connection.sendall(b'{"done": true}\n')

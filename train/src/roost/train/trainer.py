@@ -10,10 +10,12 @@ import math
 import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from types import FrameType, TracebackType
 from typing import Any, TypeVar
 
+from roost.train.epochs import Checkpoint, go_through
 from roost.train.errors import Misused
 from roost.train.files import Array
 from roost.train.model import Model
@@ -26,6 +28,7 @@ from roost.train.private_round import Batches, PrivateParticipation
 from roost.train.pytrees import is_tree
 from roost.train.scikit import check_goes_on, is_estimator, is_fresh, leave, when_fitted
 from roost.train.silence import SILENCE
+from roost.train.states import State, state_of, state_of_estimator
 from roost.train.tasks import Task, Tasks
 from roost.train.variables import Place, caller
 
@@ -108,6 +111,7 @@ class Trainer:
 
     Attributes:
         settings: The hyperparameters of the present round.
+        open: The round whose block the script is in.
     """
 
     def __init__(
@@ -123,6 +127,8 @@ class Trainer:
         self._measures_late = False
         self._last: Participation | None = None
         self._given: object = None
+        self._loops = 0
+        self.open: Round | None = None
         self._left_round = False
         self._has_own_data = False
         # The model as the script made it: a loop over rounds may be asked for it again later.
@@ -169,7 +175,7 @@ class Trainer:
             kind = Participation if task.privacy is None else PrivateParticipation
             return self._join(task, kind(task, found, samples, *names))
 
-        return Round(self, model, join, caller(1), keep_frozen=keep_frozen)
+        return Round(self, model, join, caller(1), keep_frozen=keep_frozen, samples=samples)
 
     def rounds(
         self,
@@ -264,6 +270,40 @@ class Trainer:
             return
         for _ in range(epochs):
             yield from loader
+
+    def epochs(self, count: int | range, *changing: object) -> Iterator[int]:
+        """Count as ``range`` does; in a round that was killed, from its last checkpoint on.
+
+        A checkpoint has the round's model, the random numbers of Python, NumPy and PyTorch, and
+        what is named here. Short trainings save none, nor do private ones.
+
+        Args:
+            count: How many epochs, or their numbers.
+            changing: What else an epoch changes: optimizers and schedulers of PyTorch, generators
+                of random numbers, arrays, and lists or dictionaries that hold anything else.
+
+        Raises:
+            Misused: one of these is something else.
+        """
+        numbers = count if isinstance(count, range) else range(count)
+        named = {str(place): state_of(each) for place, each in enumerate(changing)}
+        if self.open is None or self._now().privacy is not None:
+            return iter(numbers)
+        self._loops += 1
+        about = numbers, [type(each).__name__ for each in changing]
+        return go_through(numbers, partial(self._checkpoint, self._loops, named, about))
+
+    def _checkpoint(self, loop: int, named: dict[str, State], about: object) -> Checkpoint | None:
+        task, present, round_ = self._now(), self._present, self.open
+        if present is None or round_ is None or task.checkpoint is None:
+            return None
+        own = {"metrics": state_of(present.metrics), "steps": state_of(vars(task.steps))}
+        return Checkpoint(
+            task,
+            task.checkpoint / f"loop-{loop}",
+            lambda: {"model": round_.state(), **own, **named},
+            (about, round_.samples),
+        )
 
     def steps(self, otherwise: int) -> int:
         """Return how many steps the round gives to this device (``--work``); call it in each round.
@@ -416,7 +456,7 @@ class Trainer:
 
     def end(self, model: object, *, trained: bool) -> None:
         """End the round of this model of the script's, and hand in what was trained."""
-        self._given = model
+        self._given, self.open, self._loops = model, None, 0
         present, self._present = self._present, None
         self._left_round = present is not None and not trained
         if present is None:
@@ -438,6 +478,7 @@ class Round:
     Attributes:
         model: The script's, as it is after the round.
         frame: The script's code that is running.
+        samples: On how many it trains.
     """
 
     def __init__(
@@ -448,7 +489,9 @@ class Round:
         frame: FrameType,
         *,
         keep_frozen: bool,
+        samples: int,
     ) -> None:
+        self.samples = samples
         self.frame: FrameType | None = frame
         self._trainer = trainer
         self.model = model
@@ -472,6 +515,7 @@ class Round:
             when_fitted(self.model, self._begin)
         else:
             self._begin()
+        self._trainer.open = self
         return self._place.model
 
     def __exit__(
@@ -491,6 +535,15 @@ class Round:
         if is_estimator(self.model):
             leave(self.model)
         self.frame = self._place = None  # they hold all variables of the script
+
+    def state(self) -> State:
+        """Return that of the model which the script has now."""
+        assert self._place is not None
+        now, put = self._place.now(), self._place.put if self._place.is_known else None
+        if is_estimator(now):
+            return state_of_estimator(now)
+        found = as_model(now, keep_frozen=self._keep_frozen, put=put)
+        return State(found.tensors, found.load)
 
     def _begin(self) -> None:
         assert self._place is not None
