@@ -191,6 +191,6 @@ def test_how_long_a_task_ran(said: dict[str, Any], seconds: float | None) -> Non
         launch=Launch(topic=START, sha256="0" * 64, key="r"),
     )
     received = Received("tasks/r:a/state", state.model_copy(update=said).encode())
-    event = decode._task_state(received, 0.0, "r:a")  # noqa: SLF001
+    event = decode._task_state(received, 0.0, "r:a")
     assert event is not None
     assert event.task.ran_s == seconds
