@@ -38,6 +38,7 @@ import psutil
 LAPTOP = "ELSEWHERE_LAPTOP"
 #: /proc for psutil, which has other ways on those systems, and for this file.
 _PROC = "/./proc"
+_O_BINARY = 1 << 30
 _JUNCTION = 0xA0000003
 _NAME = r'(?i)(?!(con|prn|aux|nul|com\d|lpt\d)(\..*)?$)([^<>:"|?*]*[^<>:"|?*. ]|\.{0,2})'
 
@@ -150,6 +151,7 @@ def play(system: str) -> None:
     own["time"] = {"time": lambda: time.time() + _slept_s()}
     if windows:
         own["os"] = {"name": "nt", "open": _open_files_alone, "lstat": _with_reparse_tag}
+        own["os"] |= {"O_BINARY": _O_BINARY, "fstat": _without_owners}
         own["time"]["monotonic"] = lambda: time.monotonic() + _slept_s()
     else:
         own["time"]["clock_gettime"] = lambda clock: time.clock_gettime(clock) + _slept_s()
@@ -269,11 +271,26 @@ def _with_reparse_tag(path: Any) -> SimpleNamespace:
     return SimpleNamespace(st_mode=found.st_mode, st_reparse_tag=tag)
 
 
+def _without_owners(handle: int) -> os.stat_result:
+    """What Windows says of an open file: who may write it is everybody or nobody."""
+    found = os.fstat(handle)
+    mode = found.st_mode | (0o666 if found.st_mode & stat.S_IWUSR else 0o444)
+    return os.stat_result((mode, *found[1:]))
+
+
 def _open_files_alone(path: Any, flags: int, mode: int = 0o777) -> int:
-    """Open a file as Windows does: never a folder."""
+    """Open a file as Windows does: never a folder, and as text unless told.
+
+    A text that is opened to read and write loses a Ctrl-Z at its end.
+    """
     if Path(path).is_dir():
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
-    return os.open(path, flags, mode)
+    handle = os.open(path, flags & ~_O_BINARY, mode)
+    last = os.fstat(handle).st_size - 1
+    is_text = flags & (os.O_ACCMODE | _O_BINARY) == os.O_RDWR
+    if is_text and last >= 0 and os.pread(handle, 1, last) == b"\x1a":
+        os.ftruncate(handle, last)
+    return handle
 
 
 def _hide_proc() -> None:

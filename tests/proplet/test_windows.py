@@ -1,6 +1,7 @@
-"""Ways of Windows that `tests.elsewhere` cannot play."""
+"""Ways of Windows with files and terminals; most of them `tests.elsewhere` cannot play."""
 
 import os
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,6 +12,44 @@ from roost.chassis import files, logs
 from roost.proplet.guest import folders
 
 WINDOWS = SimpleNamespace(platform="win32")
+#: The digest of `how` ends with Ctrl-Z, as one in 256 does.
+DONE_ONCE = """
+import hashlib, itertools, pathlib, sys
+from roost.proplet.adapters.once import Once
+
+numbers = map(b"%d".__mod__, itertools.count())
+for how in numbers:
+    if hashlib.sha256(how).digest()[-1] == 0x1A:
+        break
+once = Once(pathlib.Path(sys.argv[1]))
+assert once.only("first", how) and once.only("second", how)
+assert once.file.stat().st_size == 128, once.file.stat().st_size
+assert once.only("first", how) and not once.only("first", b"otherwise")
+"""
+ALLOWED = """
+import pathlib, sys
+from roost.proplet.runtimes.program.files import ProgramFiles
+
+allowed = ProgramFiles([pathlib.Path(sys.argv[1])]).now()
+assert "count" in allowed.entries, allowed
+"""
+
+
+def _on_windows(code: str, file: Path) -> None:
+    played = [sys.executable, "-m", "tests.elsewhere", "win32", "-c", code, file]
+    subprocess.run(played, cwd=Path(__file__).parents[2], check=True)
+
+
+def test_a_file_keeps_its_last_byte(tmp_path: Path) -> None:
+    """Else an output is damaged, and a device forgets keys that it has used up."""
+    _on_windows(DONE_ONCE, tmp_path / "once")
+
+
+def test_a_program_is_allowed_whatever_the_files_mode(tmp_path: Path) -> None:
+    """There it says of each file that everybody may change it."""
+    file = tmp_path / "programs.toml"
+    file.write_text("[program.count]\ncommand = ['/bin/true']\nfolder = '/'\n")
+    _on_windows(ALLOWED, file)
 
 
 def test_a_junction_is_removed_and_not_what_it_leads_to(

@@ -18,6 +18,11 @@ _OWNER_ONLY: Final = 0o600
 _LONGEST_NAME: Final = 48
 _DEVICES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
 
+if sys.platform == "win32":  # as text, a file would lose a last byte 0x1A when it is opened
+    READ_WRITE: Final = os.O_RDWR | os.O_BINARY
+else:
+    READ_WRITE: Final = os.O_RDWR
+
 
 def name_on_disk(id_: str) -> str:
     """Return what to call the file or folder of an id, so that no other id has the same.
@@ -37,7 +42,7 @@ def sync(path: Path) -> None:
     """Wait until a file's bytes, or the names in a folder, survive the loss of power."""
     if sys.platform == "win32" and path.is_dir():  # nobody can open one, and NTFS has a journal
         return
-    handle = os.open(path, os.O_RDWR if sys.platform == "win32" else os.O_RDONLY)
+    handle = os.open(path, READ_WRITE if sys.platform == "win32" else os.O_RDONLY)
     try:
         os.fsync(handle)
     finally:

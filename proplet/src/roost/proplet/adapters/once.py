@@ -12,7 +12,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.files import sync
+from roost.chassis.files import READ_WRITE, sync
 
 _HALF: Final = 32
 
@@ -56,7 +56,7 @@ class Once:
 
     def _append(self, record: bytes) -> None:
         is_new = not self.file.exists()
-        handle = os.open(self.file, os.O_RDWR | os.O_CREAT, 0o600)
+        handle = os.open(self.file, READ_WRITE | os.O_CREAT, 0o600)
         with os.fdopen(handle, "r+b") as file:
             # A loss of power may have left half a record, which nobody relied on.
             file.seek(os.fstat(handle).st_size // len(record) * len(record))

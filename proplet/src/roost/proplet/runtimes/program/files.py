@@ -2,6 +2,7 @@
 
 import os
 import stat
+import sys
 import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -47,9 +48,11 @@ class ProgramFiles:
         changed = []
         for path in self._paths:
             try:
-                changed.append(path.stat().st_ctime_ns)
+                found = path.stat()
             except OSError:
                 changed.append(0)
+            else:  # on Windows ctime is when it was made
+                changed.append(found.st_mtime_ns if sys.platform == "win32" else found.st_ctime_ns)
         return tuple(changed)
 
     def now(self) -> Allowed:
@@ -80,7 +83,7 @@ def _read(path: Path) -> Mapping[str, Entry]:
         return {}
     if len(content) > MAX_BYTES:
         raise EntriesInvalid(f"{path}: it has more than {MAX_BYTES} bytes")
-    if everybody:
+    if everybody and sys.platform != "win32":  # which says that of every file
         raise EntriesInvalid(
             f"{path}: every user of this device may change it; `chmod o-w` it first"
         )
