@@ -13,6 +13,7 @@ import ssl
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -20,6 +21,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import numpy as np
 import pytest
 from roost.chassis.logs import LAST, configure, get_logger
 from roost.chassis.state_lock import lock_state
@@ -191,6 +193,27 @@ def board(name: str, status: PresenceStatus = ONLINE, **more: Any) -> Callable[[
     )
 
 
+def feels(
+    name: str, ago_s: float = 0.0, ahead_s: float = 0.0, **more: Any
+) -> Callable[[Site], None]:
+    """A board that is online, and told its time so long ago; it does so once a minute."""
+
+    def seed(site: Site) -> None:
+        board(name, **more)(site)
+        felt = Telemetry(clock=time.time() - ago_s + ahead_s, period_s=60)
+        site.tell((TELEMETRY.format(proplet_id=name), felt), expiry_s=12 * 60 - ago_s)
+
+    return seed
+
+
+def older_passwords(site: Site) -> None:
+    """Somebody put back a copy from before a board joined."""
+    file = site.broker.folder.paths.passwords("devices")
+    before = file.read_text()
+    site.broker.add("newest")
+    written(file, before)
+
+
 def task(name: str, status: TaskStatus, **more: Any) -> Callable[[Site], None]:
     """How a task stands."""
     state = TaskState(task_id=name, state=status, **{"since": MOMENT, **more})
@@ -337,6 +360,35 @@ SITE = {
         board("attic", trouble=FULL, trouble_since=MOMENT),
         "proplet attic", "0 MB are free", "roost doctor",
     ),
+    "a board is shut out without a last will": Fault(
+        feels("mute", ago_s=200), "proplet mute", "has said nothing since", "roost doctor", None
+    ),
+    "a board's clock is wrong": Fault(
+        lambda site: (feels("punctual")(site), feels("late", 0, -10_800, clock_since=MOMENT)(site)),
+        "proplet late", "3 hours behind this machine's", "timedatectl",
+    ),
+    "a board has lost a label": Fault(
+        lambda site: (
+            board("typo", lost={"label room=hall": MOMENT})(site),
+            board("tidied", lost={"label room=hall": EARLIER, "program old": EARLIER})(site),
+        ),
+        "proplet typo", "is without its label room=hall", "ROOST_LABELS",
+    ),
+    "a board has long lost the label that a schedule wants": Fault(
+        board("moved", lost={"label room=attik": EARLIER}),
+        "proplet moved", "is without its label", "ROOST_LABELS", local_time(EARLIER),
+    ),
+    "the broker's passwords are an older copy": Fault(
+        older_passwords, "broker", "and shuts out newest", "roost broker setup"
+    ),
+    "one participant failed, and the round went on": Fault(
+        task(
+            "r-1:pond", TaskStatus.FAILED, proplet="pond", image=f"blob:operator/{'0' * 64}",
+            reason="input_unavailable", message="input 'model': nothing on fl/models/a_v1",
+            since=datetime.now(UTC).isoformat(),
+        ),
+        "task r-1:pond", "fails on pond since", "mtu 1280", None,
+    ),
     "a board's Roost is too new": Fault(
         board("future", speaks=9), "proplet future", "speaks version 9", "roost up"
     ),
@@ -453,7 +505,7 @@ SITE = {
         "schedule nightly", "the manager was not running then", "roost schedule run nightly",
     ),
     "somebody forgot a paused schedule": Fault(
-        schedule("rest", paused=True), "schedule rest", "is paused", "--off", None
+        schedule("rest", paused=True, paused_since=MOMENT), "schedule rest", "is paused", "--off"
     ),
     "a schedule cannot be planned": Fault(
         schedule("never", problem="there is no 30 February"),
@@ -571,7 +623,18 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
 
 @pytest.mark.system
 @pytest.mark.parametrize(
-    "name", ["removed", "mended", "well", "stale", "schedule held", "made-up", "steady"]
+    "name",
+    [
+        "removed",
+        "mended",
+        "well",
+        "stale",
+        "schedule held",
+        "made-up",
+        "steady",
+        "punctual",
+        "tidied",
+    ],
 )
 def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:
     """Regression: the run that failed was named for a week."""
@@ -657,6 +720,28 @@ def no_inodes(board: Joined) -> None:
 def empty_mount(board: Joined) -> None:
     """The disk with its data did not come back."""
     (board.board.root / "data" / "train").mkdir(parents=True)
+
+
+def cut_off_data(board: Joined) -> None:
+    """A copy was interrupted."""
+    folder = board.board.root / "data" / "train"
+    folder.mkdir(parents=True)
+    for name in ("a", "x"):
+        np.save(folder / name, np.zeros((5, 3), np.float32))
+    os.truncate(folder / "x.npy", (folder / "x.npy").stat().st_size - 1)
+    os.utime(folder / "x.npy", (SINCE.timestamp(),) * 2)
+
+
+def failed_tasks(board: Joined) -> None:
+    """Just now, while those of another program went well."""
+    now, lines = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}", []
+    for n, image in enumerate("abbba"):
+        end = "[info     ]" if n < 2 or image == "a" else "[warning  ]"
+        lines += [
+            f"{now} [info     ] task.accepted image=program:{image} task=t{n}\n",
+            f"{now} {end} task.finished reason=trap task=t{n} why='it trapped'\n",
+        ]
+    written(board.state / LAST, "".join(lines))
 
 
 def no_settings(board: Joined) -> None:
@@ -773,6 +858,16 @@ BOARD = {
     ),
     "its data's disk is not mounted": Fault(
         empty_mount, WHAT, "has nothing in its mount train", "lsblk", None
+    ),
+    "its data was cut off": Fault(
+        cut_off_data, WHAT, "train/x.npy ends before all its numbers", "Copy it again"
+    ),
+    "its last tasks of one program failed": Fault(
+        failed_tasks, WHAT, "has failed 2 tasks of one program", "roost task show t3", None
+    ),
+    "its authority's file is half written": Fault(
+        lambda board: (board.set(labels="room=attic"), written(board.board.authority, "-----")),
+        WHAT, "cannot tell its broker from others", f"{AGAIN} --label room=attic",
     ),
     "its program is gone": Fault(
         lost_program, WHAT, "/gone/python is gone", "Install Roost", None

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from roost.chassis.state_lock import lock_state
+from roost.cli.checks import broker as broker_checks
 from roost.cli.checks import logged, machine, services, tasks
 from roost.cli.checks.process import stopped_of
 from roost.cli.state import StateDir
@@ -150,6 +154,9 @@ TROUBLES = {
     "a service was not started again after an update": (
         "beside", [(90, f"{START} version=0.0.1")], ["runs Roost 0.0.1", "start it again"]
     ),
+    "a process crashed once": (
+        "beside", [(300, ENDS.format(-11, 0))], ["has crashed 1 time since", "SIGSEGV"]
+    ),
     "a service has lost its broker": ("beside", [(300, LOST)], ["connection lost", "tail "]),
     "a process ends again and again": (
         "join",
@@ -229,6 +236,7 @@ def test_any_process_of_a_roost_that_is_stopped() -> None:
         found = [*stopped_of(os.getpid(), [])]
         assert [each.what for each in found] == ["sleep"]
         assert f"`kill -CONT {child.pid}`" in found[0].found
+        assert ("is stopped since" in found[0].found) == Path("/proc/self/sched").exists()
         assert not [*stopped_of(os.getpid(), found)]
         child.kill()
 
@@ -301,3 +309,29 @@ def test_a_broker_that_takes_nobody(site: StateDir) -> None:
     with site.locked():
         found = services.unreachable(site, instance.broker, NoBroker("it does not answer"))
     assert "mosquitto.conf changed? `roost up` writes it anew" in found.found
+
+
+@pytest.mark.system
+def test_rights_that_were_edited_are_written_anew(
+    tmp_path: Path, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """By the command that the doctor names, while the broker runs."""
+    monkeypatch.setenv("ROOST_MDNS", "off")
+    with running(tmp_path, make_site(tmp_path)) as broker:
+        call = SimpleNamespace(state=StateDir.at(tmp_path))
+        broker.add("attic")
+        assert not [*broker_checks.rights(call)]  # type: ignore[arg-type]
+        # As `roost broker setup` wants it; a broker that runs opens no other listener.
+        before = replace(broker.site, listen="203.0.113.9")
+        broker.folder.paths.site.write_text(before.dump())
+        broker.folder.paths.acl.write_text("user attic\n")
+        (told,) = broker_checks.rights(call)  # type: ignore[arg-type]
+        assert roost(*shlex.split(told.found.split("`")[1])[1:]).code == 0
+        assert not [*broker_checks.rights(call)]  # type: ignore[arg-type]
+        assert (broker.site.port, broker.site.workloads) == (before.port, before.workloads)
+        config = broker.folder.paths.config
+        assert not [*broker_checks.site(call)][1:]  # type: ignore[arg-type]
+        config.write_text(config.read_text() + "max_packet_size 9999\n")
+        os.utime(config, (time.time() + 600,) * 2)
+        told, *_ = broker_checks.site(call)  # type: ignore[arg-type]
+        assert "max_packet_size 9999" in told.found

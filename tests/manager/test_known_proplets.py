@@ -216,3 +216,29 @@ def test_a_proplet_that_was_updated_lost_no_power(world: World) -> None:
     world.wait(5)
     world.presence("roof", boot_id="b2", device_boot_id="d1")
     assert world.health("roof")["why"] == "its proplet was stopped"
+
+
+def test_it_is_told_when_a_clock_jumped(world: World) -> None:
+    """A sample that waited at the broker is no jump (TASK-215)."""
+    world.presence("roof")
+    world.telemetry("roof", clock=world.at - 120)
+    assert "clock_since" not in world.health("roof")
+    for _ in range(2):
+        world.wait(10)
+        world.telemetry("roof", clock=world.at - 3600)
+    assert world.health("roof")["clock_since"] == at(10)
+
+
+def test_it_is_told_what_a_proplet_has_lost(world: World) -> None:
+    """Until it has it again; a last will is too old to say either (TASK-215)."""
+    whole = {"labels": {"room": "roof"}, "mounts": ["train"], "programs": ["warm"]}
+    world.presence("roof", **whole)
+    world.wait(10)
+    world.presence("roof", labels={"room": "rof"}, programs=["warm"])
+    world.wait(10)
+    world.presence("roof", "offline", **whole)
+    world.presence("roof", labels={"room": "rof"})
+    lost = {"label room=roof": at(10), "mount train": at(10), "program warm": at(20)}
+    assert world.health("roof")["lost"] == lost
+    world.presence("roof", **whole)
+    assert world.health("roof")["lost"] == {"label room=rof": at(20)}

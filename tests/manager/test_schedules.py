@@ -15,6 +15,7 @@ from roost.manager.core.events import ClockRead
 from roost.manager.core.schedule import ON_TIME_S
 from roost.manager.core.schedules import MAX_SCHEDULES
 from roost.protocol.task import calendar
+from roost.protocol.task.calendar import in_words
 
 from .world import IMAGE, World, bindings_of
 
@@ -164,7 +165,9 @@ def test_a_paused_schedule(world: Timed) -> None:
     world.schedule(missed="once", cron="0 4 * * *")
     world.wait(DAY)
     assert (world.job()["paused"], world.runs()) == (True, [])
+    assert world.job()["paused_since"] == in_words(world.at - DAY, world.job()["zone"])
     world.receive(f"{AT}/pause", {"pause": False})
+    assert "paused_since" not in world.job()
     assert world.job()["next_run"] == "2026-01-07T04:00:00+01:00"
     assert not world.job()["paused"]
 

@@ -261,7 +261,7 @@ class World:
         card = {"load": 0.1, "memory_free_mb": more.pop("memory_free_mb", 100)}
         card["trouble"] = more.pop("trouble", None)
         card["ended"] = more.pop("ended", False)
-        for name in ("readiness", "battery", "on_power", "thermal"):
+        for name in ("readiness", "battery", "on_power", "thermal", "clock"):
             card[name] = more.pop(name, None)
         self.receive(f"proplets/{proplet}/telemetry", card, **more)
 

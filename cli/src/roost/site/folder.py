@@ -325,7 +325,28 @@ class BrokerFolder:
     def _settings_of(self, name: str) -> Path:
         return self.paths.settings("people" if name == OPERATOR else "services", name)
 
+    def changed_by_others(self) -> list[Path]:
+        """The files of passwords and rights that are not what follows from its users.
+
+        Raises:
+            RoostError: what they follow from cannot be read.
+            OSError: they are another user's.
+        """
+        with locked(self.paths.shared):
+            site = self.site()
+            wanted = self._rights(site, self.users(), workload_topics(site))
+            found = {file: file.read_bytes() for file in wanted if file.exists()}
+        return [file for file, text in wanted.items() if found.get(file) != text.encode()]
+
     def _write_rights(self, site: Site, users: Users, workloads: WorkloadTopics) -> None:
+        for file, text in self._rights(site, users, workloads).items():
+            write_private(file, text, owner=site.run_as)
+        if self.paths.of_team:
+            whole = BrokerFolder(self.paths.shared)
+            whole._write_rights(whole.site(), whole.users(), workload_topics(whole.site()))
+
+    def _rights(self, site: Site, users: Users, workloads: WorkloadTopics) -> dict[Path, str]:
+        """What the broker reads of who may connect, and what each may do."""
         everyone, user_prefix = tuple(Role), self.user_name("")
         teams = [each.paths for each in self.teams()]
         listeners = {
@@ -333,10 +354,11 @@ class BrokerFolder:
             "devices": (Role.SERVICE, Role.DEVICE, Role.VIEWER, Role.SENSOR),
             "people": (Role.OPERATOR, Role.BRIDGE),
         }
-        for name, roles in listeners.items():
-            text = users.password_file(*roles, user_prefix=user_prefix)
-            text += _joined(each.passwords(name) for each in teams)
-            write_private(self.paths.passwords(name), text, owner=site.run_as)
+        passwords = {
+            self.paths.passwords(name): users.password_file(*roles, user_prefix=user_prefix)
+            + _joined(each.passwords(name) for each in teams)
+            for name, roles in listeners.items()
+        }
         acl = mosquitto_acl(
             workloads,
             prefix=site.prefix,
@@ -347,10 +369,7 @@ class BrokerFolder:
             anonymous=site.loopback_port is not None and not self.paths.of_team,
             user_prefix=user_prefix,
         )
-        write_private(self.paths.acl, acl + _joined(each.acl for each in teams), owner=site.run_as)
-        if self.paths.of_team:
-            whole = BrokerFolder(self.paths.shared)
-            whole._write_rights(whole.site(), whole.users(), workload_topics(whole.site()))
+        return {**passwords, self.paths.acl: acl + _joined(each.acl for each in teams)}
 
 
 def _joined(files: Iterable[Path]) -> str:

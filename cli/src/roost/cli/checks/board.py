@@ -18,23 +18,25 @@ from urllib.parse import urlsplit
 
 from roost.chassis.logs import LAST
 from roost.cli import success
-from roost.cli.checks import logged, room, words
+from roost.cli.checks import logged, room, tasks, words
 from roost.cli.checks.finding import WARNING, Finding, changed_at, fault, ok
 from roost.cli.checks.process import stopped
+from roost.cli.checks.signs import SET_CLOCK
 from roost.cli.checks.words import Said
 from roost.cli.options import Call
 from roost.cli.state import BOARD, holder
+from roost.client.words import counted
 from roost.site.board import Board
 from roost.site.unit_writes import UNIT, UNITS
 from roost.updater.launch import updates_of
 
-SET_CLOCK = "`sudo timedatectl set-ntp true` sets it by the network, `sudo date -s` by hand"
 _LINES = 1000
 _JOURNAL_S = 10.0
 _MB = 1024 * 1024
 _PROGRAM = re.compile(r'^ExecStart="?(/[^"\s]+)', re.MULTILINE)
 _CLIENT = re.compile(r" client_id=([\w-]+)")
 _LONG_AGO = timedelta(hours=1)
+_JUST_NOW = timedelta(minutes=15)
 
 
 @dataclass(frozen=True)
@@ -135,8 +137,8 @@ def clock(here: Here, now: datetime) -> Iterator[Finding]:
             here.what,
             "has a wrong clock",
             SET_CLOCK,
-            since=least,
-            why=f"it says {now:%Y-%m-%d %H:%M} UTC",
+            since=max([least, *(each.at for each in here.said)]),
+            why=f"it says {now:%Y-%m-%d %H:%M} UTC, and has known a later time",
         )
 
 
@@ -184,6 +186,22 @@ def troubles(here: Here, told: Sequence[Finding]) -> Iterator[Finding]:
             look = f"`tail {shlex.quote(str(here.state / LAST))}`"
         begun = datetime.min.replace(tzinfo=UTC)
         yield from logged.going_on(here.what, here.lines, told, look, begun)
+
+
+def last_tasks(here: Here, now: datetime) -> Iterator[Finding]:
+    """Programs whose last tasks here failed lately."""
+    for failed in words.failed_tasks(here.said):
+        last = failed[-1]
+        if now - last.at < _JUST_NOW:
+            task, why = last.fields.get("task"), f"{last.fields.get('reason')}: {last.text}"
+            yield fault(
+                here.what,
+                f"has failed {counted(len(failed), 'task')} of one program",
+                tasks.cure(why, f"On the broker's machine `roost task show {task}` says more"),
+                since=failed[0].at,
+                why=why,
+                level=WARNING,
+            )
 
 
 def unit(here: Here) -> Iterator[Finding]:

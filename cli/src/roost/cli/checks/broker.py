@@ -1,6 +1,7 @@
 """The broker that devices reach: its configuration, certificates and network; the site above."""
 
 import ipaddress
+import re
 import shlex
 import shutil
 import socket
@@ -17,28 +18,82 @@ from roost.cli.upstream.settings import Upstream
 from roost.client.finding import is_open
 from roost.client.words import counted
 from roost.site import certificates as certificates_
+from roost.site.configuration import secured_config
 from roost.site.folder import BrokerFolder
-from roost.site.mosquitto import find_mosquitto, refusal, release_of
+from roost.site.mosquitto import Release, find_mosquitto, refusal, release_of
 from roost.site.nearby import seen, seen_text
 from roost.site.trust import RENEW_BEFORE, expiries
+from roost.site.users import Role
+from roost.wire.names import some
 
 #: A connection over a slow line takes so long.
 _FAR_S = 3.0
 _SPARE_BYTES = 1_000_000
 _V6 = 6
+_NAMED = 20
+_WRITTEN_WITHIN = timedelta(seconds=10)
 
 
 def site(call: Call) -> Iterator[Finding]:
     """Whether the installed mosquitto takes the configuration of a broker that devices reach."""
-    program, config = find_mosquitto(), BrokerFolder(call.state.broker).paths.config
+    program, folder = find_mosquitto(), BrokerFolder(call.state.broker)
+    config = folder.paths.config
     if program is None or not config.exists():
         return
+    yield from _edited(folder, release_of(program), call.state.option)
     why = refusal(program, config)
     if why is not None:
         cure = "`roost broker setup`, with the options of before, writes it for this release"
         yield Finding("broker configuration", PROBLEM, f"{config}: {why} {cure}")
     if (lost := release_of(program).forgets) is not None:
         yield Finding("broker", WARNING, lost)
+
+
+def _edited(folder: BrokerFolder, release: Release, option: str) -> Iterator[Finding]:
+    """Lines of the configuration that somebody changed after Roost had written it."""
+    config = folder.paths.config
+    if not folder.exists or changed_at(config) - changed_at(folder.paths.site) < _WRITTEN_WITHIN:
+        return
+    try:
+        found = config.read_text(errors="replace").splitlines()
+    except OSError:
+        return  # it is another user's
+    written = secured_config(folder.site(), folder.paths, release).splitlines()
+    changes = [
+        *(f"`{line}` is new" for line in found if line.strip() and line not in written),
+        *(f"`{line}` is gone" for line in written if line and line not in found),
+    ]
+    if changes:
+        yield fault(
+            "broker configuration",
+            "is not what Roost wrote",
+            f"Unless that was meant: `roost broker setup{option}`, and start the broker again",
+            since=changed_at(config),
+            why=f"in {config} {some(changes, _NAMED)}",
+            level=WARNING,
+        )
+
+
+def rights(call: Call) -> Iterator[Finding]:
+    """Whether the broker lets in who was invited: its files may be older copies, or edited."""
+    folder = BrokerFolder(call.state.broker)
+    try:
+        changed = folder.changed_by_others() if folder.exists else []
+        texts = [each.read_text(errors="replace") for each in changed if each.exists()]
+    except OSError:
+        return  # they are another user's
+    if changed:
+        named = set.intersection(*(set(re.findall(r"[\w.-]+", text)) for text in texts or [""]))
+        names = [name for name in folder.users().named(Role.DEVICE) if name not in named]
+        shut_out = f", and shuts out {some(names, _NAMED)}" if names else ""
+        yield fault(
+            "broker",
+            f"has other passwords or rights than it should{shut_out},",
+            f"`roost broker setup{call.state.option}` writes them anew; then start the proplets "
+            "again that it refused",
+            since=max(map(changed_at, changed)),
+            why=f"{', '.join(map(str, changed))} do not follow from its users and workloads",
+        )
 
 
 def store(call: Call) -> Iterator[Finding]:

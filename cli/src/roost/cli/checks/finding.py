@@ -1,5 +1,6 @@
 """What `roost doctor` says of one thing that it looked at."""
 
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -72,5 +73,6 @@ def each_of(*checks: Iterator[Finding]) -> Iterator[Finding]:
 
 
 def changed_at(file: Path) -> datetime:
-    """When a file was written last."""
-    return datetime.fromtimestamp(file.stat().st_mtime, UTC)
+    """When a file was written last; of one that is gone, the nearest folder that is there."""
+    there = next(each for each in (file, *file.absolute().parents) if os.access(each, os.F_OK))
+    return datetime.fromtimestamp(there.stat().st_mtime, UTC)

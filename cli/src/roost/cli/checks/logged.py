@@ -21,6 +21,7 @@ from roost.cli.ports import holder_of
 from roost.cli.state import StateDir
 from roost.cli.success import OK
 from roost.cli.views import local_time
+from roost.client.words import counted
 
 _LATELY: Final = timedelta(hours=1)
 #: One more might come just when somebody looks.
@@ -29,6 +30,7 @@ _OFTEN: Final = 3
 #: So soon a process that cannot work has ended again.
 _TRIES_S: Final = 10.0
 _KILLED: Final = ("-9", "-15")
+_CRASHES: Final = {"-4": "SIGILL", "-6": "SIGABRT", "-7": "SIGBUS", "-11": "SIGSEGV"}
 _NAMED: Final = 5
 _COMPARED: Final = 40
 _LAST_BYTES: Final = 500_000
@@ -84,6 +86,7 @@ def of_site(state: StateDir, told: Sequence[Finding]) -> Iterator[Finding]:
             if not _is_known(name, told):
                 yield loop
         else:
+            yield from _crashed(name, log, lines, begun)
             yield from going_on(name, lines, told, f"`tail {shlex.quote(str(log))}`", begun)
 
 
@@ -95,6 +98,23 @@ def _outdated(name: str, lines: Sequence[str]) -> Iterator[Finding]:
         cure = "End `roost up`, and start it again"
         why = f"it runs Roost {runs}, and {here} is installed"
         yield fault(name, "was not updated", cure, since=started[0].at, why=why, level=WARNING)
+
+
+def _crashed(name: str, log: Path, lines: Sequence[str], begun: datetime) -> Iterator[Finding]:
+    """A process that crashed lately, and runs again."""
+    after = max(begun, datetime.now(UTC) - _LATELY)
+    said = (each for each in words.read(lines) if each.event == ENDED and each.at >= after)
+    crashes = [each for each in said if each.fields.get("code") in _CRASHES]
+    if crashes:
+        newer = "a newer mosquitto" if name == "broker" else "Roost anew"
+        yield fault(
+            name,
+            f"has crashed {counted(len(crashes), 'time')}",
+            f"If that goes on, install {newer}; `tail {shlex.quote(str(log))}` shows more",
+            since=crashes[0].at,
+            why=f"{_CRASHES[crashes[-1].fields['code']]}. It runs again, and nothing was lost",
+            level=WARNING,
+        )
 
 
 def broker_ends(state: StateDir) -> Finding | None:

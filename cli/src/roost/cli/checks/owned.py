@@ -1,13 +1,16 @@
 """What this machine's owner allows tasks: programs, what they write to, and private data."""
 
+import math
+import re
 import shlex
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from itertools import islice
 from pathlib import Path
 
 from roost.cli import mount_rules, success
 from roost.cli.checks import room
-from roost.cli.checks.finding import PROBLEM, WARNING, Finding, fault, ok
+from roost.cli.checks.finding import PROBLEM, WARNING, Finding, changed_at, fault, ok
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call
 from roost.cli.programs import files
@@ -17,6 +20,9 @@ from roost.proplet.runtimes.program.entries import Entry
 from roost.proplet.runtimes.program.sandbox import missing
 
 _RUN_BY_ANYBODY = 0o111
+_NAMED = 5
+_HEADER_BYTES = 4096
+_ARRAY = re.compile(rb"'descr': '.[biuf](?P<bytes>\d+)'.*?'shape': \((?P<shape>[\d, ]*)\).*?\n")
 
 
 def programs(call: Call, *more: Path) -> Iterator[Finding]:
@@ -51,7 +57,8 @@ def _command(program: str, file: Path) -> Iterator[Finding]:
         found = file.stat()
     except FileNotFoundError:
         cure = f"Put it back, or name another command: `roost program allow {program}`"
-        yield fault(f"program:{program}", "cannot be run", cure, why=f"{file} is gone")
+        why, since = f"{file} is gone", changed_at(file)
+        yield fault(f"program:{program}", "cannot be run", cure, since=since, why=why)
     except OSError:
         return  # it is another user's
     else:
@@ -77,7 +84,7 @@ def _place(program: str, place: Path) -> Iterator[Finding]:
 
 
 def mounts(proplet: str, data: Path) -> Iterator[Finding]:
-    """Private data that is not there: an empty folder is where a disk was to be mounted."""
+    """Private data that is not there, or not whole; an empty folder waits for its disk."""
     try:
         empty = [
             each for each in sorted(data.iterdir()) if each.is_dir() and not any(each.iterdir())
@@ -90,9 +97,33 @@ def mounts(proplet: str, data: Path) -> Iterator[Finding]:
             f"has nothing in its mount {each.name}",
             f"Is its disk mounted? `lsblk` shows disks, `sudo mount {shlex.quote(str(each))}` "
             "mounts one that /etc/fstab has; `roost data import` fills the folder",
+            since=changed_at(each),
             why=f"{each} is empty",
             level=WARNING,
         )
+    for file in islice(filter(_is_cut_off, sorted(data.glob("*/*.npy"))), _NAMED):
+        yield fault(
+            f"proplet {proplet}",
+            f"has a damaged file in its mount {file.parent.name}",
+            "Copy it again, or import its table again: `roost data import FILE --replace`",
+            since=changed_at(file),
+            why=f"{file} ends before all its numbers",
+        )
+
+
+def _is_cut_off(file: Path) -> bool:
+    """Whether a file of NumPy's is shorter than its header says; a board has no NumPy to ask."""
+    try:
+        with file.open("rb") as opened:
+            header = opened.read(_HEADER_BYTES)
+        size = file.stat().st_size
+    except OSError:
+        return False
+    found = _ARRAY.search(header)
+    if found is None:
+        return b"\n" not in header  # else it holds no plain numbers
+    count = math.prod(map(int, re.findall(rb"\d+", found["shape"])))
+    return size < found.end() + count * int(found["bytes"])
 
 
 def private_data(call: Call) -> Iterator[Finding]:

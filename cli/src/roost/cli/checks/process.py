@@ -1,11 +1,15 @@
 """Processes that are there and do nothing."""
 
+import re
 from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from roost.cli.checks.finding import Finding, fault
 from roost.cli.checks.words import Said
 from roost.cli.views import local_time
+
+_LAST_RUN = re.compile(r"^se\.exec_start\s*:\s*([\d.]+)", re.MULTILINE)
 
 
 def stopped(what: str, pid: int, said: Sequence[Said]) -> Finding | None:
@@ -23,6 +27,7 @@ def stopped(what: str, pid: int, said: Sequence[Said]) -> Finding | None:
         what,
         "is stopped",
         f"`kill -CONT {pid}` lets it go on",
+        since=_ran_at(pid),
         why=f"process {pid} got a signal, such as that of Ctrl-Z{last}",
     )
 
@@ -41,6 +46,18 @@ def stopped_of(supervisor: int, told: Sequence[Finding]) -> Iterator[Finding]:
         found = stopped(what, pid, [])
         if found is not None and not any(f"`kill -CONT {pid}`" in each.found for each in told):
             yield found
+
+
+def _ran_at(pid: int) -> datetime | None:
+    """When a process last had a processor, by the scheduler's clock; None: it does not tell."""
+    try:
+        told = [Path(f"/proc/{each}/sched").read_text("utf-8", "replace") for each in (pid, "self")]
+    except OSError:
+        return None
+    then, now = map(_LAST_RUN.search, told)
+    if then is None or now is None:
+        return None
+    return datetime.now(UTC) - timedelta(milliseconds=float(now[1]) - float(then[1]))
 
 
 def _status(pid: int) -> list[str]:

@@ -1,5 +1,6 @@
 """Schedules that do not run, or not always."""
 
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from roost.cli.checks.finding import WARNING, Finding, fault
@@ -28,19 +29,20 @@ def all_of(
     """
     for schedule in schedules:
         what = f"schedule {schedule.schedule_id}"
-        again = f"`roost schedule add {schedule.schedule_id}` with the right"
+        words = ("roost", "schedule", "add", schedule.schedule_id, schedule.cron, schedule.image)
+        again = f"`{shlex.join(words)}`, with its other options and the right"
         if schedule.problem is not None:
-            yield fault(what, "does not run", f"{again} times replaces it", why=schedule.problem)
+            yield fault(what, "does not run", f"{again} times, replaces it", why=schedule.problem)
         several = schedule.proplets if isinstance(schedule.proplets, tuple) else ()
         strange = [name for name in (schedule.proplet, *several) if name and name not in boards]
         if strange:
             known = ", ".join([*boards][:_NAMED]) or "none"
             why = f"{', '.join(strange[:_NAMED])} was never seen; known: {known}"
-            cause, cure = "is for a board that is not there", f"{again} --on replaces it"
+            cause, cure = "is for a board that is not there", f"{again} --on, replaces it"
             yield fault(what, cause, cure, why=why, level=WARNING)
         if not is_for_somebody(schedule, boards):
             why = _other_labels(schedule.selector or {}, boards.values())
-            cause, cure = "is for labels that no board has", f"{again} --on replaces it"
+            cause, cure = "is for labels that no board has", f"{again} --on, replaces it"
             yield fault(what, cause, cure, why=why, level=WARNING)
         else:
             yield from _left_out(schedule, what, runs.get(schedule.schedule_id, ()), told)
@@ -61,9 +63,10 @@ def _other_labels(wanted: Mapping[str, str], boards: Iterable[Mapping[str, str]]
 
 def paused(schedules: Iterable[ScheduleState]) -> Iterator[Finding]:
     """Schedules that somebody has paused; that is forgotten as easily as a drained board."""
-    for name in [each.schedule_id for each in schedules if each.paused][:_NAMED]:
+    for schedule in [each for each in schedules if each.paused][:_NAMED]:
+        name, since = schedule.schedule_id, schedule.paused_since
         cure = f"`roost schedule pause {name} --off` lets it run again"
-        yield fault(f"schedule {name}", "is paused", cure, level=WARNING)
+        yield fault(f"schedule {name}", "is paused", cure, since=since, level=WARNING)
 
 
 def _left_out(

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 
-from roost.cli.checks import fleet, rounds, schedules, tasks, waiting
+from roost.cli.checks import fleet, rounds, schedules, signs, tasks, waiting
 from roost.cli.checks.finding import Finding
 from roost.cli.views import proplet_rows
 from roost.client.read_model import Kind, Site
@@ -27,6 +27,8 @@ def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Findi
     ]
     yield from schedules.paused(planned)
     planned = [each for each in planned if not each.paused]
+    wanted = {f"label {k}={v}" for each in planned for k, v in (each.selector or {}).items()}
+    yield from signs.all_of(site, explained, wanted)
     told = {
         str(row["proplet"])
         for row in boards

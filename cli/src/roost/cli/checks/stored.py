@@ -22,7 +22,7 @@ def models(state: StateDir) -> Iterator[Finding]:
         f"has lost files in {lost.folder}",
         f"{again}, and it takes back what the broker still has. Others are in a backup: "
         f"`roost restore BACKUP --state OTHER`, then copy them to {folder}",
-        since=changed_at(lost.folder) if lost.folder.exists() else None,
+        since=changed_at(lost.folder),
         why=str(lost),
     )
 

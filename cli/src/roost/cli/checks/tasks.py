@@ -2,6 +2,7 @@
 
 import errno
 import os
+import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, takewhile
@@ -32,6 +33,9 @@ _CURES = {
     "`--memory-mb` of the task, let it have more",
     os.strerror(errno.ENOSPC): "`sudo roost doctor` on the device names the disk that is full",
     "still on their way to the device": "`roost doctor` on that board says whether its line holds",
+    FailureReason.INPUT_UNAVAILABLE.value: "If other boards get it, this one's line is too slow or "
+    "drops large packets. Unless `ping -M do -s 1400 SERVER` is answered there, lower the MTU: "
+    "`sudo ip link set DEVICE mtu 1280`",
     "exit code 126": "`chmod +x` on the device lets the file be run",
     FailureReason.TIME_LIMIT.value: "`--wall-s` of the task, and of `roost program allow`, "
     "gives it more time",
@@ -48,6 +52,9 @@ _OFTEN = 3
 _HOUR_S = 3600.0
 #: Longer than a service rests before its next start.
 _MENDED_S = 360.0
+_PAUSE = re.compile(r"started again (\d+(?:\.\d+)?) s after")
+_STEADY_S = 60.0
+_JUST_NOW_S = 900.0
 
 
 def all_of(tasks: Iterable[TaskState], schedules: Collection[str], now: float) -> Iterator[Finding]:
@@ -62,7 +69,7 @@ def all_of(tasks: Iterable[TaskState], schedules: Collection[str], now: float) -
     yield from updates(tasks)
     found = [each for each in tasks if each.tally is None]
     yield from islice(refused(found, now), _NAMED)
-    yield from islice(failing(found, schedules), _NAMED)
+    yield from islice(failing(found, schedules, now), _NAMED)
     yield from islice(restarting(found, now), _NAMED)
 
 
@@ -97,8 +104,10 @@ def refused(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
             )
 
 
-def failing(tasks: Iterable[TaskState], schedules: Collection[str]) -> Iterator[Finding]:
-    """Schedules of which the last run failed, and what failed the last times on one board."""
+def failing(
+    tasks: Iterable[TaskState], schedules: Collection[str], now: float
+) -> Iterator[Finding]:
+    """Schedules of which the last run failed, and what failed on one board: often, or just now."""
     runs: dict[tuple[str | None, ...], list[TaskState]] = defaultdict(list)
     for task in tasks:
         if task.since and task.state.final and task.state is not TaskStatus.CANCELLED:
@@ -109,7 +118,9 @@ def failing(tasks: Iterable[TaskState], schedules: Collection[str]) -> Iterator[
     for (schedule, *_), them in runs.items():
         them.sort(key=lambda each: unix_seconds(each.since or ""), reverse=True)
         failed = list(takewhile(lambda each: each.state is not TaskStatus.SUCCEEDED, them))
-        if len(failed) < (_OFTEN if schedule is None else 1):
+        if not failed or (
+            schedule is None and len(failed) < _OFTEN and not _is_new(failed[0], now)
+        ):
             continue
         if schedule is not None and schedule not in schedules:
             continue
@@ -117,14 +128,21 @@ def failing(tasks: Iterable[TaskState], schedules: Collection[str]) -> Iterator[
         if last.reason in _REFUSALS:
             continue  # it is named as such
         times = f", {len(failed)} times in a row," if len(failed) > 1 else ""
+        is_named = str(last.image).startswith("program:")
+        what = str(last.image) if is_named else f"task {last.task_id}"
         yield fault(
-            str(last.image) if schedule is None else f"schedule {schedule}",
+            what if schedule is None else f"schedule {schedule}",
             f"fails{f' on {last.proplet}' if last.proplet else ''}{times}",
             cure(_why(last), f"`roost task show {last.task_id}` has the details"),
             since=failed[-1].since,
             why=_why(last),
             level=WARNING,
         )
+
+
+def _is_new(task: TaskState, now: float) -> bool:
+    """Whether a task failed just now; a round goes on without it, and nobody may have noticed."""
+    return task.state is TaskStatus.FAILED and now - unix_seconds(task.since or "") < _JUST_NOW_S
 
 
 def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
@@ -134,7 +152,9 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
         if task.state.final or task.since is None or ends < _OFTEN:
             continue
         first, last = task.ends or (task.since, None)  # an older manager does not tell them
-        if last is not None and now - unix_seconds(last) > _MENDED_S:
+        pause = _PAUSE.match(task.message or "")
+        mended_s = _MENDED_S if pause is None else float(pause[1]) + _STEADY_S
+        if last is not None and now - unix_seconds(last) > mended_s:
             continue
         if now - unix_seconds(first) < ends * _HOUR_S:
             yield fault(

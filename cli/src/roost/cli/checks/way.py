@@ -1,5 +1,6 @@
 """The way from a board to its broker: name, network, certificate, user. The first break counts."""
 
+import shlex
 import socket
 import ssl
 import time
@@ -14,8 +15,9 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.sighting import NoBrokerSeen
 from roost.chassis.tls import clock_cure, tls_context
 from roost.cli import success
-from roost.cli.checks.board import SET_CLOCK, Here
-from roost.cli.checks.finding import Finding, fault, ok
+from roost.cli.checks.board import Here
+from roost.cli.checks.finding import Finding, changed_at, fault, ok
+from roost.cli.checks.signs import SET_CLOCK
 from roost.client.finding import is_open
 from roost.site import certificates
 from roost.site.login import broker_of, why_refused
@@ -41,9 +43,8 @@ def way(here: Here) -> Iterator[Finding]:
         )
         cause = f"cannot use {here.board.settings}"
         cure = _again(here) if not here.settings else f"Correct it, or join again. {_again(here)}"
-        yield fault(
-            here.what, cause, cure, why="it is empty or gone" if not here.settings else text
-        )
+        why = text if here.settings else "it is empty or gone"
+        yield fault(here.what, cause, cure, since=changed_at(here.board.settings), why=why)
         return
     place = _reached(settings)
     if isinstance(place, OSError):
@@ -106,9 +107,9 @@ def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) ->
         with socket.create_connection(place, timeout=_CONNECT_S) as plain:
             context.wrap_socket(plain, server_hostname=settings.server_name).close()
     except TrustUnusable as problem:
-        return fault(
-            here.what, "cannot tell its broker from others", _again(here), why=str(problem)
-        )
+        since = changed_at(settings.ca_file or here.board.authority)
+        cause = "cannot tell its broker from others"
+        return fault(here.what, cause, _again(here), since=since, why=str(problem))
     except ssl.SSLCertVerificationError as problem:
         if _EXPIRED in problem.verify_message:
             return _expired(here, _ended(place), datetime.now(UTC))
@@ -153,17 +154,20 @@ def _refused(here: Here, settings: BrokerSettings) -> Finding | None:
     return fault(
         here.what,
         "is not let in by its broker",
-        f"It was revoked, or its password is another one by now. {_again(here)}",
+        "It was revoked, its password is another one by now, or the broker's files have lost it: "
+        f"`roost doctor` on the broker's machine tells that. {_again(here)}",
         since=here.since_cut_off,
         why=problem,
     )
 
 
 def _again(here: Here) -> str:
-    name = here.name
+    name, labels = here.name, filter(None, here.settings.get("ROOST_LABELS", "").split(","))
+    invite = f"roost proplet invite --name {name}"
+    invite += "".join(f" --label {shlex.quote(each)}" for each in labels)
     return (
-        f"To join again: on the broker's machine `roost proplet revoke {name}` and `roost proplet "
-        f"invite --name {name}`; here remove {here.board.settings}, then `roost proplet join LINE`"
+        f"To join again: on the broker's machine `roost proplet revoke {name}` and `{invite}`; "
+        f"here remove {here.board.settings}, then `roost proplet join LINE`"
     )
 
 

@@ -20,10 +20,11 @@ MOSQUITTO: Final = "mosquitto"
 _ERROR = re.compile(r"[A-Za-z_.]+(Error|Exception)\b")
 CONNECTED: Final = "broker.connected"
 STARTED: Final = "service.started"
+STOPPED: Final = "service.stopped"
 LOST: Final = "broker.disconnected"
 _BREAKS: Final = frozenset(
     {LOST, "broker.refused", "broker.distrusted", "broker.not_found",
-     "broker.silent", STARTED, "service.stopped", "service.refused", "service.failed"}
+     "broker.silent", STARTED, STOPPED, "service.refused", "service.failed"}
 )  # fmt: skip
 """Events after which there is no connection."""
 _TWIN: Final = ("another process connected with this client id", "session taken over")
@@ -170,8 +171,27 @@ def is_steady(said: Sequence[Said], now: datetime) -> bool:
 def unsteady(said: Sequence[Said], now: datetime) -> list[Said]:
     """The ends of connections, if these are many, or the last two came just now."""
     ends = [each for each in said if each.event == LOST]
-    goes_on = len(ends) > 1 and now - ends[-2].at < _JUST_NOW
-    return ends if goes_on or len(ends) >= _MANY else []
+    if len(ends) >= _MANY:
+        return ends
+    # What a restart followed had a cause of its own.
+    stop = max((each.at for each in said if each.event == STOPPED), default=now - timedelta(days=1))
+    lately = [each for each in ends if each.at > stop and now - each.at < _JUST_NOW]
+    return lately if len(lately) > 1 else []
+
+
+def failed_tasks(said: Iterable[Said]) -> list[list[Said]]:
+    """The ends of tasks that failed since the last one of the same program that did not."""
+    programs: dict[str | None, str | None] = {}
+    failed: dict[str | None, list[Said]] = {}
+    for each in said:
+        if each.event == "task.accepted":
+            programs[each.fields.get("task")] = each.fields.get("image")
+        elif each.event == "task.finished":
+            program = programs.get(each.fields.get("task"))
+            before = failed.pop(program, [])
+            if each.level != "info":
+                failed[program] = [*before, each]
+    return [*failed.values()][-_MANY:]
 
 
 def unwritable(said: Iterable[Said]) -> datetime | None:

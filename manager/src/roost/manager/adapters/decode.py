@@ -57,7 +57,7 @@ def decode(received: Received, at: float) -> Any:
             return None
         who, free_mb = ids["proplet_id"], feels.memory_free_mb
         rests, strain = why_resting(feels), strain_of(feels)
-        return LifeSign(at, who, free_mb, feels.trouble, feels.ended, rests, strain)
+        return LifeSign(at, who, free_mb, feels.trouble, feels.ended, rests, strain, feels.clock)
     return Ordered(
         at,
         received.topic,

@@ -356,6 +356,8 @@ def on_life_sign(changes: Changes, event: LifeSign) -> None:
         _take_from_resting(changes, feels, event.at)
     known_proplets.follow(changes, feels, known, event.at)
     known_proplets.feels(changes, known.id, event.trouble, event.at)
+    if event.clock is not None:
+        known_proplets.tells_time(changes, known.id, event.clock - event.at, event.at)
 
 
 def _take_from_resting(changes: Changes, proplet: Proplet, at: float) -> None:

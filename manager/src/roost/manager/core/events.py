@@ -67,6 +67,7 @@ class LifeSign:
     ended: bool = False
     rests: str | None = None
     strain: Strain = Strain.NONE
+    clock: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

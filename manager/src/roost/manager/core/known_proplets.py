@@ -23,7 +23,11 @@ SILENT_S: Final = 60.0
 HEARD_EVERY_S: Final = 600.0
 RIVALS_TOLD_S: Final = 180.0
 """So long after the last time; two that run take turns within seconds."""
+JUMP_S: Final = 240.0
+"""Longer than a telemetry may wait at the broker."""
 _STARTS: Final = 4
+_LOST_KEPT: Final = 8
+_LOST_CHARS: Final = 200
 _STOPPED: Final = "it was stopped, or its device was shut down"
 _LOST: Final = "it went without a goodbye: no network, no power, or a crash"
 
@@ -38,7 +42,8 @@ def follow(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> No
     after = _compare(known or KnownProplet(_without_tasks(card), since=at), card, at)
     if known is None or known.rivals_at is None:  # else two take turns, several times a second
         drained_since = _drained_since(after, card, at)
-        after = replace(_told(after, card, at), drained_since=drained_since)
+        lost = _lost(after, card, at)
+        after = replace(_told(after, card, at), drained_since=drained_since, lost=lost)
     _keep(changes, after, known)
 
 
@@ -54,6 +59,13 @@ def feels(changes: Changes, proplet_id: str, trouble: str | None, at: float) -> 
     if known is not None and known.trouble != trouble:
         since = None if trouble is None else at
         _keep(changes, replace(known, trouble=trouble, trouble_since=since), known)
+
+
+def tells_time(changes: Changes, proplet_id: str, ahead_s: float, at: float) -> None:
+    """Note when a proplet's clock jumps; which of two clocks is right, only a person knows."""
+    known: KnownProplet | None = changes.get(KNOWN, proplet_id)
+    if known is not None and abs(ahead_s - known.clock_ahead_s) > JUMP_S:
+        _keep(changes, replace(known, clock_ahead_s=ahead_s, clock_since=at), known)
 
 
 def forget(changes: Changes, proplet_id: str) -> None:
@@ -149,6 +161,24 @@ def _drained_since(known: KnownProplet, card: Presence, at: float) -> float | No
     return known.drained_since or (None if known.card.draining else at)
 
 
+def _lost(known: KnownProplet, card: Presence, at: float) -> tuple[tuple[str, float], ...]:
+    """Return what a proplet had once and has no more, the latest last."""
+    if card.status is not PresenceStatus.ONLINE:
+        return known.lost  # a last will is as old as its connection
+    has, lost = _possessions(card), dict(known.lost)
+    for each in sorted(_possessions(known.card) - has):
+        lost.setdefault(each, at)
+    return tuple(each for each in lost.items() if each[0] not in has)[-_LOST_KEPT:]
+
+
+def _possessions(card: Presence) -> set[str]:
+    return {
+        *(f"label {name}={value}"[:_LOST_CHARS] for name, value in card.labels.items()),
+        *(f"mount {name}" for name in card.mounts),
+        *(f"program {name}" for name in card.programs),
+    }
+
+
 def _why_gone(card: Presence) -> str | None:
     if card.status is not PresenceStatus.OFFLINE:
         return None
@@ -204,6 +234,8 @@ def _state(known: KnownProplet) -> PropletState:
         trouble_since=_moment(known.trouble_since),
         drained_since=_moment(known.drained_since),
         rivals_at=_moment(known.rivals_at),
+        clock_since=_moment(known.clock_since),
+        lost={what: in_words(at, "UTC") for what, at in known.lost},
         card=card,
     )
 

@@ -75,6 +75,7 @@ class Schedule:
         skipped: The last planned time without a run, and why.
         problem: Why it cannot be planned.
         file: The binding file that has it; None: somebody set it by a message.
+        paused_at: When it was paused; None: it is not, or an earlier Roost did that.
     """
 
     request: TaskRequest
@@ -88,6 +89,7 @@ class Schedule:
     skipped: tuple[float, str] | None = None
     problem: str | None = None
     file: str | None = None
+    paused_at: float | None = None
 
     @property
     def id(self) -> str:
@@ -107,6 +109,7 @@ class Schedule:
             proplets=self.request.proplets,
             selector=self.request.selector,
             paused=self.paused,
+            paused_since=None if self.paused_at is None else self._words(self.paused_at),
             next_run=None if self.planned is None else self._words(self.planned),
             last_run=None if last is None else ScheduledRun(
                 planned=self._words(last.planned), task_id=last.task_id, outcome=last.outcome,

@@ -67,7 +67,8 @@ def _keep(changes: Changes, schedule: Schedule) -> None:
         text = f"there are {MAX_SCHEDULES} schedules already; remove one to set '{id_}'"
         raise Refused(SCHEDULE_INVALID, text)
     if before is not None:
-        schedule = replace(schedule, paused=before.paused, last=before.last, skipped=before.skipped)
+        schedule = replace(schedule, paused=before.paused, paused_at=before.paused_at)
+        schedule = replace(schedule, last=before.last, skipped=before.skipped)
     changes.put(SCHEDULE, id_, schedule)
     changes.emit(note("schedule.set", schedule_id=id_, cron=schedule.cron, zone=schedule.zone))
     _show(changes, schedule)
@@ -90,7 +91,8 @@ def _pause(changes: Changes, order: Ordered, schedule_id: str) -> None:
     schedule = known(changes, schedule_id)
     asked = PauseSchedule.decode(order.payload) if order.payload else PauseSchedule()
     if asked.pause != schedule.paused:
-        schedule = replace(schedule, paused=asked.pause, planned=None)
+        since = order.at if asked.pause else None
+        schedule = replace(schedule, paused=asked.pause, paused_at=since, planned=None)
         changes.put(SCHEDULE, schedule_id, schedule)
         event = "schedule.paused" if asked.pause else "schedule.resumed"
         changes.emit(note(event, schedule_id=schedule_id))

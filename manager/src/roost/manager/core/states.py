@@ -173,6 +173,9 @@ class KnownProplet:
         starts: The last starts of devices, each with that of its process, that said this id.
         rivals_at: When one of them spoke again after another one; None: that is long ago.
         alerted: What a person was told of last, until it is over.
+        clock_ahead_s: How far its clock was ahead when it last jumped.
+        clock_since: When that was.
+        lost: The last labels, mounts and programs that it has no more, and since when.
     """
 
     card: Presence
@@ -185,6 +188,9 @@ class KnownProplet:
     starts: tuple[tuple[str, str], ...] = ()
     rivals_at: float | None = None
     alerted: str | None = None
+    clock_ahead_s: float = 0.0
+    clock_since: float | None = None
+    lost: tuple[tuple[str, float], ...] = ()
 
 
 STORED: Final[Mapping[str, type[Any]]] = {

@@ -1,5 +1,6 @@
 """Beside the core: telemetry every few seconds, and new data mounts."""
 
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -11,8 +12,7 @@ from roost.proplet.adapters.mounts import Mounts
 from roost.proplet.core.events import MountsFound
 from roost.proplet.runtimes.program.files import ProgramFiles
 from roost.protocol.task import topics
-
-_KEPT_PERIODS = 12
+from roost.protocol.task.presence import KEPT_PERIODS
 
 
 class Sampler(Every):
@@ -73,8 +73,9 @@ class Sampler(Every):
             trouble = self._trouble() or self._mounts.rules.now().broken
             trouble = trouble or self._programs.now().broken
             self._said_rests = rests = self._rests()
-            payload = telemetry(self._running(), trouble=trouble, rests=rests).encode()
-            expiry_s = self._period_s * _KEPT_PERIODS
+            felt = telemetry(self._running(), trouble=trouble, rests=rests)
+            when = {"clock": round(time.time(), 0), "period_s": self._period_s}
+            payload, expiry_s = felt.model_copy(update=when).encode(), self._period_s * KEPT_PERIODS
             self._session.publish(
                 Publish(self._topic, payload, retain=True, expiry_s=expiry_s, durable=False)
             )

@@ -97,7 +97,8 @@ def tell(client: Holder, place: dict[str, Any]) -> None:
     found = {name: value for name, value in feelings().items() if value is not None}
     properties = Properties(PacketTypes.PUBLISH)  # type: ignore[no-untyped-call]
     properties.MessageExpiryInterval = int(place["telemetry_s"] * _SAMPLES_KEPT)
-    payload = json.dumps({"v": 1, **found, "running": 0})
+    when = {"clock": round(time.time()), "period_s": place["telemetry_s"]}
+    payload = json.dumps({"v": 1, **found, "running": 0, **when})
     client.publish(place["telemetry"], payload, 1, retain=True, properties=properties)
 
 

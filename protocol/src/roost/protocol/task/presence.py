@@ -176,6 +176,8 @@ class Presence(Message):
 
 
 _RESTING: Final = ("standby", "paused")
+KEPT_PERIODS: Final = 12
+"""For so many of its periods the broker keeps a telemetry."""
 
 
 class Telemetry(Message):
@@ -197,6 +199,18 @@ class Telemetry(Message):
     )
     ended: bool = Field(
         default=False, description="whether its proplet ended for this trouble: it is no life sign"
+    )
+    clock: float | None = Field(
+        default=None,
+        ge=0,
+        le=1e12,
+        description="Unix seconds by its device, to tell if it is wrong",
+    )
+    period_s: float | None = Field(
+        default=None,
+        gt=0,
+        le=1e8,
+        description="seconds until the next; this one expires after twelve",
     )
 
     @property

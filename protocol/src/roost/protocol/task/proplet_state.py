@@ -37,4 +37,14 @@ class PropletState(Message):
         description="when two devices were last seen to use this id, as after a memory card was "
         "copied; absent three minutes later",
     )
+    clock_since: ShortText | None = Field(
+        default=None,
+        description="when its clock was last seen to jump by minutes; absent: it never differed "
+        "so from the manager's",
+    )
+    lost: dict[ShortText, ShortText] = Field(
+        default_factory=dict,
+        description="the last labels, mounts and programs that it had and has no more, such as "
+        "`label room=attic`, and since when",
+    )
     card: Presence = Field(description="what it said of itself last, but for its tasks")

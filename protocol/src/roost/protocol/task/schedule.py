@@ -72,6 +72,7 @@ class ScheduleState(Message):
         default=None, description="labels that its proplets must have; absent: nobody said"
     )
     paused: bool = False
+    paused_since: str | None = Field(default=None, description="when it was paused, in its zone")
     next_run: str | None = Field(
         default=None, description="the next planned time, in the schedule's zone"
     )
