@@ -209,7 +209,7 @@ class Telemetry(Message):
     period_s: float | None = Field(
         default=None,
         gt=0,
-        le=1e8,
+        le=604_800,
         description="seconds until the next; this one expires after twelve",
     )
 
