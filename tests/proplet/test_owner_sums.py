@@ -299,7 +299,9 @@ def test_a_guest_keeps_things_apart(device: Device) -> None:
     image = f"blob:ops/{sha256}"
     device.launch(image)
     device.launch(image)
-    assert device.launch(image, mounts=[], outputs=[]).reason is FailureReason.EXIT_CODE
+    (device.data / "cellar").mkdir()
+    found = [device.launch(image, mounts=["cellar"], outputs=[]) for _ in range(2)]
+    assert [(each.reason, each.stdout_tail) for each in found] == [(None, ""), (None, "x")]
 
 
 def test_a_health_check_reads_nothing_of_it(device: Device) -> None:
