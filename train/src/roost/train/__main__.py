@@ -111,7 +111,8 @@ def _start_anew(*, ahead: bool) -> None:
 def _end_like(code: int) -> None:
     """End as the script did, without what a script's end does here."""
     if code < 0:
-        signal.signal(-code, signal.SIG_DFL)
+        with suppress(OSError):  # SIGKILL has no other way than the usual one
+            signal.signal(-code, signal.SIG_DFL)
         os.kill(os.getpid(), -code)
     os._exit(code)
 
