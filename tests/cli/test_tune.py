@@ -129,6 +129,8 @@ def test_strategies_want_learning_rates_of_their_own() -> None:
                                     (0.2, "fedavgm", "1"), (0.8, "fedavgm", "0.1")]
     ]  # fmt: skip
     assert "fedavg with lr=1, fedavgm with lr=0.1" in "".join(advice(each, ACCURACY, 1))
+    each[2] = tried(0.79, strategy="fedavgm", lr="1")  # as good, as far as anybody can tell
+    assert "own learning rate" not in "".join(advice(each, ACCURACY, 1))
 
 
 @pytest.mark.parametrize("values", [(1.0, 1.0), (0.0, 0.0), (0.31, 0.93)])

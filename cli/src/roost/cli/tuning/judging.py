@@ -122,7 +122,7 @@ def advice(tried: Sequence[Tried], measure: Measure, rounds: int) -> Iterator[st
         samples = f"{measure.samples:,.0f} held-out samples"
         yield f"{samples}{seeds} cannot tell it from {'; '.join(alike)}"
     yield from _at_the_edge(best, [each.setting for each in tried])
-    yield from _rates(order)
+    yield from _rates(order, measure)
     earlier = best.until(rounds * 2 // 3)
     if (
         earlier.values(measure)
@@ -143,20 +143,28 @@ def _at_the_edge(best: Tried, settings: Sequence[Setting]) -> Iterator[str]:
             yield f"{name}={text} is the {which} that was tried: a better one may lie beyond it"
 
 
-def _rates(order: Sequence[Tried]) -> Iterator[str]:
+def _rates(order: Sequence[Tried], measure: Measure) -> Iterator[str]:
     """Strategies take steps of different lengths, so one learning rate does not suit all."""
-    firsts: dict[str, Setting] = {}
+    strategies: dict[str, list[Tried]] = {}
     for each in order:
         if STRATEGY in each.setting:
-            firsts.setdefault(each.setting[STRATEGY].partition(":")[0], each.setting)
-    if len(firsts) <= 1:
+            strategies.setdefault(each.setting[STRATEGY].partition(":")[0], []).append(each)
+    if len(strategies) <= 1:
         return
-    rates = {name: setting.get("lr") for name, setting in firsts.items()}
+    rates = {name: its[0].setting.get("lr") for name, its in strategies.items()}
+    will_do = (
+        {
+            each.setting.get("lr")
+            for each in its
+            if each is its[0] or (each.ended is None and not each.is_surely_behind(its[0], measure))
+        }
+        for its in strategies.values()
+    )
     if None in rates.values():
         yield (
             "All strategies had the same learning rate, and each may want another: add "
             "--vary lr=0.01,0.1,1"
         )
-    elif len(set(rates.values())) > 1:
+    elif not set.intersection(*will_do):
         wants = ", ".join(f"{name} with lr={rate}" for name, rate in rates.items())
         yield f"Each strategy wants its own learning rate: {wants}"

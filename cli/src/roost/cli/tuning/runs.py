@@ -15,6 +15,7 @@ from roost.client.faults import faults_of
 from roost.client.models import find_version, publish_first
 from roost.client.orders import Fields, decode_order
 from roost.client.retained import model_index
+from roost.client.time_left import time_left, with_time_left
 from roost.client.trend import measure_of
 from roost.protocol.round.label import without_label
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, ExperimentStatus
@@ -127,7 +128,8 @@ class Tuning:
     def _await(self, experiment: Experiment, number: int | None) -> ExperimentState:
         for state in experiment.watch():
             if isinstance(state, ExperimentState):
-                self.call.out.status(f"round {state.rounds_completed} of {state.rounds}")
+                far = f"round {state.rounds_completed} of {state.rounds}"
+                self.call.out.status(with_time_left(far, time_left(state)))
                 if state.state.final or (number is not None and state.rounds_completed > number):
                     return state
         return experiment.state()
