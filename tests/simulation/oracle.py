@@ -232,7 +232,8 @@ class Oracle:
         """What somebody sent that may count in a round, perhaps for an earlier one."""
         round_id, staleness = outcome.round_id, outcome.staleness.get(who)
         if staleness is None:
-            return self.updates.get((round_id, who), [])
+            called = (outcome.reserve or {}).get(who)
+            return self.updates.get((called.launch if called else round_id, who), [])
         experiment_id, _, number = round_id.rpartition(":")
         earlier = f"{experiment_id}:{int(number) - staleness:04d}"
         base = self.tensors[outcome.base_model or ""]
@@ -292,7 +293,7 @@ class Oracle:
             wanted = [STATE.format(task_id=task_id)]
         elif client in ("manager", "coordinator") and topic == ROUND_START.template:
             order = json.loads(message.payload)
-            wanted = [ROUND_STATE.format(round_id=order["round_id"])]
+            wanted = [ROUND_STATE.format(round_id=order.get("reserve_for", order["round_id"]))]
             if client == "manager":
                 tasks = (f"{order['round_id']}:{who}" for who in order["participants"])
                 wanted = [STATE.format(task_id=each) for each in tasks]

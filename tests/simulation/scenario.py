@@ -98,12 +98,21 @@ class Scenario:
     scheduled: bool = False
     version: str | None = None
 
+    @property
+    def keeps_rule(self) -> bool:
+        """Whether the experiment asks who is ready, has a reserve, and perhaps a clock."""
+        return len(self.rounds) == 1
+
     def experiment_order(self) -> bytes:
         """Return the order of an experiment of two rounds, in which late updates count."""
         policy = _policy(self.experiment_k or 0)
         order = {"experiment_id": "e", "rounds": 2, "model_uri": VERSION_0, **policy}
         if self.experiment_k != len(PROPLETS):
             order["max_staleness"] = 1
+        if self.keeps_rule:
+            order |= {"participants": [], "among": {}, "at_least": self.experiment_k}
+            order |= {"reserve": PROPLETS[2:], "reserve_after_s": 1.0}
+            order |= {"cron": "* * * * *"} if self.scheduled else {}
         return json.dumps(order).encode()
 
     @staticmethod

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import fields
+from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -20,6 +21,8 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.service import Background, Context, Wiring
 from roost.chassis.transfer import Fetcher
 from roost.coordinator import __main__ as coordinator
+from roost.coordinator.adapters import performers
+from roost.coordinator.adapters.wall_clock import wall_clock
 from roost.coordinator.settings import CoordinatorSettings
 from roost.manager.adapters import wiring as manager
 from roost.manager.adapters.wall_clock import WallClock
@@ -94,7 +97,9 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Cont
 def build_coordinator(process: Process) -> Wiring:
     """Put the coordinator together."""
     settings = _COORDINATOR.model_copy(update={"state_dir": process.disk.path("")})
-    return coordinator.build(settings, context_of(process, "coordinator"))
+    wall = partial(wall_clock, wall=lambda: process.wall() + FIRST_MINUTE_S)
+    with patch.object(performers, "wall_clock", wall):
+        return coordinator.build(settings, context_of(process, "coordinator"))
 
 
 def model_server_keeping(versions: int) -> Callable[[Process], Wiring]:
@@ -115,12 +120,12 @@ def build_manager(process: Process) -> Wiring:
     def forwarding_session(*_: Any) -> SimSession:
         return process.connect("manager-fwd", resends=False)
 
-    def wall_clock(clock: Callable[[], float]) -> WallClock:
+    def read_wall(clock: Callable[[], float]) -> WallClock:
         return WallClock(clock, lambda: process.wall() + FIRST_MINUTE_S)
 
     with (
         patch.object(manager, "forwarding_session", forwarding_session),
-        patch.object(manager, "WallClock", wall_clock),
+        patch.object(manager, "WallClock", read_wall),
     ):
         return manager.build(context, _MANAGER, BINDINGS)
 

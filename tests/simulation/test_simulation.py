@@ -53,6 +53,20 @@ def test_every_invariant_holds(seed: int) -> None:
         pytest.fail(story_of(seed), pytrace=False)
 
 
+def test_a_reserve_is_called_by_the_clock_among_faults() -> None:
+    """Its updates are in the mean, like those of the others (RULE-007, RULE-011)."""
+
+    def fits(world: World) -> bool:
+        wished = world.scenario
+        has_all = wished.keeps_rule and wished.scheduled and wished.experiment_k == 3
+        return has_all and bool(world.faults.kinds)
+
+    world = next(filter(fits, map(World, range(1000))))
+    world.run()
+    outcomes = [world.operator.outcomes[f"e:000{number}"] for number in (1, 2)]
+    assert [(list(e.reserve or ()), e.updates) for e in outcomes] == [(["p3"], 3)] * 2
+
+
 @pytest.mark.thorough
 @pytest.mark.slow
 def test_200_seeds_hold_and_each_fault_hits_a_fifth_of_them() -> None:
