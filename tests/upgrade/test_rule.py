@@ -1,0 +1,58 @@
+"""An experiment by the clock, whose round has called its reserve, goes on with this Roost.
+
+``python -m tests.upgrade.test_rule 1`` records the coordinator's states. Recorded files stay.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+from roost.chassis.bodies import Bodies
+from roost.coordinator.core.handle import CoordinatorCore
+from roost.protocol.round.messages import RoundStart
+
+from tests.coordinator.fleet import Fleet
+
+FOLDER = Path(__file__).parent / "rule"
+BODIES = Bodies(CoordinatorCore.kinds, ())
+
+
+def record(file: Path) -> None:
+    """Keep the states of the first night: a has answered, and x was called and has not."""
+    fleet = Fleet().wake("a", "x")
+    fleet.set_clock("2026-01-10T01:59+01:00")
+    fleet.begin(cron="0 2 * * *", zone="Europe/Berlin", reserve=("x",), on_power=True)
+    fleet.pass_time(61.0)
+    fleet.train("e:0001")
+    states = [
+        (kind, id_, json.loads(BODIES.of_state((kind, id_), state)))
+        for kind in CoordinatorCore.kinds
+        for id_, state in fleet.states.all(kind).items()
+    ]
+    kept = {"now": fleet.now, "ahead_s": fleet.ahead_s, "timers": fleet.timers, "states": states}
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(json.dumps({**kept, "spools": fleet.spools}, indent=1) + "\n")
+
+
+@pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
+def test_the_call_counts_and_the_next_night_comes(recorded: Path) -> None:
+    """The call is repeated with the bytes that it had (RULE-011, WIRE-045)."""
+    kept = json.loads(recorded.read_text())
+    states = kept.pop("states")
+    fleet = Fleet(**kept)
+    for kind, id_, body in states:
+        fleet.states.put((kind, id_), BODIES.state(kind, json.dumps(body).encode()))
+    fleet.starts["e:0001"] = RoundStart.decode(fleet.states.get("start", "e:0001").payload.encode())
+    fleet.wake("a", "b", "x")
+    fleet.pass_time(5.0)
+    fleet.train("e:0001.reserve1")
+    assert fleet.outcome("e:0001").verdicts == {"a": "accepted", "x": "accepted"}
+    assert fleet.message == "waits until 2026-01-11T02:00:00+01:00"
+    fleet.set_clock("2026-01-11T02:00+01:00")
+    fleet.pass_time(60.0)
+    assert fleet.asked("e:0002") == "ab"
+
+
+if __name__ == "__main__":
+    record(FOLDER / f"{sys.argv[1]}.json")
