@@ -39,6 +39,16 @@ def test_one_round_begins_at_each_time() -> None:
     assert list(fleet.starts) == ["e:0001"]
 
 
+def test_each_state_that_waits_tells_the_time() -> None:
+    """Also the first, which is all that `--detach` shows (RULE-007)."""
+    fleet = Fleet().wake("a", "b")
+    fleet.begin(experiment_id="before", at_least=None)
+    fleet.set_clock("2026-01-10T01:00+00:00")
+    fleet.begin(cron="0 2 * * *")
+    (told,) = fleet.told("fl/experiments/e/state")
+    assert b'"next_round_at":"2026-01-10T02:00:00+00:00"' in told
+
+
 def test_a_time_that_had_passed_when_it_was_ordered_has_no_round() -> None:
     """Though it is less than an hour ago (RULE-007)."""
     assert nightly("2026-01-10T02:10+01:00").message == "waits until 2026-01-11T02:00:00+01:00"

@@ -316,6 +316,8 @@ def test_telemetry_is_news_only_if_it_changes_who_can_be_invited(bench: Bench) -
     assert told(b'{"battery":12,"load":1}') is None
     charging = Power(low=True, charging=True)
     assert told(b'{"battery":12,"on_power":true}') == PowerChanged(5.0, "p", charging)
+    assert told(b'{"on_power":false}') == PowerChanged(5.0, "p", Power(unplugged=True))
+    assert told(b'{"readiness":"standby"}') == PowerChanged(5.0, "p", Power(rests=True))
     assert told(b'{"battery":null}') == PowerChanged(5.0, "p", Power())
 
 

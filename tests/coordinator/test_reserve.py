@@ -33,6 +33,7 @@ def test_it_is_not_called_when_enough_answer() -> None:
     """And the outcome does not name it (RULE-010)."""
     fleet = opened()
     fleet.pass_time(29.0)
+    assert fleet.state().must_answer == 1
     answer(fleet, "abc")
     assert (fleet.outcome().reserve, fleet.starts) == (None, {})
     assert list(fleet.outcome().verdicts) == list("abc")
@@ -42,7 +43,7 @@ def test_as_many_are_called_as_are_away_at_the_start() -> None:
     """In their order, of those that are there; the outcome says why (RULE-010, RULE-012)."""
     fleet = opened("c", "x")
     assert [(e.participants, e.reserve_for) for e in fleet.starts.values()] == [(("y",), "r")]
-    assert list(fleet.state().reserve or ()) == ["y"]
+    assert (list(fleet.state().reserve or ()), fleet.state().must_answer) == (["y"], 2)
     answer(fleet, "ab")
     fleet.train("r.reserve1")
     outcome = fleet.outcome()
@@ -100,6 +101,15 @@ def test_a_call_outlives_the_coordinator() -> None:
     answer(fleet, "ab")
     fleet.train("r.reserve1")
     assert list(fleet.outcome().reserve or ()) == ["x"]
+
+
+def test_one_of_whom_nothing_was_heard_has_not_left() -> None:
+    """A broker that was killed forgets presences, and devices say them again soon (RULE-005)."""
+    fleet = opened()
+    fleet.restart()
+    fleet.wake(*"abxy")
+    fleet.pass_time(20.0)
+    assert not fleet.round().called
 
 
 def test_no_round_fails_before_the_broker_has_told_of_the_reserve() -> None:

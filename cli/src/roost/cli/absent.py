@@ -7,6 +7,7 @@ from roost.cli.output import Output
 from roost.client.connection import Wire
 from roost.client.faults import some
 from roost.client.retained import proplets
+from roost.client.rule import has_rule
 from roost.protocol.round.messages import ExperimentStart, RoundStart, UpdateType
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.sums import LEAST
@@ -23,10 +24,14 @@ def tell_absent(out: Output, wire: Wire, given: Mapping[str, Any]) -> None:
         wire: The connection.
         given: The order's fields as a person gave them.
     """
-    if "participants" in given or "labels" in given:
+    reserve = given["reserve"] if isinstance(given.get("reserve"), list) else []
+    invites_all = not ("participants" in given or "labels" in given or has_rule(given))
+    if not (invites_all or reserve):
         return
-    away = [each.name for each in proplets(wire) if each.status is PresenceStatus.OFFLINE]
-    if away:
+    offline = [each.name for each in proplets(wire) if each.status is PresenceStatus.OFFLINE]
+    if spare := [each for each in offline if each in reserve]:
+        out.note(f"of the reserve, offline: {some(spare, _SHOWN)}. It is called only while online")
+    if invites_all and (away := [each for each in offline if each not in reserve]):
         out.note(
             f"not invited, for it is offline: {some(away, _SHOWN)}. Name it with --participants "
             "to let it join when it is back, or forget it: `roost proplet revoke`"
@@ -50,6 +55,9 @@ def tell_needed(out: Output, order: RoundStart | ExperimentStart, given: Mapping
         )
     each = order.participants_per_round if isinstance(order, ExperimentStart) else None
     size = each or len(order.participants)
+    if isinstance(order, ExperimentStart) and order.at_least and not each:
+        out.note("a private sum: nobody reads one device's update, and most must stay to open it")
+        return
     if size < LEAST:
         return  # it will be refused
     members = min(size, MOST_MEMBERS)

@@ -7,6 +7,7 @@ from roost.cli.errors import UsageProblem
 from roost.cli.options import pairs
 from roost.client.ids import require_id
 from roost.client.orders import Fields, naming_program
+from roost.client.zone import zone_here
 from roost.wire.json import NotJson
 from roost.wire.json import read_json as read_strictly
 
@@ -80,4 +81,7 @@ def merge(file: Path | None, options: Fields) -> Fields:
     found = read_json(file) if file is not None else {}
     if "program" in said and "task_wasm_image" not in said:
         found.pop("task_wasm_image", None)  # an option overrides the file
-    return naming_program({**found, **said})
+    whole = {**found, **said}
+    if whole.get("cron") is not None and whole.get("zone") is None:
+        whole["zone"] = zone_here()
+    return naming_program(whole)

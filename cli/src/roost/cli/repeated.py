@@ -109,7 +109,9 @@ def _is_same(field: str, first: object, now: object, order: Mapping[str, object]
         return base.rpartition("_v")[0] == MODEL.format(name=now, version=0).rpartition("_v")[0]
     if field == "participants_per_round" and isinstance(now, float):  # a share of them
         invited = order.get("participants")
-        return not isinstance(invited, list | tuple) or first == math.ceil(now * len(invited))
+        return not (isinstance(invited, list | tuple) and invited) or first == math.ceil(
+            now * len(invited)
+        )
     if field == "participants" and isinstance(first, list | tuple) and isinstance(now, list):
         return sorted(map(str, first)) == sorted(map(str, now))
     if field == "hyperparams" and order.get("epsilon") and isinstance(now, Mapping):

@@ -225,6 +225,31 @@ _EXPERIMENT: dict[str, Row | Option] = {
         "As often, or after each round, let this proplet measure the new version on all its data: "
         "a test set.",
     ),
+    "idle": click.option(
+        "--idle",
+        is_flag=True,
+        default=None,
+        help="Invite to each round only who has nothing else to do then.",
+    ),
+    "on_power": click.option(
+        "--on-power",
+        is_flag=True,
+        default=None,
+        help="Invite to each round nobody who runs on a battery then.",
+    ),
+    "cron": Row(
+        "--at TIME",
+        "Begin one round each day at this time, such as 02:00, or at the times of a cron "
+        "expression, with those who are ready then.",
+        "one round after the other",
+    ),
+    "zone": Row("--zone", "Time zone of --at, such as Europe/Berlin.", "this machine's"),
+    "within_s": Row(
+        "--within",
+        "Let a round begin up to this many seconds after its time, if too few were ready or the "
+        "coordinator was down. Later it waits for the next time.",
+        "3600",
+    ),
     "fresh": click.option(
         "--fresh",
         is_flag=True,

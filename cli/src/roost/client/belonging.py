@@ -5,6 +5,8 @@ from collections.abc import Collection
 from typing import Final
 
 from roost.client.lines import Line, Lines
+from roost.client.reserve import whole_of
+from roost.protocol.round.reserve import round_of_launch
 from roost.wire.ids import DERIVED_SEPARATOR
 
 _NOTHING: Final[frozenset[str]] = frozenset()
@@ -59,7 +61,7 @@ class Belonging:
     def _count(self, line: Line, sign: int) -> None:
         if line.cpu_s is None:
             return
-        first = line.id.partition(DERIVED_SEPARATOR)[0]
+        first = round_of_launch(line.id.partition(DERIVED_SEPARATOR)[0])
         self._ran[first] += sign
         self._cpu_ms[first] += sign * round(line.cpu_s * 1000)  # whole numbers do not drift
         if not self._ran[first]:
@@ -67,4 +69,4 @@ class Belonging:
 
 
 def _whole(line: Line) -> str:
-    return line.id.rpartition(DERIVED_SEPARATOR)[0]
+    return whole_of(line.id)

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from roost.client.connection import Wire
 from roost.client.faults import kind
+from roost.client.reserve import task_of
 from roost.client.retained import states_of
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.update import NUM_SAMPLES
@@ -41,4 +42,4 @@ def _task_of(complete: RoundComplete, who: str) -> str:
     """The id of a device's task: that of an earlier round if its update was late."""
     experiment, _, number = complete.round_id.rpartition(":")
     late = complete.staleness.get(who, 0)
-    return derive(f"{experiment}:{int(number) - late:04d}" if late else complete.round_id, who)
+    return derive(f"{experiment}:{int(number) - late:04d}", who) if late else task_of(complete, who)

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from roost.protocol.round.reserve import round_of_launch
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.report import Usage
 from roost.protocol.task.state import TaskState
@@ -60,13 +61,15 @@ def of_task(task: TaskState, watts: float = WATTS) -> Energy:
 
 def is_part(task: TaskState, whole: str) -> bool:
     """Tell whether a task has this id, or belongs to the task, round or experiment that has it."""
-    return f"{task.task_id}{DERIVED_SEPARATOR}".startswith(whole + DERIVED_SEPARATOR)
+    is_below = f"{task.task_id}{DERIVED_SEPARATOR}".startswith(whole + DERIVED_SEPARATOR)
+    return is_below or round_of(task) == whole
 
 
 def round_of(task: TaskState) -> str | None:
     """Return the id of the round that launched a task, if one did."""
     starts = (ROUND_START.template, ROUND_EVALUATE.template)
-    return task.launch.key if task.launch is not None and task.launch.topic in starts else None
+    launch = task.launch
+    return round_of_launch(launch.key) if launch is not None and launch.topic in starts else None
 
 
 def summed(

@@ -17,6 +17,7 @@ from roost.client.retained import collect_each, experiment_states, model_index
 from roost.client.rounds import ANSWER_S, KNOWN_WITHIN_S, Connect, Policy, policy_fields, to_known
 from roost.client.table import Listed
 from roost.client.troubles import Tell
+from roost.client.zone import zone_here
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.messages import (
     CurvePoint,
@@ -295,7 +296,7 @@ class Experiments:
         with self._connect() as wire:
             return Listed(experiment_states(wire), _COLUMNS)
 
-    def start(
+    def start(  # noqa: PLR0913 - one for each option of `roost experiment start`
         self,
         experiment_id: str | None = None,
         *,
@@ -307,6 +308,11 @@ class Experiments:
         evaluate_every: int | None = None,
         test_on: str | None = None,
         fresh: bool = False,
+        idle: bool = False,
+        on_power: bool = False,
+        at: str | None = None,
+        zone: str | None = None,
+        within_s: float | None = None,
         **policy: Unpack[Policy],
     ) -> Experiment:
         """Start an experiment; return it once the coordinator has taken the order.
@@ -329,6 +335,12 @@ class Experiments:
                 measure the new version on samples that they do not train on.
             test_on: as often, let this device measure it on all its data: a test set.
             fresh: begin anew at the model's first version, to compare curves that begin alike.
+            idle: invite to each round only who has nothing else to do then.
+            on_power: invite nobody who runs on a battery then.
+            at: begin one round each day at this time, such as `"02:00"`, or at the times of a cron
+                expression. These three let devices come and go, as `at_least` does.
+            zone: of that time, such as `"Europe/Berlin"`; left out, this machine's.
+            within_s: how long after its time a round may still begin; left out, an hour.
             **policy: how each round is to go; see `roost.client.rounds.Policy`.
 
         Raises:
@@ -345,6 +357,11 @@ class Experiments:
             "evaluate_every": evaluate_every,
             "test_on": test_on,
             "fresh": fresh or None,
+            "idle": idle or None,
+            "on_power": on_power or None,
+            "cron": at,
+            "zone": zone or (at and zone_here()),
+            "within_s": within_s,
         }
         given = {name: value for name, value in said.items() if value is not None}
         return self.order({**policy_fields(policy), "rounds": rounds, **given})

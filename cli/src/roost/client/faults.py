@@ -4,12 +4,13 @@ import re
 from collections.abc import Iterable, Mapping
 
 from roost.client.connection import Wire
+from roost.client.reserve import task_of
 from roost.client.retained import states_of
 from roost.protocol.round.messages import RoundComplete, RoundState
 from roost.protocol.task.complaint import complaint, readable
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.wire.ids import ID_PATTERN, derive
+from roost.wire.ids import ID_PATTERN
 from roost.wire.names import some as some  # noqa: PLC0414 - programs have it from here
 
 _NO_FAULT = ("accepted", "missing", "not_asked")
@@ -37,7 +38,7 @@ def fault_lines(wire: Wire, report: RoundComplete | RoundState) -> list[str]:
         report: the round's outcome, or its state.
     """
     faults = faults_of(report)
-    known = _task_states(wire, report.round_id, list(faults)[:_LOOKED_UP])
+    known = _task_states(wire, report, list(faults)[:_LOOKED_UP])
     alike: dict[tuple[str, ...], list[str]] = {}
     for who, why in faults.items():
         more = _more(known[who], why) if who in known else []
@@ -59,9 +60,11 @@ def faults_of(report: RoundComplete | RoundState) -> Mapping[str, str]:
     return {who: why for who, why in sorted(said.items()) if kind(why) not in _NO_FAULT}
 
 
-def _task_states(wire: Wire, round_id: str, names: Iterable[str]) -> dict[str, TaskState]:
+def _task_states(
+    wire: Wire, report: RoundComplete | RoundState, names: Iterable[str]
+) -> dict[str, TaskState]:
     """The tasks of these participants that ended without success."""
-    ids = {who: derive(round_id, who) for who in names if re.fullmatch(ID_PATTERN, who)}
+    ids = {who: task_of(report, who) for who in names if re.fullmatch(ID_PATTERN, who)}
     return {
         who: state
         for who, state in states_of(wire, ids).items()

@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 from roost.client.connection import Wire, read
+from roost.client.errors import RoostError
 from roost.client.news import News, Order
 from roost.client.troubles import FOR_ROUNDS, FOR_TASKS, TROUBLES, Tell, quietly
 from roost.protocol.round import topics as rounds
@@ -129,6 +130,8 @@ def experiment_changes(
                 yield complete
         elif state := read(rounds.EXPERIMENT_STATE, received, ExperimentState):
             news.answered = True
+            if order is not None:
+                _refuse_forgotten_rule(wire, state)
             invited = (state.order or {}).get("participants")
             news.troubles.await_also(map(str, invited) if isinstance(invited, list) else ())
             if state.measuring:
@@ -138,6 +141,24 @@ def experiment_changes(
                 return
         elif refused := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
             news.hear_refusal(experiment_id, refused.last_refusal, was_there=received.retain)
+
+
+def _refuse_forgotten_rule(wire: Wire, state: ExperimentState) -> None:
+    """Stop an experiment whose coordinator has read over its rule, and runs it for everybody.
+
+    Raises:
+        RoostError: it has.
+    """
+    if (state.order or {}).get("at_least") is None or state.waits is not None:
+        return
+    if not state.state.final:
+        wire.publish(rounds.EXPERIMENT_STOP.format(experiment_id=state.experiment_id), b"")
+    elif state.message != "participants is empty" or "among" not in (state.order or {}):
+        return
+    raise RoostError(
+        "the coordinator is of an earlier release, and cannot ask who is ready or go by the clock: "
+        "update it, and start the experiment with a new id"
+    )
 
 
 def subscribe_task(wire: Wire, task_id: str, *, retained: bool = True) -> None:

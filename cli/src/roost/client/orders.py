@@ -12,10 +12,16 @@ from roost.client.guest_models import refuse_scripts_model
 from roost.client.ids import SITE, require_id
 from roost.client.private_orders import check_epsilon, with_noise
 from roost.client.retained import model_index, online_proplets
+from roost.client.rule import OPEN, as_rule, keeping_rule
 from roost.client.sums import round_as_owners_want
 from roost.client.troubles import Tell
 from roost.client_wasm import guest_digest
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ExperimentStart, RoundStart
+from roost.protocol.round.messages import (
+    DEFAULT_MODEL_NAME,
+    MAX_RESERVE,
+    ExperimentStart,
+    RoundStart,
+)
 from roost.protocol.round.topics import MODEL, copied_from, copy_of
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -47,7 +53,10 @@ def complete(
             guest cannot train the model.
         RoostError: a program was to make the model, and made none.
     """
+    is_many = "experiment_id" in given
+    given = keeping_rule(given) if is_many else given
     check_test_device(wire, given.get("test_on"))
+    check_reserve(wire, given.get("reserve"))
     if given.get("epsilon") is not None:
         check_epsilon(given)
     chosen = with_labels(wire, given)
@@ -56,7 +65,8 @@ def complete(
     guest_trains = given.get("task_wasm_image", usual_image()) == usual_image()
     if not model_is_checked and guest_trains:
         refuse_scripts_model(wire, copied_from(str(filled["model_uri"])))
-    return with_epsilon(wire, filled, tell)
+    filled = with_epsilon(wire, filled, tell)
+    return as_rule(filled, given, usual_image()) if is_many else filled
 
 
 def with_epsilon(wire: Wire, filled: Fields, tell: Tell | None = None) -> Fields:
@@ -88,7 +98,7 @@ def with_labels(wire: Wire, given: Fields) -> Fields:
         raise UsageProblem("give labels or participants, not both")
     image = whole.get("task_wasm_image")
     found = who_trains(online_proplets(wire, draining=False, image=image, labels=labels), whole)
-    if not found:
+    if not found and OPEN not in whole:
         named = ", ".join(f"{name}={value}" for name, value in labels.items())
         raise UsageProblem(f"no proplet with {named} is online and takes such tasks")
     return {**whole, "participants": found}
@@ -107,15 +117,29 @@ def check_test_device(wire: Wire, name: object) -> None:
     )
 
 
+def check_reserve(wire: Wire, names: object) -> None:
+    """Refuse a slip here: else it would show on the day on which the reserve is needed.
+
+    Raises:
+        UsageProblem: no such proplet was ever there.
+    """
+    for name in names[:MAX_RESERVE] if isinstance(names, list) else ():
+        if not wire.retained(PRESENCE.format(proplet_id=require_id("proplet", name))):
+            raise UsageProblem(
+                f"there is no proplet {name!r} for the reserve; `roost proplet list` shows all"
+            )
+
+
 def who_trains(online: list[str], order: Fields) -> list[str]:
-    """Leave out the device with the test set: a model that learnt it would only look good.
+    """Leave out the reserve, and the test set: a model that learnt that would only look good.
 
     Raises:
         UsageProblem: no other one is online.
     """
-    test = order.get("test_on")
+    test, reserve = order.get("test_on"), order.get("reserve")
+    online = [each for each in online if not (isinstance(reserve, list) and each in reserve)]
     others = [each for each in online if each != test]
-    if online and not others:
+    if online and not others and OPEN not in order:
         raise UsageProblem(
             f"only {test} is online, whose data is the test set: start other proplets, or name it "
             "with --participants to train on it as well"
@@ -146,16 +170,19 @@ def fill_policy(wire: Wire, given: Fields) -> Fields:
         image = str(filled["task_wasm_image"])
         online = online_proplets(wire, draining=False, image=image)
         filled["participants"] = who_trains(online, filled)
-        if not filled["participants"]:
+        if not filled["participants"] and OPEN not in filled:
+            but = " but the reserve" if filled.get("reserve") else ""
             raise UsageProblem(
-                "no proplet is online and takes tasks: start one, end a drain, or name proplets "
-                "with --participants"
+                f"no proplet{but} is online and takes tasks: start one, end a drain, or name "
+                "proplets with --participants"
             )
     if isinstance(filled["participants"], list):
-        share = filled.get("participants_per_round")
+        share, least = filled.get("participants_per_round"), filled.get("at_least")
+        count = max(len(filled["participants"]), least if isinstance(least, int) else 0)
+        count = max(count, OPEN in filled)
         if isinstance(share, float) and 0 < share < 1:
-            filled["participants_per_round"] = math.ceil(share * len(filled["participants"]))
-        invited = filled.get("participants_per_round") or len(filled["participants"])
+            filled["participants_per_round"] = math.ceil(share * count)
+        invited = filled.get("participants_per_round") or count
         if filled.get("max_staleness") is not None and "k_of_n" not in filled:
             raise UsageProblem(
                 "a round that waits for all has no late updates: say with how many it closes "

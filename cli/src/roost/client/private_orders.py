@@ -108,6 +108,10 @@ def with_noise(
         UsageProblem: no such promise can be kept.
         RoostError: the devices did not tell how many rows they have.
     """
+    if not order.participants:
+        raise UsageProblem(
+            "epsilon is chosen by how many rows devices have, and none that fits is online to tell"
+        )
     _check_binding(wire)
     budgets = _budgets(wire, order)
     base, before = _base(wire, order)
@@ -186,7 +190,10 @@ def _budgets(wire: Wire, order: RoundPolicy) -> dict[str, Budget]:
     Raises:
         UsageProblem: one of them is a whole site.
     """
-    invited, mount = set(order.participants), str(order.hyperparams.get("dataset", "train"))
+    invited, mount = (
+        {*order.participants, *(order.reserve or ())},
+        str(order.hyperparams.get("dataset", "train")),
+    )
     cards = [each for each in all_kept(wire, PRESENCE, Presence) if each.proplet_id in invited]
     if sites := [each.proplet_id for each in cards if SITE in each.programs]:
         raise UsageProblem(
@@ -237,7 +244,7 @@ def _count_rows(
         task_wasm_image=order.task_wasm_image,
         participants=order.participants,
         hyperparams={**order.hyperparams, **counting},
-        k_of_n=order.k_of_n,
+        k_of_n=min(order.k_of_n, len(order.participants)),
         timeout_s=min(order.timeout_s, _COUNT_S),
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=order.max_samples,

@@ -30,6 +30,7 @@ from roost.client.follow import experiment_changes, subscribe_experiment
 from roost.client.ids import fresh_id, require_id
 from roost.client.orders import complete, decode_order, with_labels
 from roost.client.retained import experiment_states, model_index
+from roost.client.rule import keeping_rule
 from roost.client.time_left import time_left
 from roost.protocol.round.messages import (
     ExperimentStart,
@@ -63,7 +64,7 @@ def group() -> None:
 @remote
 def start(call: Call, detach: bool, file: Path | None, mount: str | None, **options: Any) -> int:
     """Start an experiment and watch it to its end."""
-    given = merge(file, options)
+    given = keeping_rule(merge(file, options))
     if "task_wasm_image" not in given:
         _check_share((options["until"] or {}).get("accuracy"))
     experiment_id = require_id("experiment", given.get("experiment_id", fresh_id("e")))
@@ -249,6 +250,8 @@ def _follow(
             continue
         if order is not None and end is None and (base := continued(change)) is not None:
             call.out.note(f"{experiment_id} continues {base}; `--fresh` begins anew")
+        if change.waits and not detach and change.message != (end and end.message):
+            call.out.note(f"{experiment_id} {change.message}")
         end = change
         call.out.status(experiment_text(end))
         if detach:

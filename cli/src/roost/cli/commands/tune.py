@@ -19,6 +19,7 @@ from roost.cli.tuning.settings import MOST_RUNS, STRATEGY, USUAL, applied, combi
 from roost.cli.views import Row
 from roost.client.ids import fresh_id, require_id
 from roost.client.orders import Fields, complete, with_labels
+from roost.client.rule import keeping_rule
 from roost.protocol.round.messages import RoundPolicy
 
 _WEEK_S = 604_800
@@ -86,7 +87,7 @@ def _common(call: Call, given: Fields, mount: str | None, runs: int) -> Fields:
         )
     name = require_id("experiment", given.get("experiment_id", fresh_id("tune")))
     with call.wire() as wire:
-        given = with_labels(wire, given)
+        given = with_labels(wire, keeping_rule(given))
         if mount is not None:
             given = for_tables(call, wire, mount, given)
         fresh = {} if "/" in str(given.get("model_uri")) else {"fresh": True}

@@ -104,9 +104,9 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
 
 
 def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Fields:
-    from roost.client import orders, table_models  # noqa: PLC0415 - load NumPy
+    from roost.client import orders, rule, table_models  # noqa: PLC0415 - load NumPy
 
-    fields = orders.with_labels(wire, orders.naming_program(given))
+    fields = orders.with_labels(wire, rule.keeping_rule(orders.naming_program(given)))
     model = fields.get("model_uri", data)
     if "/" not in model and not re.fullmatch(MODEL_NAME_PATTERN, model):
         raise UsageProblem(f"{model!r} cannot be a model's name: say another one as model_uri")

@@ -8,6 +8,7 @@ from pydantic import Field
 from roost.client.lateness import ACCEPTED, MISSING
 from roost.client.lines import Line
 from roost.client.read_model import Kind, Site
+from roost.client.reserve import whole_of
 from roost.client.waits import Cause
 from roost.client.words import counted
 from roost.dashboard.core import leaving
@@ -17,7 +18,6 @@ from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.report import Usage
 from roost.protocol.task.state import TaskStatus
-from roost.wire.ids import DERIVED_SEPARATOR
 
 ROUNDS: Final = 50
 
@@ -72,7 +72,7 @@ def history(site: Site, name: str) -> History | None:
 
 
 def _part(site: Site, name: str, line: Line) -> PartInRound:
-    task, round_id = site.task(line.id), line.id.rpartition(DERIVED_SEPARATOR)[0]
+    task, round_id = site.task(line.id), whole_of(line.id)
     outcome = site.read(ROUND_COMPLETE, RoundComplete, round_id)
     verdict = None if outcome is None else outcome.verdicts.get(name)
     own = working(site, name, task, measures=False)

@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 from roost.client.waits import Wait
-from roost.protocol.round.messages import MeasureOn, ModelVersion
+from roost.protocol.round.messages import MeasureOn, ModelVersion, ReserveCall
 from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
@@ -178,6 +178,13 @@ class RoundItem(Item):
     reason: str | None = None
     model_uri: str | None = Field(default=None, description="the base model's topic")
     k_of_n: int | None = Field(default=None, description="updates that close the round")
+    needed: int | None = Field(
+        default=None, description="how many of those invited must answer, if that is less"
+    )
+    reserve: Mapping[str, ReserveCall] | None = Field(
+        default=None, description="who of its reserve was called, when and why"
+    )
+    reserve_told: tuple[str, ...] = Field(default=(), description="the same in words")
     participants: int | None = Field(default=None, description="how many were invited")
     updates: int = 0
     missing: tuple[str, ...] = ()
@@ -223,6 +230,10 @@ class ExperimentItem(Item):
     rounds: int
     rounds_completed: int
     current_round: str | None = None
+    waits: bool | None = Field(
+        default=None, description="true: that round has not begun, and `message` says why"
+    )
+    next_round_at: str | None = Field(default=None, description="the time that it waits for")
     model_topic: str | None = None
     continues: str | None = Field(
         default=None,

@@ -15,7 +15,7 @@ from roost.protocol.round.messages import ExperimentState, UpdateType
 from roost.protocol.round.privacy import meaning, shown
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
-from roost.wire.ids import derive
+from roost.wire.ids import DERIVED_SEPARATOR, derive
 from roost.wire.names import some
 
 _NAMED: Final = 5
@@ -68,7 +68,12 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
         leaves[0] += "; all of it with noise, which blurs each row"
     if is_noised and state.privacy is not None:
         caution = f"{meaning(state.privacy.epsilon)} {_ROWS_ALONE}"
-    cards = (site.read(PRESENCE, Presence, each) for each in order.get("participants") or ())
+    names = [*(order.get("participants") or ()), *(order.get("reserve") or ())]
+    if order.get("among") is not None:
+        number = max(1, state.rounds_completed)
+        tasks = site.parts(Kind.TASK, derive(state.experiment_id, f"{number:04d}"))
+        names += [each.rpartition(DERIVED_SEPARATOR)[2] for each in tasks]
+    cards = (site.read(PRESENCE, Presence, each) for each in names)
     # A device names new data only after a while, by when a short experiment is over.
     if any(each and data not in each.guarded for each in cards):
         caution = f"{caution} {_any_program([data], _OWNER)}"

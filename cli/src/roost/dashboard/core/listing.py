@@ -6,8 +6,11 @@ from itertools import islice
 from typing import Final
 
 from roost.client.lines import Line, Place, place
-from roost.client.read_model import Kind, Site
+from roost.client.read_model import Kind, Site, topic_of
 from roost.dashboard.core.making import experiment_of
+from roost.protocol.round.messages import MAX_RESERVE
+from roost.protocol.round.reserve import launch_id
+from roost.protocol.round.topics import ROUND_STATE
 from roost.wire.ids import derive
 
 _BETWEEN: Final = "~"
@@ -125,8 +128,15 @@ def _group(site: Site, line: Line) -> str:
     return line.group if line.group is not None and line.group in site.lines(Kind.TASK) else ""
 
 
+def _calls(site: Site, line: Line) -> int:
+    """Count the calls of a round's reserve; nearly none has any, and reading each would be slow."""
+    kept = site.kept.get(topic_of(ROUND_STATE, line.id))
+    return MAX_RESERVE if kept is not None and b'"reserve"' in kept.payload else 0
+
+
 def _has_part(site: Site, kind: Kind, line: Line, proplet: str) -> bool:
     """Whether a thing is a proplet's: a task that runs there, or a round with such a task."""
     if kind is Kind.ROUND:
-        return derive(line.id, proplet) in site.lines(Kind.TASK)
+        calls = (launch_id(line.id, n + 1) for n in range(_calls(site, line)))
+        return any(derive(each, proplet) in site.lines(Kind.TASK) for each in (line.id, *calls))
     return proplet in (line.proplet, line.id)

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from roost.client.lines import Line, epsilon_of
 from roost.client.read_model import Kind, Site
+from roost.client.reserve import reserve_lines, whole_of
 from roost.client.time_left import time_left
 from roost.client.waits import Cause
 from roost.dashboard.core import leaving, results
@@ -75,19 +76,20 @@ def _round(site: Site, line: Line) -> Fields:
         **found.fields,
         "experiment_id": experiment_of(line.id),
         "started_at": started_at,
+        "reserve_told": reserve_lines(said) if (said := found.outcome or found.state) else (),
         "epsilon": epsilon_of(found.fields.get("privacy")),
     }
 
 
 def is_part(site: Site, task_id: str) -> bool:
     """Tell whether a task belongs to a round, or to a task for several devices."""
-    whole = task_id.rpartition(DERIVED_SEPARATOR)[0]
+    whole = whole_of(task_id)
     return whole in site.lines(Kind.ROUND) or whole in site.lines(Kind.TASK)
 
 
 def round_of(site: Site, task_id: str) -> str | None:
     """Return the round that a task belongs to: the task's id begins with the round's."""
-    round_id = task_id.rpartition(DERIVED_SEPARATOR)[0]
+    round_id = whole_of(task_id)
     return round_id if round_id in site.lines(Kind.ROUND) else None
 
 

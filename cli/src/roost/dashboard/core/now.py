@@ -217,7 +217,8 @@ def _holding_rounds(rounds: _Rounds) -> Iterator[tuple[str, Wait, str]]:
     """Yield the devices that do not work, of rounds that the others cannot close alone."""
     for found, devices in rounds:
         held = [(e.proplet, e.waits) for e in devices if e.waits and e.waits.reason != Cause.BUSY]
-        if len(held) > (found.participants or 0) - (found.k_of_n or 0):
+        needed = found.k_of_n if found.needed is None else found.needed
+        if len(held) > (found.participants or 0) - (needed or 0):
             why = f"Round {found.round_id} needs more updates than the others can give."
             yield from ((name, waits, why) for name, waits in held)
 

@@ -74,6 +74,12 @@ class ExperimentOrder(RoundOrder):
     participants_per_round: int | float | None = Field(
         default=None, description="invite so many to each round, or below 1 this share of them"
     )
+    cron: str | None = Field(
+        default=None,
+        max_length=4096,
+        description="begin one round each day at this time in `zone`, such as `02:00`, or at the "
+        "times of a cron expression, with those who are ready then",
+    )
 
 
 class TaskOrder(Order):

@@ -215,7 +215,7 @@ def _far(state: ExperimentState, left: Left | None) -> str:
     now = f"round {min(rounds, done + 1):,} of {rounds:,}"
     if state.state is ExperimentStatus.STOPPING:
         return f"stops after {now}"
-    return with_time_left(now, left) + why
+    return f"{now} {state.message}" if state.waits else with_time_left(now, left) + why
 
 
 def _judged(step: Step) -> Numbers:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from roost.client.lines import natural
 from roost.client.read_model import ALL, Kind, Site, topic_of
 from roost.client.words import image_text
-from roost.protocol.round.messages import ExperimentStart, ExperimentState
+from roost.protocol.round.messages import MAX_PARTICIPANTS, ExperimentStart, ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
 from roost.wire.names import some
 
@@ -21,6 +21,15 @@ _LABELS: Final = {
     "hyperparams.holdout": "Share held out",
     "hyperparams.dp_sgd": "Differential privacy",
     "participants": "Devices",
+    "among": "Devices",
+    "at_least": "Ready devices needed",
+    "idle": "Only idle devices",
+    "on_power": "Only devices on power",
+    "cron": "A round at",
+    "zone": "Time zone",
+    "within_s": "Seconds that a round may begin late",
+    "reserve": "Reserve",
+    "reserve_after_s": "Seconds until the reserve is called",
     "participants_per_round": "Devices in each round",
     "k_of_n": "Updates needed",
     "model_uri": "Began with",
@@ -104,7 +113,7 @@ def _settings(state: bytes) -> Mapping[str, str]:
 def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, value in order.items():
         field = ExperimentStart.model_fields.get(name)
-        if name in _UNTOLD or value is None or (field is not None and value == field.default):
+        if name in _UNTOLD or value in (None, []) or (field is not None and value == field.default):
             continue
         if name in _GROUPS and isinstance(value, dict):
             inner = ((f"{name}.{k}", v) for k, v in value.items() if v is not None)
@@ -114,11 +123,11 @@ def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 
 def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
-    if name == "participants":
-        return some(sorted(value, key=natural), _NAMED)
+    if name in ("participants", "reserve", "among"):
+        return _devices(value)
     if name == "k_of_n":
         invited = order.get("participants_per_round") or len(order.get("participants", ()))
-        return "all" if value == invited else _text(value)
+        return "all" if value in (invited, MAX_PARTICIPANTS) else _text(value)
     if name == "model_uri":
         return " v".join(value.removeprefix("fl/models/").rsplit("_v", 1))
     if name == "until.accuracy":
@@ -126,6 +135,13 @@ def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
     if name == "hyperparams.dp_sgd" and isinstance(value, dict) and "epsilon" in value:
         return f"epsilon {_text(value['epsilon'])}"
     return "a private sum" if (name, value) == ("update_type", "sum") else _text(value)
+
+
+def _devices(said: list[str] | Mapping[str, Any]) -> str:
+    if isinstance(said, list):
+        return some(sorted(said, key=natural), _NAMED)
+    labels = ", ".join(f"{name}={value}" for name, value in said.get("labels", {}).items())
+    return _text(f"all with {labels} that are ready" if labels else "all that are ready")
 
 
 def _text(value: object) -> str:

@@ -96,6 +96,7 @@ def timeline(site: Site, round_id: str) -> Timeline | None:
         name: _begin_of(site, round_id, late, runs.get(name))
         for name, late in found.staleness.items()
     }
+    begins |= {name: begin + call.after_s for name, call in (found.reserve or {}).items()}
     names = [name for name in found.verdicts if not name.startswith(_UNINVITED)]
     lanes = tuple(
         Lane(
@@ -129,7 +130,8 @@ def _runs(site: Site, round_id: str, found: WholeRound) -> Iterator[tuple[str, _
     others = (each.rpartition(DERIVED_SEPARATOR)[2] for each in site.parts(Kind.TASK, round_id))
     names = (*found.verdicts, *found.staleness, *others)
     for name in dict.fromkeys(names):
-        task_id = derive(_trained_for(round_id, found.staleness.get(name, 0)), name)
+        call, late = (found.reserve or {}).get(name), found.staleness.get(name, 0)
+        task_id = derive(call.launch if call else _trained_for(round_id, late), name)
         state = site.read(STATE, TaskState, task_id)
         if state is not None:
             yield name, _Run(state, site.kept[topic_of(STATE, task_id)].at)

@@ -14,15 +14,11 @@ from roost.coordinator.core.departures import has_left
 from roost.coordinator.core.participants import TRAINING, participant_key
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.states import Call, Round
+from roost.protocol.round.reserve import launch_id
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
 from roost.wire.json import Number, compact, read_object
 
 _LEAST_S: Final = 1.0
-
-
-def launch_id(round_id: str, number: int) -> str:
-    """Return the `round_id` of the start that makes a round's call of this number, from 1."""
-    return f"{round_id}.reserve{number}"
 
 
 def call(context: RoundContext) -> None:

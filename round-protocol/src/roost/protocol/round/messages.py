@@ -243,6 +243,11 @@ class RoundState(Message):
     state: RoundStatus
     model_uri: str
     k_of_n: Count
+    needed: Count | None = Field(
+        default=None,
+        description="how many of those invited must answer, if at_least or a reserve that was not "
+        "called yet make that less than k_of_n",
+    )
     participants: Count = Field(description="how many were invited")
     updates: Count = Field(description="how many were accepted")
     staleness: dict[str, Count] = Field(
@@ -271,6 +276,11 @@ class RoundState(Message):
     )
     privacy: Spent | None = Field(default=None, description=_SPENT)
     reserve: dict[str, ReserveCall] | None = Field(default=None, description=_CALLED)
+
+    @property
+    def must_answer(self) -> int:
+        """Without so many updates of those who are invited, it cannot close as it should."""
+        return self.k_of_n if self.needed is None else self.needed
 
 
 class Work(Part):
@@ -638,7 +648,7 @@ class ExperimentState(Message):
     )
     waits: bool | None = Field(
         default=None,
-        description="with at_least: whether current_round has not begun; message says what for",
+        description="true: current_round has not begun, and message says what it waits for",
     )
     next_round_at: str | None = Field(
         default=None, description="the time of cron that it waits for, in the order's zone"
