@@ -15,6 +15,7 @@ from roost.client.retained import model_index, online_proplets
 from roost.client.rule import OPEN, as_rule, keeping_rule
 from roost.client.sums import round_as_owners_want
 from roost.client.troubles import Tell
+from roost.client.work import steps_of, with_time
 from roost.client_wasm import guest_digest
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
@@ -22,6 +23,7 @@ from roost.protocol.round.messages import (
     ExperimentStart,
     RoundStart,
 )
+from roost.protocol.round.speeds import work_problem
 from roost.protocol.round.topics import MODEL, copied_from, copy_of
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -65,8 +67,27 @@ def complete(
     guest_trains = given.get("task_wasm_image", usual_image()) == usual_image()
     if not model_is_checked and guest_trains:
         refuse_scripts_model(wire, copied_from(str(filled["model_uri"])))
-    filled = with_epsilon(wire, filled, tell)
+    filled = with_epsilon(wire, with_work(wire, filled), tell)
     return as_rule(filled, given, usual_image()) if is_many else filled
+
+
+def with_work(wire: Wire, filled: Fields) -> Fields:
+    """Give an order with `work_s` time enough, and a single round its steps.
+
+    Raises:
+        UsageProblem: its work cannot be made to fit.
+    """
+    if filled.get("work_s") is None or "measure_on" in filled:
+        return filled
+    filled = with_time(filled)
+    if "experiment_id" in filled:
+        problem = work_problem(decode_order(ExperimentStart, filled))
+    else:
+        filled = {**filled, **steps_of(wire, decode_order(RoundStart, filled), filled["work_s"])}
+        problem = work_problem(decode_order(RoundStart, filled))
+    if problem is not None:
+        raise UsageProblem(problem)
+    return filled
 
 
 def with_epsilon(wire: Wire, filled: Fields, tell: Tell | None = None) -> Fields:
