@@ -137,6 +137,15 @@ def test_in_an_experiment_it_fills_up_to_at_least() -> None:
     assert fleet.message == "waits with 0 of 2 devices ready; offline: a, b"
 
 
+def test_it_gets_steps_where_work_is_to_fit() -> None:
+    """With whole epochs it would take as long as it likes (RULE-011)."""
+    fleet = Fleet().wake(*"axy")
+    fleet.begin(reserve=RESERVE, work_s=10.0)
+    steps = fleet.starts["e:0001"].steps or {}
+    assert fleet.starts["e:0001.reserve1"].steps == {"x": steps["a"]}
+    assert fleet.participants("e:0001")["x"].steps == steps["a"]
+
+
 def test_once_it_has_answered_slow_devices_are_not_waited_for() -> None:
     """Though the round began as one for all who were ready (RULE-013)."""
     fleet = Fleet().wake(*"abcxy")

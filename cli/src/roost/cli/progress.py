@@ -10,6 +10,7 @@ from roost.cli.work_lines import work_lines
 from roost.client.devices import Numbers
 from roost.client.experiments import made_by
 from roost.client.faults import kind, some
+from roost.client.reserve import reserve_lines
 from roost.client.table import rounded
 from roost.client.time_left import time_left, with_time_left
 from roost.client.words import percent as percent  # noqa: PLC0414 - programs have it from here
@@ -74,7 +75,7 @@ class RoundTeller:
 def _needs_absent(state: RoundState) -> bool:
     """Whether the quorum cannot be reached without a participant that is offline."""
     there = state.participants - len(state.offline) - state.failures
-    return bool(state.offline) and there < state.k_of_n
+    return bool(state.offline) and there < state.must_answer
 
 
 def state_text(
@@ -166,7 +167,7 @@ def experiment_text(state: ExperimentState) -> str:
         return ", ".join(filter(None, [head, state.message or missed]))
     text = "experiment {name}: {state}, {done} of {rounds} rounds".format(**done, state=state.state)
     text = with_time_left(text + spent_text(state.privacy), time_left(state))
-    if state.current_round is not None and not state.state.final:
+    if state.current_round is not None and not (state.state.final or state.waits):
         text += f", now {state.current_round}"
     return f"{text}, {state.message}" if state.message else text
 
@@ -253,7 +254,7 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
     """
     if complete.measure_on is not None and complete.outcome is RoundStatus.COMPLETED:
         warning = f"\n  warning: {complete.message}" if complete.message else ""
-        return measured_text(complete) + warning
+        return "\n  ".join([measured_text(complete) + warning, *reserve_lines(complete)])
     if complete.model_topic is not None:
         trained = metrics_text(complete.metrics)
         updates = "1 update" if complete.updates == 1 else f"{complete.updates} updates"
@@ -281,6 +282,7 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
     lines = [f"  warning: {complete.message}"] if warned else []
     if complete.strategy is not None and complete.model_topic is not None:
         lines.append(f"  averaged by {strategy_text(complete)}")
+    lines += [f"  {each}" for each in reserve_lines(complete)]
     said = "still training: " if awaited else "no update from "
     lines += [f"  {said}{some(silent, _SHOWN)}"] if silent else []
     if complete.model_topic is None and complete.privacy is not None:

@@ -187,7 +187,9 @@ def _take_over(changes: Changes, judged: lifecycle.Judged, at: float) -> None:
     if last is not None:
         late_updates.let_go(last)
     changes.put("experiment", after.experiment_id, after)
-    changes.emit(*effects, lifecycle.tell(after, changes.keep.expiry_s))
+    changes.emit(*effects)
+    if ReadClock() not in effects:  # else it is told in a moment, with the time that it waits for
+        changes.emit(lifecycle.tell(after, changes.keep.expiry_s))
     if after.status.final and not after.measuring:
         experiment_curves.let_expire(changes, after)
     show_running(changes)

@@ -3,11 +3,12 @@
 import re
 from collections import Counter
 
-from roost.coordinator.core import experiment_clock, experiment_measuring, reserve
+from roost.coordinator.core import experiment_clock, experiment_measuring
 from roost.coordinator.core.states import Policy
 from roost.coordinator.core.strategy_loader import strategy_problem
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DpSgd, dp_sgd_of, remembers
+from roost.protocol.round.reserve import launch_id
 from roost.protocol.round.speeds import work_problem
 from roost.protocol.round.topics import copied_from
 from roost.protocol.task.sums import LEAST
@@ -111,7 +112,7 @@ def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | No
         return f"reserve names {twice[0]} again: it takes part always, or when too few answer"
     if after_s is not None and after_s >= policy.timeout_s:
         return f"reserve_after_s is {after_s:g}, but the round ends after {policy.timeout_s:g} s"
-    task_id = derive(reserve.launch_id(id_, len(names)), max(names, key=len))
+    task_id = derive(launch_id(id_, len(names)), max(names, key=len))
     if len(task_id) > MAX_DERIVED_LENGTH or not re.match(WHOLE_DERIVED_ID, task_id):
         return f"the round's id is too long for a reserve, whose task would be {task_id}"
     return None

@@ -116,6 +116,13 @@ def reserve_calls(round_: Round) -> dict[str, ReserveCall] | None:
     } or None
 
 
+def _needed(round_: Round) -> int | None:
+    """Return how many of those who are invited must answer, if that is less than k."""
+    policy = round_.policy
+    needed = max(0, policy.wanted - len(policy.reserve) + len(round_.called))
+    return needed if needed < policy.k else None
+
+
 def state_message(context: RoundContext, expiry_s: float) -> Publish:
     """Return the live state as its retained message; it expires once the round has ended."""
     round_ = context.round
@@ -127,6 +134,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         state=round_.status,
         model_uri=round_.model_uri,
         k_of_n=round_.policy.k,
+        needed=_needed(round_),
         participants=round_.invited,
         updates=round_.updates,
         staleness=dict(islice(staleness(context).items(), MISSING_SHOWN)),

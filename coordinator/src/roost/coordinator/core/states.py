@@ -122,12 +122,14 @@ class Call:
         why: For people.
         after_s: Seconds since the round began.
         launch: The `round_id` of the start that launched its task.
+        steps: How many it is given, if work is to fit the round; 0: it is not.
     """
 
     who: str
     why: str
     after_s: float
     launch: str
+    steps: int = 0
 
 
 @dataclass(frozen=True, slots=True)
