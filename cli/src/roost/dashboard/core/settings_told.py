@@ -36,6 +36,7 @@ _LABELS: Final = {
     "task_wasm_image": "Program",
     "strategy": "Averaged by",
     "update_type": "Updates travel as",
+    "work_s": "Seconds of work on each device",
     "timeout_s": "Seconds for a round",
     "until.accuracy": "Ends at accuracy",
     "until.loss": "Ends at loss",
