@@ -257,6 +257,8 @@ def test_the_page_as_printed(
         assert re.search("attic.*fruit", hub.run(*sh, seen.format("--team red")), re.DOTALL)
         others = hub.run(*sh, f"{seen.format('')}; roost proplet list --team blue")
         assert not re.search("attic|fruit", others)
+        demo = hub.run(*sh, "roost demo --team blue --proplets 2 --rounds 1 || true")
+        assert "round  1 of 1   2 of 2 updates" in demo
         listed = hub.run(*sh, blocks["list"])
         [page] = re.findall(r"red +teams/red/ +running +1 +2 +(http\S+)", listed)
         get = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1]).read())"

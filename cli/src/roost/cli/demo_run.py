@@ -83,9 +83,11 @@ def run_demo(
             "the demo a folder of its own with --state"
         )
     test = _prepare_data(out, state, proplets)
-    options = ["--proplets", str(proplets), "--broker", broker]
+    options = ["--proplets", str(proplets)]
+    if state.site is None:  # a team has the site's broker
+        options += ["--broker", broker, "--port", str(port or choose_port(out, state))]
     options += ["--slow", str(slow)] if slow else []
-    with running_roost(state, "--port", str(port or choose_port(out, state)), *options) as roost:
+    with running_roost(state, *options) as roost:
         roost.on_ended = lambda event: out.note(_ended(event, state))
         out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")
         found = roost.ready(state)
