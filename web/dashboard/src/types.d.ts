@@ -69,6 +69,7 @@ export interface Round {
   reason: string | null;
   model_uri: string | null;
   k_of_n: number | null;
+  reserve_told: string[];
   participants: number | null;
   updates: number;
   missing: string[];
@@ -107,6 +108,7 @@ export interface Experiment {
   rounds: number;
   rounds_completed: number;
   current_round: string | null;
+  waits: boolean | null;
   model_topic: string | null;
   message: string | null;
   order: Record<string, any> | null;

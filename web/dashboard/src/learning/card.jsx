@@ -93,7 +93,7 @@ function Devices({ experiment, work, Heading }) {
   return (
     <div>
       <Facts class="figures" of={[[accuracy === null ? "Now" : "Accuracy", ended === null && qualityText(experiment)], ["Goal", goal], ...costs(experiment)]} />
-      {ended === null && <><Heading class="minor">Devices in this round</Heading><AtWorkList work={work} /></>}
+      {ended === null && <><Heading class="minor">Devices in this round</Heading>{experiment.waits ? <p class="quiet">None yet: the round has not begun.</p> : <AtWorkList work={work} />}</>}
       {ended !== null && leaves && <><Heading class="minor">What left each device</Heading><LeavesList of={{ ...leaves, leaves: [...leaves.leaves, ...wordsIn(shape)] }} isPast /></>}
     </div>
   );

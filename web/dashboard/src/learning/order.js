@@ -26,7 +26,8 @@
  */
 
 /** What an order says of one thing alone, or of who was there at its time. */
-const OWN = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates"];
+const OWN = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates",
+  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s"];
 /** What only an experiment has. */
 const OF_EXPERIMENTS = ["choose", "until", "evaluate_every", "test_on", "max_staleness"];
 

@@ -94,6 +94,7 @@ export function RoundCard({ round, timeline }) {
     <div class="card">
       <div class="row headline" data-testid="slowest"><div><h3>{headline}</h3><p class="quiet">{detail}</p></div></div>
       <Lanes key={round.round_id} timeline={timeline} isLive={timeline.to === null} />
+      {round.reserve_told.map((line) => <p key={line} class="row text" data-testid="reserve">{capital(line)}.</p>)}
       <Outcome round={round} />
     </div>
   );
