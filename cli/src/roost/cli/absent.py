@@ -34,7 +34,8 @@ def tell_absent(out: Output, wire: Wire, given: Mapping[str, Any]) -> None:
     if invites_all and (away := [each for each in offline if each not in reserve]):
         out.note(
             f"not invited, for it is offline: {some(away, _SHOWN)}. Name it with --participants "
-            "to let it join when it is back, or forget it: `roost proplet revoke`"
+            "to wait for it, let an experiment's devices come and go with --at-least, or forget "
+            "it: `roost proplet revoke`"
         )
 
 

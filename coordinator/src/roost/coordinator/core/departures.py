@@ -45,4 +45,4 @@ def give_up(context: RoundContext) -> None:
         return
     for who, task in left.items():
         fail(context, who, LEFT)
-        context.emit(cancel(task, "its device left the round"))
+        context.emit(cancel(task, "it went away"))
