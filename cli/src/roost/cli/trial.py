@@ -22,7 +22,7 @@ from roost.cli.written import shared_folders, tell_written, written_folders
 from roost.client.connection import Wire
 from roost.client.faults import still_ran, task_fault
 from roost.client.first_version import make_first_version
-from roost.client.orders import Fields, decode_order, with_epsilon
+from roost.client.orders import Fields, decode_order, with_epsilon, with_work
 from roost.client.retained import model_index, states_of
 from roost.proplet.guest.folders import remove
 from roost.proplet.runtimes.program.entries import Entry
@@ -56,6 +56,8 @@ class Trial:
         per_round: how many devices learn in each round; None: all.
         update_type: how updates travel.
         epsilon: how much the model may tell of one row; None: there is no noise.
+        work_s: each device takes the steps that fit so many seconds; None: the script decides.
+        slow: how many times slower the last device plays to be.
     """
 
     script: Path
@@ -71,6 +73,8 @@ class Trial:
     per_round: int | None = None
     update_type: str | None = None
     epsilon: float | None = None
+    work_s: float | None = None
+    slow: float | None = None
 
     @property
     def learning(self) -> int:
@@ -117,6 +121,7 @@ def run_trial(out: Output, site: StateDir, trial: Trial) -> int:
     _allow(site, trial)
     options = ["--proplets", str(trial.devices), "--broker", trial.broker]
     options += ["--dashboard-port", "off", "--forked"]
+    options += ["--slow", str(trial.slow)] if trial.slow else []
     # A plot's window, one for each device and round, would wait for a person.
     shell = {name: value for name, value in os.environ.items() if name not in _WINDOWS}
     out.line(f"{trial.script} on {trial.devices} devices (logs in {site.logs})")
@@ -180,7 +185,7 @@ def _order(trial: Trial, model: str) -> Fields:
         fields |= {"participants_per_round": trial.learning, "evaluate_every": 1}
     if trial.update_type is not None:
         fields["update_type"] = trial.update_type
-    return {**fields, **trial.strategy, "epsilon": trial.epsilon}
+    return {**fields, **trial.strategy, "epsilon": trial.epsilon, "work_s": trial.work_s}
 
 
 def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
@@ -197,7 +202,8 @@ def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
         tell=warned.tell,
     )
     out.step("the devices learn …")
-    order = decode_order(ExperimentStart, with_epsilon(wire, _order(trial, first.topic), out.note))
+    fields = with_work(wire, _order(trial, first.topic))
+    order = decode_order(ExperimentStart, with_epsilon(wire, fields, out.note))
     teller = _Teller(ExperimentTeller(out, trial.rounds, trial.learning), wire, trial, warned)
     for complete in teller.lines.follow(wire, order.experiment_id, order, trial.round_s):
         teller.on_round(complete)

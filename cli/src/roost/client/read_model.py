@@ -84,6 +84,7 @@ SOURCES: Final = (
     (learning.EXPERIMENT_STATE, Kind.EXPERIMENT),
     (learning.EXPERIMENT_CURVE, None),
     (learning.MODEL_INDEX, Kind.MODEL),
+    (learning.SPEEDS, None),
     (learning.COORDINATOR_STATE, None),
     (tasks.WORKLOADS_STATE, None),
     (phones.CARD, None),

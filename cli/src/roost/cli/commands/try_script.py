@@ -4,9 +4,9 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.options import Call, local
+from roost.cli.options import Call, local, slow_option
 from roost.cli.orders import parse_json, strategy_fields
-from roost.cli.round_options import epsilon_option, strategy_option, update_type_option
+from roost.cli.round_options import epsilon_option, strategy_option, update_type_option, work_option
 from roost.cli.script_python import find_python
 from roost.cli.state import StateDir
 from roost.cli.trial import Trial, run_trial
@@ -40,6 +40,8 @@ from roost.cli.trial import Trial, run_trial
 @strategy_option
 @update_type_option
 @epsilon_option
+@work_option
+@slow_option
 @click.option(
     "--python", metavar="PATH", show_default="python", help="Python that runs the script."
 )
