@@ -18,6 +18,7 @@ TOPICS = (
     "sums",
     "slowline",
     "slowdevices",
+    "uneven",
     "scale",
     "tasks",
     "fleet",

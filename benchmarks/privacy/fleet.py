@@ -9,6 +9,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Mapping, Sequence
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,12 @@ from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.update import parse_update
 
 
+@cache
+def _compiled() -> tuple[wasmtime.Engine, wasmtime.Module]:
+    engine = wasmtime.Engine()
+    return engine, wasmtime.Module.from_file(engine, str(guest_path()))
+
+
 class Fleet:
     """Devices, each with its data in a folder."""
 
@@ -31,8 +38,7 @@ class Fleet:
         self.devices, self.rows = len(shares), sum(map(len, shares)) / len(shares)
         for number, share in enumerate(shares):
             write_xy(self._folder / str(number), share)
-        self._engine = wasmtime.Engine()
-        self._module = wasmtime.Module.from_file(self._engine, str(guest_path()))
+        self._engine, self._module = _compiled()
         self.cpu_s = 0.0
 
     def close(self) -> None:
@@ -60,10 +66,7 @@ class Fleet:
         model: Tensors = fresh_mlp(layers, seed)
         name = "private_model" if DP_SGD in hyperparams else "model"
         for number in range(rounds):
-            for folder in ("in", "out"):
-                shutil.rmtree(self._folder / folder, ignore_errors=True)
-                (self._folder / folder).mkdir()
-            (self._folder / "in" / name).write_bytes(encode_safetensors(model, {}))
+            self.give(model, name)
             made = [
                 self._train(each, f"r{seed}-{number}", hyperparams) for each in range(self.devices)
             ]
@@ -77,14 +80,26 @@ class Fleet:
     def _train(
         self, device: int, round_id: str, hyperparams: Mapping[str, Any]
     ) -> tuple[int, Tensors]:
+        env = {
+            "ROUND_ID": round_id,
+            "MODEL_URI": "fl/models/model_v0",
+            "HYPERPARAMS": json.dumps(dict(hyperparams)),
+        }
+        update = parse_update(self.run(device, env))
+        return update.num_samples, parse_model(update.file).tensors
+
+    def give(self, model: Tensors, name: str = "model") -> None:
+        """Let the next runs begin with this model."""
+        for folder in ("in", "out"):
+            shutil.rmtree(self._folder / folder, ignore_errors=True)
+            (self._folder / folder).mkdir()
+        (self._folder / "in" / name).write_bytes(encode_safetensors(model, {}))
+
+    def run(self, device: int, env: Mapping[str, str]) -> bytes:
+        """Return the update that the guest makes on a device."""
         store, wasi = wasmtime.Store(self._engine), wasmtime.WasiConfig()
         wasi.argv = ["fl-client"]
-        wasi.env = [
-            ("ROUND_ID", round_id),
-            ("MODEL_URI", "fl/models/model_v0"),
-            ("PROPLET_ID", str(device)),
-            ("HYPERPARAMS", json.dumps(dict(hyperparams))),
-        ]
+        wasi.env = [("PROPLET_ID", str(device)), *env.items()]
         wasi.inherit_stderr()
         for here, there in (("in", "/in"), (str(device), "/data/train"), ("out", "/out")):
             wasi.preopen_dir(str(self._folder / here), there, here == "out")
@@ -96,5 +111,4 @@ class Fleet:
         began = time.thread_time()
         start(store)
         self.cpu_s += time.thread_time() - began
-        update = parse_update((self._folder / "out" / "update").read_bytes())
-        return update.num_samples, parse_model(update.file).tensors
+        return (self._folder / "out" / "update").read_bytes()

@@ -4,8 +4,9 @@ import hashlib
 import heapq
 import itertools
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import numpy as np
 from roost.chassis.core import Connected, Started, TimerFired
@@ -44,6 +45,47 @@ from benchmarks.strategies.run import Tensors, trained
 NAME: Final = "digits"
 
 
+class Devices(Protocol):
+    """Devices that learn, and say how long that takes them."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Their ids."""
+
+    def seconds(self, start: RoundStart, who: str) -> float:
+        """Return how long one of them takes for a round."""
+
+    def update(self, start: RoundStart, who: str, base: Tensors) -> bytes:
+        """Return what it hands in."""
+
+
+class SteadyDevices:
+    """Devices that train two epochs in NumPy, each in the same time in all rounds.
+
+    Args:
+        data: What each learns from.
+        delays: How many seconds it takes for that.
+    """
+
+    def __init__(self, data: Mapping[str, Split], delays: Mapping[str, float]) -> None:
+        self.names = tuple(data)
+        self._data, self._delays = data, delays
+        self._dice = np.random.default_rng(1)
+
+    def seconds(self, _start: RoundStart, who: str) -> float:
+        """Return how long one of them takes for a round."""
+        return self._delays[who]
+
+    def update(self, start: RoundStart, who: str, base: Tensors) -> bytes:
+        """Return what it hands in."""
+        own = self._data[who]
+        header = UpdateHeader(
+            round_id=start.round_id, base_model_uri=start.model_uri, num_samples=len(own)
+        )
+        new = trained(base, own, self._dice, dict.fromkeys(base, 0.0))
+        return encode_binary_update(header, {}, new)
+
+
 class Fleet:
     """A coordinator's real core, averaging and files; broker, manager and time are played.
 
@@ -51,19 +93,16 @@ class Fleet:
         now: Virtual seconds.
     """
 
-    def __init__(
-        self, folder: Path, model: Tensors, data: Mapping[str, Split], delays: Mapping[str, float]
-    ) -> None:
+    def __init__(self, folder: Path, model: Tensors, devices: Devices) -> None:
         """Begin with version 0 of a model.
 
         Args:
             folder: For files.
             model: Version 0.
-            data: What each device learns from.
-            delays: How many seconds it takes for that.
+            devices: Who learns.
         """
         self.now = 0.0
-        self._data, self._delays = data, delays
+        self._devices = devices
         self._core, self._states = CoordinatorCore(Retention()), States()
         self._models = Models(folder / "models", lambda: self.now)
         numbers = itertools.count()
@@ -71,7 +110,6 @@ class Fleet:
         # All models are here, so nothing is fetched; what is published is taken as it is wanted.
         self._performers = Performers(None, None, self._spool, self._models, lambda: self.now)
         self._versions: list[ModelVersion] = []
-        self._dice = np.random.default_rng(1)
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._numbers, self._timers = numbers, dict[str, float]()
         self._running: set[str] = set()
@@ -83,7 +121,7 @@ class Fleet:
         """Run an experiment; yield each new version when it is there."""
         self._handle(Started(self.now))
         self._handle(Connected(self.now, 1))
-        for who in self._data:
+        for who in self._devices.names:
             self._handle(PropletSeen(self.now, who))
         self._handle(IndexRead(self.now, self._index()))
         payload = order.encode()
@@ -138,27 +176,23 @@ class Fleet:
         for who in start.participants if is_new else ():
             self._running.add(f"{start.round_id}:{who}")
             self._tell(start, who, TaskStatus.RUNNING, sha256)
-            ready = self.now + self._delays[who]
-            self._at(ready, lambda who=who: self._train(start, who, sha256))
+            took = self._devices.seconds(start, who)
+            self._at(self.now + took, partial(self._train, start, who, sha256, took))
 
-    def _tell(self, start: RoundStart, who: str, status: TaskStatus, sha256: str) -> None:
-        task = TaskInfo(f"{start.round_id}:{who}", status, sha256)
+    def _tell(
+        self, start: RoundStart, who: str, status: TaskStatus, sha256: str, ran_s: float = 0.0
+    ) -> None:
+        task = TaskInfo(f"{start.round_id}:{who}", status, sha256, ran_s=ran_s)
         self._handle(TaskChanged(self.now, start.round_id, who, task))
 
-    def _train(self, start: RoundStart, who: str, sha256: str) -> None:
+    def _train(self, start: RoundStart, who: str, sha256: str, took_s: float) -> None:
         """Hand in what a device learned, unless its task was cancelled on the way."""
         if f"{start.round_id}:{who}" not in self._running:
             return
-        own, base = self._data[who], self._tensors(start.model_uri)
-        header = UpdateHeader(
-            round_id=start.round_id, base_model_uri=start.model_uri, num_samples=len(own)
-        )
-        update = encode_binary_update(
-            header, {}, trained(base, own, self._dice, dict.fromkeys(base, 0.0))
-        )
+        update = self._devices.update(start, who, self._tensors(start.model_uri))
         arrival = self._spool.take_in(start.round_id, who, update)
         self._handle(UpdateArrived(self.now, start.round_id, arrival))
-        self._tell(start, who, TaskStatus.SUCCEEDED, sha256)
+        self._tell(start, who, TaskStatus.SUCCEEDED, sha256, took_s)
 
     def _tensors(self, topic: str) -> Tensors:
         entry = self._index().find(topic)

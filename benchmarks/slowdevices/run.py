@@ -16,7 +16,7 @@ from roost.client.architectures import accuracy, fresh_mlp
 from roost.protocol.round import topics
 from roost.protocol.round.messages import ExperimentStart
 
-from .fleet import NAME, Fleet
+from .fleet import NAME, Fleet, SteadyDevices
 
 DEVICES: Final = 16
 KINDS: Final = (100.0, 200.0, 400.0)
@@ -97,8 +97,9 @@ def reach(fields: dict[str, Any], seed: int, *, uneven: bool) -> float | None:
         fleet = Fleet(
             Path(folder),
             fresh_mlp((64, 32, 10), seed),
-            dict(zip(names, shares, strict=True)),
-            dict(zip(names, delays, strict=True)),
+            SteadyDevices(
+                dict(zip(names, shares, strict=True)), dict(zip(names, delays, strict=True))
+            ),
         )
         for model in fleet.learn(order, LIMIT_S):
             if accuracy(model, test.x, test.y) >= TARGET:
