@@ -137,6 +137,17 @@ def test_in_an_experiment_it_fills_up_to_at_least() -> None:
     assert fleet.message == "waits with 0 of 2 devices ready; offline: a, b"
 
 
+def test_one_that_could_not_train_fills_nothing_up() -> None:
+    """The round would fail, and end the experiment (RULE-013)."""
+    fleet = Fleet().wake("x")
+    fleet.come("a", mounts=("train",))
+    fleet.begin(reserve=RESERVE, among={"mount": "train"})
+    assert fleet.message == (
+        "waits with 1 of 2 devices ready; in reserve, without the data 'train': x; "
+        "in reserve, offline: y"
+    )
+
+
 def test_it_gets_steps_where_work_is_to_fit() -> None:
     """With whole epochs it would take as long as it likes (RULE-011)."""
     fleet = Fleet().wake(*"axy")

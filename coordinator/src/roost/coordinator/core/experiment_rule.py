@@ -37,11 +37,12 @@ def _by_readiness(
     ready = tuple(who for who, why in hindered.items() if why is None)
     busy = frozenset(experiment.busy)
     free = tuple(who for who in ready if who not in busy)
-    spare = readiness.reserve_there(order, fleet)
+    reserve = readiness.ask_reserve(order, fleet)
+    spare = sum(why is None for why in reserve.values())
     # The reserve is there for a few that lack: alone it would use up the rounds for nothing.
     if not free or len(ready) + spare < needed:
         hindered |= {who: "still training" for who in ready if not free}
-        told = readiness.shortage(len(ready) if free else 0, needed, hindered)
+        told = readiness.shortage(len(ready) if free else 0, needed, hindered | reserve)
         return experiment, Wait(f"waits with {told}", ASK_EVERY_S)
     count = max(1, (order.participants_per_round or MAX_PARTICIPANTS) - len(busy))
     round_id, turns = experiment.current_round or "", experiment.turns

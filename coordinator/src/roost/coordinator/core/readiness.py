@@ -48,14 +48,6 @@ def is_there(changes: Changes, who: str) -> bool:
     return _absence(changes.get("proplet", who), changes.get("power", who) or MAINS) is None
 
 
-def reserve_there(order: ExperimentStart, fleet: Fleet) -> int:
-    """Count those of an order's reserve that begin a task now."""
-    return sum(
-        _absence(fleet.proplets.get(who), fleet.power.get(who, MAINS)) is None
-        for who in order.reserve or ()
-    )
-
-
 def _absence(info: PropletInfo | None, power: Power) -> str | None:
     if info is None or info.offline:
         return "offline"
@@ -76,15 +68,18 @@ def ask(order: ExperimentStart, fleet: Fleet) -> dict[str, str | None]:
             for who, info in sorted(fleet.proplets.items())
             if who not in others and among.labels.items() <= info.card.labels.items()
         )
-    return {who: _hindrance(order, fleet, who) for who in names}
+    return {who: _inability(order, fleet, who) or _unwanted(order, fleet, who) for who in names}
 
 
-def _hindrance(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
-    info, power = fleet.proplets.get(who), fleet.power.get(who, MAINS)
-    absence = _absence(info, power)
-    if info is None or absence is not None:
-        return absence
-    return next(_lacks(order, info.card), None) or next(_states(order, info.card, power), None)
+def ask_reserve(order: ExperimentStart, fleet: Fleet) -> dict[str, str | None]:
+    """Return the same of its reserve, which need be neither idle nor on power."""
+    found = {who: _inability(order, fleet, who) for who in order.reserve or ()}
+    return {who: why and f"in reserve, {why}" for who, why in found.items()}
+
+
+def _inability(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
+    absence = _absence(fleet.proplets.get(who), fleet.power.get(who, MAINS))
+    return absence or next(_lacks(order, fleet.proplets[who].card), None)
 
 
 def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
@@ -102,14 +97,16 @@ def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
         yield f"only for private sums of {least}"
 
 
-def _states(order: ExperimentStart, card: Card, power: Power) -> Iterator[str]:
-    """Yield what an order does not want of a device that could work."""
+def _unwanted(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
+    """Say what an order does not want of a device that could work."""
+    card, power = fleet.proplets[who].card, fleet.power.get(who, MAINS)
     if order.on_power and power.unplugged:
-        yield "on battery"
+        return "on battery"
     if order.idle and (power.busy or card.works_for - {order.experiment_id}):
-        yield "busy"
+        return "busy"
     if order.choose is Choose.FAIR and not power.suffices:
-        yield f"too hot, or below {LOW:g} % of battery"
+        return f"too hot, or below {LOW:g} % of battery"
+    return None
 
 
 def shortage(ready: int, needed: int, hindered: Mapping[str, str | None]) -> str:
