@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from roost.chassis.blobs import file_sha256
 from roost.chassis.store import reading
 from roost.cli.upkeep.snapshot import DATABASE
+from roost.model_server.core.states import file_name
 
 SERVICE: Final = "model-server"
 _READ_BYTES: Final = 2**30
@@ -65,7 +66,7 @@ def _stored(root: Path) -> dict[str, tuple[int, str]]:
         return {}
     versions = sorted((json.loads(body) for (body,) in rows), key=lambda each: -each["version"])
     return {
-        f"{each['name']}_v{each['version']}.{each['form']}": (each["size"], each["sha256"])
+        file_name(each["name"], each["version"], each["form"]): (each["size"], each["sha256"])
         for each in versions
         if each["released"]
     }

@@ -5,20 +5,17 @@ import os
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final
 
 from roost.chassis.blobs import file_sha256
 from roost.chassis.files import mapped, sync, write_whole
 from roost.model_server.core.events import Submitted
-from roost.model_server.core.states import Version
+from roost.model_server.core.states import Version, file_name
 from roost.protocol.round.label import ModelLabel, read_label
 from roost.protocol.round.model import ModelForm, digest, is_json, parse_model
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.protocol.round.shortened import shortened
 from roost.protocol.round.tensorfile import Buffer, check_file, digest_file
 from roost.wire.refusal import Refused
-
-_SUFFIXES: Final = {ModelForm.JSON.value: "json", ModelForm.SAFETENSORS.value: "safetensors"}
 
 
 class FileDamaged(Exception):  # noqa: N818 - names an outcome
@@ -129,7 +126,7 @@ class Files:
 
     def path(self, version: Version) -> Path:
         """Return where a version lies."""
-        return self._models / f"{version.name}_v{version.version}.{_SUFFIXES[version.form]}"
+        return self._models / file_name(version.name, version.version, version.form)
 
     def copy_path(self, version: Version) -> Path:
         """Return where the short copy of a version lies, if there is one."""

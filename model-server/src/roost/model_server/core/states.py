@@ -61,6 +61,11 @@ class Version:
         return f"{self.name}/{self.version}"
 
 
+def file_name(name: str, version: int, form: str) -> str:
+    """Return what the file of a released version is called."""
+    return f"{name}_v{version}.{form}"
+
+
 @dataclass(frozen=True, slots=True)
 class Refusals:
     """The last publish requests that were turned down."""
