@@ -38,6 +38,7 @@ else:
 from roost.tables import import_table
 import_table(Path(sys.argv[1]), Path(sys.argv[2]), "k")
 """
+ON_A_BOARD: Final = f'sys.modules["numpy"] = None{ROOST}'
 PEER: Final = """
 sys.path.append(sys.argv[2])
 import pandas
@@ -82,10 +83,15 @@ def measure() -> list[dict[str, Any]]:
         pyarrow = install("pyarrow>=21", folder / "pyarrow")
         make_table(file, 1_000_000, 20)
         runs = [
-            (run(PEER, file, pandas), run(ROOST, file, data, pyarrow), run(ROOST, file, data))
+            (
+                run(PEER, file, pandas),
+                run(ROOST, file, data, pyarrow),
+                run(ROOST, file, data),
+                run(ON_A_BOARD, file, data),
+            )
             for _ in range(REPEATS)
         ]
-        peer, quick, plain = (
+        peer, quick, plain, board = (
             [min(each) for each in zip(*side, strict=True)] for side in zip(*runs, strict=True)
         )
         file.unlink()
@@ -95,6 +101,7 @@ def measure() -> list[dict[str, Any]]:
     return [
         _row(f"{what}, with pyarrow", quick[0], peer[0], WITH),
         _row(f"{what}, without", plain[0], peer[0], WITHOUT),
+        _row(f"{what}, without NumPy too, as on a board", board[0], peer[0], None),
         _memory("its peak memory, with pyarrow", quick[1], peer[1]),
         _memory("its peak memory, without", plain[1], peer[1]),
         _memory("memory, 100,000 × 500, with pyarrow", memory[0]),
@@ -102,7 +109,7 @@ def measure() -> list[dict[str, Any]]:
     ]
 
 
-def _row(row: str, value: float, peer: float, most: int) -> dict[str, Any]:
+def _row(row: str, value: float, peer: float, most: int | None) -> dict[str, Any]:
     return {
         "row": row,
         "value": value,
@@ -110,8 +117,8 @@ def _row(row: str, value: float, peer: float, most: int) -> dict[str, Any]:
         "peer": "pandas.read_csv, same file",
         "peer_value": peer,
         "ratio": value / peer,
-        "budget": f"≤ {most} ×",
-        "met": value <= most * peer,
+        "budget": "–" if most is None else f"≤ {most} ×",
+        "met": most is None or value <= most * peer,
     }
 
 

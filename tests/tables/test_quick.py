@@ -2,6 +2,7 @@
 
 import csv
 import io
+import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -9,6 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from roost.tables import TableProblem, import_table, quick
+from roost.tables.decimals import read_decimals
 from roost.tables.layout import Layout
 from roost.tables.source import Source
 
@@ -98,21 +100,37 @@ def test_pyarrow_changes_nothing(text: str) -> None:
 
 @given(tables())
 @example("a;b;k\n1,5;-0;0\n2,5;3;1\n1.234;4;0\n2,5;5;1\n")
-def test_numbers_read_as_json_change_nothing(text: str) -> None:
-    """The same bytes or the same refusal as cell by cell."""
+def test_numbers_read_at_once_change_nothing(text: str) -> None:
+    """By NumPy or as JSON: the same bytes or the same refusal as cell by cell."""
     found = []
-    for read_all in (quick._as_numbers, lambda *_: None):
+    for name, value in (("WORTH", 0), ("WORTH", 1 << 60), ("_as_numbers", lambda *_: None)):
         with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
-            patch.setattr(quick, "_as_numbers", read_all)
+            patch.setitem(sys.modules, "pyarrow", None)
+            patch.setattr(quick, name, value)
             found.append(outcome(text, Path(folder)))
-    assert found[0] == found[1]
+    assert found[0] == found[1] == found[2]
 
 
-@pytest.mark.parametrize(
-    "line", ["true,1", "null,1", "[5],1", "{},1", "NaN,1", "1e999,1", "1,2,3\n4", "1", "1,2]"]
-)
-def test_what_json_alone_takes_for_a_row_is_left_to_the_usual_way(line: str) -> None:
+@pytest.mark.parametrize("read", [quick._read_json, read_decimals])
+@pytest.mark.parametrize("line", [
+    "true,1", "null,1", "[5],1", "{},1", "NaN,1", "1e999,1", "1,2,3\n4", "1", "1,2]", "1.2.3,1",
+    ".-5,1", "5-,1", "-,1", ".,1", ",1", ".", "1,2,",
+])  # fmt: skip
+def test_what_is_no_row_of_numbers_is_left_to_the_usual_way(read: quick._Way, line: str) -> None:
     """It may stand far below the rows that told what the columns hold."""
-    read = quick._as_numbers(Layout(",", ("a", "k"), ("", ""), 1), ".")
-    assert [list(column) for column in read("1.5,0\n-2,1") or ()] == [[1.5, -2], [0, 1]]
-    assert read(f"1.5,0\n{line}\n-2,1") is None
+    assert [list(column) for column in read("1.5,0\n-2,1", 2) or ()] == [[1.5, -2], [0, 1]]
+    assert read(f"1.5,0\n{line}\n-2,1", 2) is None
+    assert read("1.5,0\n-2,1", 3) is None
+
+
+@given(st.lists(st.from_regex(r"-?([0-9]{1,9}\.?|\.[0-9])[0-9]{0,9}", fullmatch=True), min_size=1))
+@example(["-0", "-0.00", "0.1", "5.", "-.5", "007", "999999999999999", ".00000000000001"])
+@example(["9007199254740.993"])
+def test_decimals_are_those_of_float_to_the_last_bit(cells: list[str]) -> None:
+    """Longer ones are left to it."""
+    found = read_decimals("\n".join(cells), 1)
+    if max(map(len, cells)) > 15:
+        assert found is None
+    else:
+        assert found is not None
+        assert [each.hex() for each in found[0]] == [float(cell).hex() for cell in cells]

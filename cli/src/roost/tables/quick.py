@@ -20,7 +20,7 @@ from roost.tables.source import ROWS
 
 __all__ = ["Cells", "quick_cutter"]
 
-#: Bytes of a file that takes longer to read than pyarrow to start.
+#: Bytes of a file that takes longer to read than pyarrow or NumPy to start.
 WORTH: Final = 1 << 23
 _NONE: Final = sorted({*MISSING, *map(str.upper, MISSING), *map(str.title, MISSING), "NaN"})
 #: Each other value of JSON has one of these: true, false, null, arrays, objects and strings.
@@ -33,6 +33,8 @@ _MANY_ROWS: Final = 10_000
 Cells: TypeAlias = "Sequence[str] | array[float]"
 #: Returns the columns of plain lines, or None if they are to be read in the usual way.
 Cutter: TypeAlias = Callable[[str], Sequence[Cells] | None]
+#: The same for lines of so many numbers, with decimal points and commas between them.
+_Way: TypeAlias = Callable[[str, int], Sequence[Cells] | None]
 
 
 def quick_cutter(
@@ -46,37 +48,50 @@ def quick_cutter(
         numbers: Places of columns that hold numbers, with nothing beside them.
         decimal: The sign before a fraction; empty if no cell has one.
     """
-    if file.stat().st_size >= WORTH:
+    is_large = file.stat().st_size >= WORTH
+    if is_large:
         with suppress(ImportError):
             return _by_pyarrow(layout, numbers, decimal), _MANY_ROWS
-    return _as_numbers(layout, decimal) if len(numbers) == len(layout.names) else None, ROWS
+    if len(numbers) < len(layout.names):
+        return None, ROWS
+    if is_large:
+        with suppress(ImportError):
+            from roost.tables.decimals import read_decimals  # noqa: PLC0415 - boards lack NumPy
+
+            return _as_numbers(layout, decimal, read_decimals, _read_json), ROWS
+    return _as_numbers(layout, decimal, _read_json), ROWS
 
 
-def _as_numbers(layout: Layout, decimal: str) -> Cutter:
-    """Return what reads lines as one array of JSON, which makes no string of each cell first."""
-    width = len(layout.names)
-    decode = json.JSONDecoder(parse_int=float).decode
-    foreign = _NOT_IN_NUMBERS + "".join({".", ","} - {decimal, layout.separator})
-    as_json = str.maketrans({",": ".", layout.separator: ","})
+def _as_numbers(layout: Layout, decimal: str, *ways: _Way) -> Cutter:
+    """Return what reads lines of numbers alone, in the first of some ways that can."""
+    foreign = {".", ","} - {decimal, layout.separator}
+    usual = str.maketrans({",": ".", layout.separator: ","})
 
     def read(text: str) -> Sequence[Cells] | None:
         if any(sign in text for sign in foreign):
             return None
         if layout.separator != ",":
-            text = text.translate(as_json)
-        rows = text.count("\n") + 1
-        try:
-            found = decode("[" + text.replace("\n", ",null,") + ",null]")
-        except ValueError:
-            return None
-        # The end of a line is None. If all are where they should be, all lines are as wide.
-        if len(found) != (width + 1) * rows or found[width :: width + 1].count(None) != rows:
-            return None
-        del found[width :: width + 1]
-        numbers = packed("d", found)
-        return [numbers[at::width] for at in range(width)] if math.isfinite(sum(found)) else None
+            text = text.translate(usual)
+        return next(filter(None, (way(text, len(layout.names)) for way in ways)), None)
 
     return read
+
+
+def _read_json(text: str, width: int) -> Sequence[Cells] | None:
+    """Read lines as one array of JSON, which makes no string of each cell first."""
+    if any(sign in text for sign in _NOT_IN_NUMBERS):
+        return None
+    try:
+        found = json.loads("[" + text.replace("\n", ",null,") + ",null]", parse_int=float)
+    except ValueError:
+        return None
+    # The end of a line is None. If all are where they should be, all lines are as wide.
+    rows = text.count("\n") + 1
+    if len(found) != (width + 1) * rows or found[width :: width + 1].count(None) != rows:
+        return None
+    del found[width :: width + 1]
+    numbers = packed("d", found)
+    return [numbers[at::width] for at in range(width)] if math.isfinite(sum(found)) else None
 
 
 def _by_pyarrow(layout: Layout, numbers: Collection[int], decimal: str) -> Cutter:
