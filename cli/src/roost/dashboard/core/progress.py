@@ -56,7 +56,9 @@ def at_work(devices: Sequence[Working], updates: int, needed: int, left: Left | 
     shares = sorted((each.done or 0.0 for each in devices), reverse=True)[:needed]
     urgent = sorted(devices, key=lambda e: (e.waits is None, e.done or 0.0, natural(e.proplet)))
     shown = sorted(urgent[:SHOWN], key=lambda each: natural(each.proplet))
-    text = f"{updates:,} of {counted(needed, 'update')} {'is' if 1 in (updates, needed) else 'are'} in"
+    text = (
+        f"{updates:,} of {counted(needed, 'update')} {'is' if 1 in (updates, needed) else 'are'} in"
+    )
     return AtWork(
         done=min(1.0, max(sum(shares), updates) / max(1, needed)),
         text=with_time_left(text, left),
