@@ -12,6 +12,7 @@ def test_an_experiment_tells_its_rule_and_what_it_waits_for(desk: Desk) -> None:
     """It names no devices; those of its last round tell whether data is unguarded."""
     among = {"labels": {"room": "attic"}}
     order = {"participants": [], "among": among, "k_of_n": MAX_PARTICIPANTS, "at_least": 3}
+    order |= {"on_power": True}
     why = "waits with 1 of 3 devices ready; offline: q"
     desk.tell(presence("p", mounts=("train",)), launched("e:0001", "p", "succeeded"))
     desk.tell(experiment("e", done=1, order=order, waits=True, message=why))
@@ -20,6 +21,7 @@ def test_an_experiment_tells_its_rule_and_what_it_waits_for(desk: Desk) -> None:
     assert found["settings"] == {
         "Devices": "all with room=attic that are ready",
         "Ready devices needed": "3",
+        "Only devices on power": "yes",
         "Updates needed": "all",
     }
     assert "Any program" in found["leaves"]["caution"]

@@ -49,6 +49,11 @@ _PLACES: Final = {name: place for place, name in enumerate(_LABELS)}
 _GROUPS: Final = ("hyperparams", "strategy_settings", "until")
 _UNTOLD: Final = ("v", "rounds")
 _UNSET: Final = "not set"
+_SAID: Final[Mapping[tuple[str, str | bool], str]] = {
+    ("update_type", "sum"): "a private sum",
+    ("idle", True): "yes",
+    ("on_power", True): "yes",
+}
 _PROGRAM: Final = _LABELS["task_wasm_image"]
 _USUAL_DATA: Final = ("hyperparams.dataset", "train")
 _NAMED, _LONGEST, _REMEMBERED = 3, 120, 4096
@@ -135,7 +140,7 @@ def _in_words(name: str, value: Any, order: Mapping[str, Any]) -> str:
         return f"{value * 100:.6g}%"
     if name == "hyperparams.dp_sgd" and isinstance(value, dict) and "epsilon" in value:
         return f"epsilon {_text(value['epsilon'])}"
-    return "a private sum" if (name, value) == ("update_type", "sum") else _text(value)
+    return (isinstance(value, str | bool) and _SAID.get((name, value))) or _text(value)
 
 
 def _devices(said: list[str] | Mapping[str, Any]) -> str:
