@@ -36,7 +36,8 @@ def training_of(task: Task, *more: object) -> bytes | None:
     digest.update(json.dumps([task.args, dict(task.env), repr(more)], sort_keys=True).encode())
     for name, file in _read_by(task):
         status = file.stat()
-        if _began_at[-1] <= status.st_ctime <= time.time():
+        # On Windows the first one is when the file was made.
+        if any(_began_at[-1] <= at <= time.time() for at in (status.st_ctime, status.st_mtime)):
             return None
         digest.update(repr((name, status.st_size, status.st_mtime_ns, status.st_ctime_ns)).encode())
     return digest.digest()
