@@ -51,7 +51,7 @@ def test_lines_for_people() -> None:
     """Whoever got the fewest steps comes first."""
     work = {
         "fast": Work(steps=5239, taken=5239, seconds=0.5, next_steps=5244),
-        "slow": Work(steps=101, update_scale=3, taken=101, seconds=0.8, next_steps=59),
+        "slow": Work(steps=101, update_scale=2, taken=101, seconds=0.8, next_steps=59),
         "deaf": Work(steps=200, taken=0, seconds=9),
         "cut": Work(steps=300, seconds=40, next_steps=37),
     }

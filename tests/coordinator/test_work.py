@@ -63,7 +63,7 @@ def test_a_device_that_slows_down_in_round_5_is_judged_rightly_by_round_7() -> N
     told = world.outcome("e:0007")
     assert told.work == {
         "a": Work(steps=390, taken=390, seconds=40, next_steps=390),
-        "b": Work(steps=79, update_scale=2.22, taken=79, seconds=40.5, next_steps=78),
+        "b": Work(steps=79, update_scale=2, taken=79, seconds=40.5, next_steps=78),
     }
     assert told.message is None
 

@@ -78,9 +78,9 @@ def test_who_did_not_finish_gets_far_fewer() -> None:
 
 
 def test_few_steps_count_more() -> None:
-    """By the root of how many fewer they are than the median, three times at most (WORK-003)."""
-    steps = {"a": 1, "b": 100, "c": 390, "d": 400, "e": 400, "f": 9000}
-    assert update_scales(steps, None) == {"a": 3, "b": 2}
+    """By the root of how many fewer they are than the median, twice at most (WORK-003)."""
+    steps = {"a": 1, "b": 200, "c": 390, "d": 400, "e": 400, "f": 9000}
+    assert update_scales(steps, None) == {"a": 2, "b": 1.41}
     assert update_scales(steps, "fednova") is None
     assert update_scales({}, None) is None
     assert update_scales({"a": 5}, None) is None

@@ -22,7 +22,7 @@ from roost.protocol.round.privacy import DP_SGD
 
 FIRST_STEPS: Final = 10
 """For a device of which nothing is known: few, since a step may take it seconds."""
-MOST_SCALE: Final = 3.0
+MOST_SCALE: Final = 2.0
 _AFTER_CUT_OFF: Final = 8
 _FAR_APART: Final = 1.5
 _MOST_OFF: Final = 2.0
