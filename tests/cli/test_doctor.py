@@ -5,6 +5,7 @@ One more fault is one more row of `SITE` or `BOARD`.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
@@ -182,7 +183,12 @@ def board(name: str, status: PresenceStatus = ONLINE, **more: Any) -> Callable[[
     """What is known of a board: its card and its manager's word."""
     protocols, drain = {"task": more.pop("speaks", 1)}, more.pop("drain", False)
     card = Presence(
-        proplet_id=name, status=status, boot_id="b", protocols=protocols, draining=drain
+        proplet_id=name,
+        status=status,
+        boot_id="b",
+        protocols=protocols,
+        draining=drain,
+        slots=more.pop("slots", None),
     )
     known = PropletState(proplet_id=name, status=status, card=card, **{"since": MOMENT, **more})
     feels = Telemetry(trouble=more.get("trouble"))
@@ -240,6 +246,20 @@ def finished(site: Site, name: str, model: str, why: str | None = None, **verdic
         message=why,
         base_model=f"fl/models/{model}_v0",
         verdicts=verdicts,
+    )
+    left_s = KEPT_S - 86_400 + 3600 * int(name[-1])
+    site.tell((ROUND_COMPLETE.format(round_id=name), end), expiry_s=left_s)
+
+
+def trained(site: Site, name: str, loss: float, worse_than: int | None = None) -> None:
+    """A round that made a version, its number in hours after the first."""
+    end = RoundComplete(
+        round_id=name,
+        outcome=RoundStatus.COMPLETED,
+        model_topic=f"fl/models/{name[:-2]}_v{name[-1]}",
+        metrics={"loss": loss},
+        worse_than=worse_than,
+        message=None if worse_than is None else f"`roost model rollback {worse_than}` goes back",
     )
     left_s = KEPT_S - 86_400 + 3600 * int(name[-1])
     site.tell((ROUND_COMPLETE.format(round_id=name), end), expiry_s=left_s)
@@ -364,8 +384,8 @@ SITE = {
         feels("mute", ago_s=200), "proplet mute", "has said nothing since", "roost doctor", None
     ),
     "a board's clock is wrong": Fault(
-        lambda site: (feels("punctual")(site), feels("late", 0, -10_800, clock_since=MOMENT)(site)),
-        "proplet late", "3 hours behind this machine's", "timedatectl",
+        lambda site: (feels("punctual")(site), feels("late", 0, -18_000, clock_since=MOMENT)(site)),
+        "proplet late", "5 hours behind this machine's", "timedatectl",
     ),
     "a board has lost a label": Fault(
         lambda site: (
@@ -382,11 +402,11 @@ SITE = {
         older_passwords, "broker", "and shuts out newest", "roost broker setup"
     ),
     "one participant failed, and the round went on": Fault(
-        task(
+        lambda site: task(
             "r-1:pond", TaskStatus.FAILED, proplet="pond", image=f"blob:operator/{'0' * 64}",
             reason="input_unavailable", message="input 'model': nothing on fl/models/a_v1",
             since=datetime.now(UTC).isoformat(),
-        ),
+        )(site),
         "task r-1:pond", "fails on pond since", "mtu 1280", None,
     ),
     "a board's Roost is too new": Fault(
@@ -521,6 +541,25 @@ SITE = {
         ),
         "model fruit", "round fruit:0002 failed", "roost data import", None
     ),
+    "a model became much worse": Fault(
+        lambda site: [
+            trained(site, f"{name}:{n}", loss, n - 1 if loss > 50 else None)
+            for name, losses in (("grams", (0.2, 300, 9000, 40)), ("healed", (0.2, 300, 0.3)))
+            for n, loss in enumerate(losses, 1)
+        ],
+        "model grams", "round grams:2", "roost model rollback 1", None,
+    ),
+    "tasks that hang take all slots of a board": Fault(
+        lambda site: (
+            board("barrow", slots=1)(site),
+            task("wedged", TaskStatus.RUNNING, proplet="barrow")(site),
+            task("r-1:barrow", TaskStatus.EXPIRED, proplet="barrow", since=LATER)(site),
+            board("working", slots=1)(site),
+            task("goes-on", TaskStatus.RUNNING, proplet="working", since=LATER)(site),
+            task("r-1:working", TaskStatus.EXPIRED, proplet="working")(site),
+        ),
+        "proplet barrow", "r-1:barrow never began", "roost task cancel wedged",
+    ),
     "a participant gives no updates": Fault(
         lambda site: [
             finished(site, f"barn:000{n}", "barn", barn="exit_code: cannot open /data/train/x.npy")
@@ -633,6 +672,8 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
         "made-up",
         "steady",
         "punctual",
+        "healed",
+        "working",
         "tidied",
     ],
 )
@@ -742,6 +783,23 @@ def failed_tasks(board: Joined) -> None:
             f"{now} {end} task.finished reason=trap task=t{n} why='it trapped'\n",
         ]
     written(board.state / LAST, "".join(lines))
+
+
+def ending_service(board: Joined) -> None:
+    """Until just now."""
+    line = (
+        f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ} [warning  ] service.ended task=sensor why=a\n"
+    )
+    written(board.state / LAST, line * 3)
+
+
+def no_network(board: Joined) -> None:
+    """Its interface is down."""
+
+    def unreachable(*_place: object, **_how: object) -> None:
+        raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+
+    board.patch.setattr(socket, "create_connection", unreachable)
 
 
 def no_settings(board: Joined) -> None:
@@ -900,6 +958,15 @@ BOARD = {
     ),
     "it was revoked": Fault(
         cut(lambda board: board.set(password="x" * 43)), WHAT, "is not let in", AGAIN
+    ),
+    "its password was changed by hand": Fault(
+        cut(lambda board: board.set(password="x" * 43)), WHAT, "was changed after", "of before back"
+    ),
+    "it has no address": Fault(
+        cut(no_network), WHAT, "has no address or no route", "sudo dhclient"
+    ),
+    "a service of its ends again and again": Fault(
+        ending_service, "service sensor", "ended 3 times", "roost task logs sensor", None
     ),
     "its proplet has ended": Fault(
         lambda board: board.say("[error    ] service.failed why='a thread ended'"),

@@ -63,6 +63,16 @@ def test_a_training_that_ruins_the_model_is_told_at_once() -> None:
     assert world.outcome("r3").worse_than == 1, "not 2, which is ruined itself"
 
 
+def test_whose_data_ruins_the_model_is_named() -> None:
+    """Such as one device with grams where all others have kilograms (ROUND-060)."""
+    world = lively()
+    run(world, "r1", GOOD)
+    world.order("r2", ("a", "b"), 2, model_uri=world.versions[-1].topic)
+    finish(world, "r2", GOOD)
+    finish(world, "r2", BAD, who="b")
+    assert "a loss of up to 4e+10 on b, and 0.03 is usual" in (world.outcome("r2").message or "")
+
+
 def test_a_pushed_model_that_is_ruined_by_its_first_round() -> None:
     """It has no training here to compare with, but was measured before (ROUND-060)."""
     world = lively()

@@ -36,6 +36,7 @@ _MB = 1024 * 1024
 _PROGRAM = re.compile(r'^ExecStart="?(/[^"\s]+)', re.MULTILINE)
 _CLIENT = re.compile(r" client_id=([\w-]+)")
 _LONG_AGO = timedelta(hours=1)
+_MOMENT = timedelta(seconds=30)
 _JUST_NOW = timedelta(minutes=15)
 
 
@@ -200,6 +201,24 @@ def last_tasks(here: Here, now: datetime) -> Iterator[Finding]:
                 tasks.cure(why, f"On the broker's machine `roost task show {task}` says more"),
                 since=failed[0].at,
                 why=why,
+                level=WARNING,
+            )
+
+
+def last_services(here: Here, now: datetime) -> Iterator[Finding]:
+    """Services here that have ended again and again, until just now."""
+    ends = [
+        each for each in here.said if each.event == "service.ended" and now - each.at < _LONG_AGO
+    ]
+    for task in sorted({each.fields.get("task", "") for each in ends}):
+        its = [each for each in ends if each.fields.get("task") == task]
+        if len(its) > 1 and now - its[-1].at < _MOMENT + 2 * (its[-1].at - its[-2].at):
+            yield fault(
+                f"service {task}",
+                f"ended {len(its)} times",
+                tasks.cure(its[-1].why, f"On the broker's machine: `roost task logs {task}`"),
+                since=its[0].at,
+                why=its[-1].why,
                 level=WARNING,
             )
 

@@ -59,6 +59,8 @@ _DAMAGED: Final = "Install Roost anew: its Python environment is damaged"
 _BY_WORDS: Final = {
     os.strerror(errno.EADDRINUSE): "`sudo ss -ltnp` shows who has the port: end that, or take "
     "another",
+    "certificate has expired": "If this machine's `date` is right: `roost broker renew` on the "
+    "broker's machine",
     "No module named": _DAMAGED,
     "ImportError": _DAMAGED,
 }

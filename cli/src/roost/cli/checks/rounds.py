@@ -1,6 +1,6 @@
-"""Models of which the last round or experiment failed."""
+"""Models that learn nothing or became worse, and participants that give no updates."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from math import inf
@@ -9,11 +9,17 @@ from typing import NamedTuple
 from roost.cli.checks.finding import WARNING, Finding, fault
 from roost.cli.checks.tasks import cure
 from roost.client.read_model import Kind, Site
-from roost.protocol.round.messages import ExperimentState, ExperimentStatus, RoundStatus
+from roost.protocol.round.messages import (
+    ExperimentState,
+    ExperimentStatus,
+    RoundComplete,
+    RoundStatus,
+)
 from roost.protocol.round.topics import EXPERIMENT_STATE, MODEL, MODEL_COPY
 
 _RECENT_S = 86_400.0
 _NAMED = 5
+_NEARLY = 0.9
 #: In so many rounds in a row it is no chance.
 _OFTEN = 2
 #: How verdicts begin that tell of no failure: others were quicker, or the device was away.
@@ -43,29 +49,73 @@ def failed(site: Site, now: float) -> Iterator[Finding]:
 
     Later nobody waits for it: the model was given up, or another one took its place.
     """
-    last = {end.model: end for end in sorted((*_rounds(site), *_experiments(site)))}
-    for end in last.values():
-        if end.why is not None and now - end.at < _RECENT_S:
+    failures: dict[str, list[_End]] = {}
+    for end in sorted((*_rounds(site), *_experiments(site))):
+        before = failures.pop(end.model, [])
+        if end.why is not None:
+            failures[end.model] = [*before, end]
+    for first, end in ((them[0], them[-1]) for them in failures.values()):
+        if now - end.at < _RECENT_S:
             yield fault(
                 f"model {end.model}",
                 "has learned nothing",
-                cure(end.why, f"`{end.look}` has the details, `roost doctor` on a board more"),
-                since=datetime.fromtimestamp(end.at, UTC),
+                cure(
+                    end.why or "", f"`{end.look}` has the details, `roost doctor` on a board more"
+                ),
+                since=datetime.fromtimestamp(first.at, UTC),
                 why=f"{end.what} failed: {end.why}",
                 level=WARNING,
             )
 
 
+def worse(site: Site, now: float) -> Iterator[Finding]:
+    """Models that became much worse within a day, and neither went back nor got over it."""
+    good: dict[str, Mapping[str, float]] = {}
+    bad: dict[str, tuple[float, RoundComplete]] = {}
+    for at, outcome in _outcomes(site):
+        name = _name(outcome.model_topic)
+        if outcome.worse_than is not None:
+            bad.setdefault(name, (at, outcome))
+        elif name not in bad or _is_as_good(outcome.metrics, good.get(name, {})):
+            bad.pop(name, None)
+            good[name] = outcome.metrics
+    for name, (at, outcome) in bad.items():
+        line = site.index.models.get(name)
+        digests = [each.digest for each in line.versions] if line else []
+        went_back = bool(digests) and digests[-1] in digests[:-1]
+        if name != "?" and now - at < _RECENT_S and not went_back:
+            yield fault(
+                f"model {name}",
+                "is much worse",
+                f"`roost round show {outcome.round_id}` has the details",
+                since=datetime.fromtimestamp(at, UTC),
+                why=f"round {outcome.round_id}: {outcome.message}",
+                level=WARNING,
+            )
+
+
+def _is_as_good(now: Mapping[str, float], before: Mapping[str, float]) -> bool:
+    accurate = now.get("accuracy", inf) >= _NEARLY * before.get("accuracy", 0.0)
+    return accurate and now.get("loss", 0.0) <= 2 * max(1.0, before.get("loss", inf))
+
+
+def _outcomes(site: Site) -> Iterator[tuple[float, RoundComplete]]:
+    """When rounds ended and how, the first one first."""
+    for line in sorted(site.lines(Kind.ROUND).values(), key=lambda line: line.ended_at):
+        outcome = site.round(line.id).outcome if line.ended_at < inf else None
+        if outcome is not None:
+            yield line.ended_at, outcome
+
+
 def silent(site: Site) -> Iterator[Finding]:
     """Participants that fail in each round, which the others complete without them."""
     failures: dict[str, list[tuple[float, str]]] = {}
-    for line in sorted(site.lines(Kind.ROUND).values(), key=lambda line: line.ended_at):
-        outcome = site.round(line.id).outcome if line.ended_at < inf else None
-        for name, verdict in (outcome.verdicts if outcome else {}).items():
+    for at, outcome in _outcomes(site):
+        for name, verdict in outcome.verdicts.items():
             if verdict.startswith("accepted"):
                 failures.pop(name, None)
             elif not verdict.startswith(_NO_FAILURE):
-                failures.setdefault(name, []).append((line.ended_at, verdict))
+                failures.setdefault(name, []).append((at, verdict))
     often = {name: them for name, them in failures.items() if len(them) >= _OFTEN}
     for name, them in islice(often.items(), _NAMED):
         (first, _), (_, why) = them[0], them[-1]

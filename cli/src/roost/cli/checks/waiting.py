@@ -7,6 +7,7 @@ from itertools import islice
 from roost.cli.checks.finding import WARNING, Finding, fault
 from roost.client.moments import unix_seconds
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.wire.names import some
 
 #: The cause is most likely the same.
 _NAMED = 5
@@ -80,6 +81,38 @@ def crowded(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
                 level=WARNING,
             )
             return
+
+
+def full(tasks: Iterable[TaskState], slots: Mapping[str, int]) -> Iterator[Finding]:
+    """Boards on which tasks take all slots, and have since kept another one from running at all."""
+    by_board = defaultdict(list)
+    for task in sorted((each for each in tasks if each.since), key=lambda each: each.since or ""):
+        by_board[task.proplet].append(task)
+    for name in sorted(slots):
+        busy = [each for each in by_board[name] if _takes_room(each)]
+        if len(busy) < slots[name]:
+            continue
+        since = busy[-1].since or ""
+        missed = [
+            each for each in by_board[name] if _never_ran(each) and (each.since or "") > since
+        ]
+        if missed:
+            first = busy[0].task_id
+            yield fault(
+                f"proplet {name}",
+                "has no slot free",
+                f"`roost task logs {first}` shows whether that one gets on, `roost task cancel "
+                f"{first}` ends it",
+                since=since,
+                why=f"{some([each.task_id for each in busy], _NAMED)} still run there, and "
+                f"{missed[-1].task_id} never began",
+                level=WARNING,
+            )
+
+
+def _never_ran(task: TaskState) -> bool:
+    given_up = task.state in (TaskStatus.EXPIRED, TaskStatus.CANCELLED)
+    return given_up and not task.durations.running_s
 
 
 def _lacks_room(task: TaskState) -> bool:

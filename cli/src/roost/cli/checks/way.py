@@ -1,5 +1,6 @@
 """The way from a board to its broker: name, network, certificate, user. The first break counts."""
 
+import errno
 import shlex
 import socket
 import ssl
@@ -18,6 +19,7 @@ from roost.cli import success
 from roost.cli.checks.board import Here
 from roost.cli.checks.finding import Finding, changed_at, fault, ok
 from roost.cli.checks.signs import SET_CLOCK
+from roost.cli.checks.words import CONNECTED
 from roost.client.finding import is_open
 from roost.site import certificates
 from roost.site.login import broker_of, why_refused
@@ -87,6 +89,17 @@ def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Find
             f"`getent hosts {settings.host}` must answer: look after this network's DNS, or write "
             f"an address into ROOST_BROKER in {here.board.settings}"
         )
+    elif problem.errno == errno.ENETUNREACH:
+        cause = "has no address or no route in its network"
+        cure = (
+            "`ip address` shows whether its interface is up. Get an address anew: `sudo systemctl "
+            "restart NetworkManager`, or `sudo ip link set DEVICE up` and `sudo dhclient DEVICE`"
+        )
+    elif problem.errno == errno.EHOSTUNREACH:
+        cure = (
+            "Nobody answers for that address: look after this board's cable or Wi-Fi and the "
+            "switch, and whether the broker's machine is on and still has it (`ip address` there)"
+        )
     elif isinstance(problem, ConnectionRefusedError):
         cure = "That machine is there, but no broker: start it there, `roost up --listen 0.0.0.0`"
     elif joining.isdecimal() and is_open(settings.host, int(joining), _CONNECT_S):
@@ -151,11 +164,20 @@ def _refused(here: Here, settings: BrokerSettings) -> Finding | None:
     """Whether the broker lets the board in; not tried while its proplet may be connected."""
     if here.pid is not None or (problem := why_refused(settings)) is None:
         return None
+    cause = (
+        "It was revoked or has another password by now, unless `roost doctor` on the broker's "
+        "machine says that its files have lost it"
+    )
+    let_in = max((each.at for each in here.said if each.event == CONNECTED), default=None)
+    if let_in is not None and changed_at(here.board.settings) > let_in:
+        cause = (
+            f"{here.board.settings} was changed after it was last let in: its ROOST_USERNAME or "
+            "ROOST_PASSWORD is wrong, so put the one of before back"
+        )
     return fault(
         here.what,
         "is not let in by its broker",
-        "It was revoked, its password is another one by now, or the broker's files have lost it: "
-        f"`roost doctor` on the broker's machine tells that. {_again(here)}",
+        f"{cause}. {_again(here)}",
         since=here.since_cut_off,
         why=problem,
     )

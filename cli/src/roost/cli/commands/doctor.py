@@ -57,6 +57,7 @@ def _look_at_board(call: Call, here: board.Here) -> Iterator[Finding]:
         board.service(here, now),
         board.unit(here),
         board.last_tasks(here, now),
+        board.last_services(here, now),
         board.version(here),
         owned.programs(call, here.board.root / "data" / NAME),
         owned.mounts(here.name, here.board.root / "data"),

@@ -6,6 +6,7 @@ Above all whether the model became much worse, and to which version one would go
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from statistics import median_low
 from typing import Final
 
 from roost.coordinator.core.model_versioning import model_name
@@ -92,12 +93,31 @@ def _measured_twice(context: RoundContext, earlier: str) -> Iterator[tuple[Evalu
 
 
 def _decline(context: RoundContext, better: ModelVersion, said: str) -> Decline:
+    said += _odd_ones(context)
     if context.round.policy.on_worse is OnWorse.ROLL_BACK:
         return Decline(better.version, f"{said}. Going back to {better.topic}")
     name = model_name(context.round.model_uri)
     option = "" if name == DEFAULT_MODEL_NAME else f" --name {name}"
     cure = f"`roost model rollback {better.version}{option}` goes back to {better.topic}"
     return Decline(better.version, f"{said}. {cure}")
+
+
+def _odd_ones(context: RoundContext) -> str:
+    """Name the few whose loss is far above that of the others: their data is the likely cause."""
+    losses = {
+        who: loss
+        for who, each in context.participants()
+        if each.accepted and (loss := each.accepted.metrics.get("loss")) is not None
+    }
+    usual = median_low(losses.values()) if losses else 0.0
+    odd = tuple(who for who, loss in losses.items() if loss > GROWTH * max(usual, _GUESSING))
+    if not odd:
+        return ""
+    most = max(losses.values())
+    return (
+        f". Training ended with a loss of up to {most:.4g} on {named(odd)}, and {usual:.4g} is "
+        "usual: look whether the data there has changed, such as a column's unit"
+    )
 
 
 def much_worse(before: Mapping[str, float], now: Mapping[str, float], count: int) -> str | None:
