@@ -212,6 +212,15 @@ def feels(
     return seed
 
 
+def failed_just_now(site: Site) -> None:
+    """A participant's task, for want of the model."""
+    task(
+        "r-1:pond", TaskStatus.FAILED, proplet="pond", image=f"blob:operator/{'0' * 64}",
+        reason="input_unavailable", message="input 'model': nothing on fl/models/a_v1",
+        since=datetime.now(UTC).isoformat(),
+    )(site)  # fmt: skip
+
+
 def older_passwords(site: Site) -> None:
     """Somebody put back a copy from before a board joined."""
     file = site.broker.folder.paths.passwords("devices")
@@ -402,11 +411,7 @@ SITE = {
         older_passwords, "broker", "and shuts out newest", "roost broker setup"
     ),
     "one participant failed, and the round went on": Fault(
-        lambda site: task(
-            "r-1:pond", TaskStatus.FAILED, proplet="pond", image=f"blob:operator/{'0' * 64}",
-            reason="input_unavailable", message="input 'model': nothing on fl/models/a_v1",
-            since=datetime.now(UTC).isoformat(),
-        )(site),
+        failed_just_now,
         "task r-1:pond", "fails on pond since", "mtu 1280", None,
     ),
     "a board's Roost is too new": Fault(
