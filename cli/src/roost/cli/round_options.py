@@ -235,7 +235,7 @@ _EXPERIMENT: dict[str, Row | Option] = {
         "--on-power",
         is_flag=True,
         default=None,
-        help="Invite to each round nobody who runs on a battery then.",
+        help="Leave devices out of a round that run on a battery when it begins.",
     ),
     "cron": Row(
         "--at TIME",
