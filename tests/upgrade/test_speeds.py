@@ -1,0 +1,45 @@
+"""How fast devices were found to be still counts with this Roost.
+
+``python -m tests.upgrade.test_speeds 1`` records the coordinator's speeds. Recorded files stay.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+import pytest
+from roost.chassis.bodies import Bodies
+from roost.coordinator.core.handle import CoordinatorCore
+from roost.coordinator.core.work import KIND
+
+from tests.coordinator.test_experiments import begin, lively
+from tests.coordinator.test_work import FITS, next_start, one_round
+
+FOLDER = Path(__file__).parent / "speeds"
+BODIES = Bodies(CoordinatorCore.kinds, ())
+
+
+def record(file: Path) -> None:
+    """Keep them after four rounds in which b was ten times slower than a."""
+    world = lively()
+    begin(world, **FITS)
+    for _ in range(4):
+        one_round(world, {"a": 0.1, "b": 1.0})
+    known = world.states.all(KIND).items()
+    kept = {id_: json.loads(BODIES.of_state((KIND, id_), state)) for id_, state in known}
+    file.parent.mkdir(exist_ok=True)
+    file.write_text(json.dumps(kept, indent=1) + "\n")
+
+
+@pytest.mark.parametrize("recorded", sorted(FOLDER.glob("*.json")), ids=lambda path: path.stem)
+def test_the_next_experiment_begins_with_them(recorded: Path) -> None:
+    """Under the name that they had (WORK-005, WIRE-045)."""
+    world = lively()
+    for id_, body in json.loads(recorded.read_text()).items():
+        world.states.put((KIND, id_), BODIES.state(KIND, json.dumps(body).encode()))
+    begin(world, **FITS)
+    assert next_start(world).steps == {"a": 390, "b": 39}
+
+
+if __name__ == "__main__":
+    record(FOLDER / f"{sys.argv[1]}.json")
