@@ -17,6 +17,7 @@ from roost.protocol.round.topics import ROUND_STATE
 
 from tests.children import children
 from tests.ports import free_port
+from tests.proplet.programs import able_user
 
 from .conftest import Roost, kill_outright, start
 
@@ -42,6 +43,11 @@ class Site:
     def at(self) -> list[object]:
         """Options that lead commands to it."""
         return ["--state", self.state.root]
+
+    @property
+    def allowing(self) -> list[object]:
+        """Options with which it may run a program here."""
+        return [*self.at, *(f"--{name}={value}" for name, value in able_user().items())]
 
     def pid(self, word: str) -> int:
         """Return the process of a service with this word in its command line or environment."""
@@ -88,7 +94,7 @@ def test_the_demo_learns(site: Site) -> None:
 
 def test_a_device_runs_a_program(site: Site, roost: Roost) -> None:
     """One that its owner allowed; what it prints is shown."""
-    allowed = roost("program", "allow", "greet", *site.at, "--", "echo", "good morning")
+    allowed = roost("program", "allow", "greet", *site.allowing, "--", "echo", "good morning")
     assert allowed.code == 0, allowed
     ran = roost("task", "run", "program:greet", "--on", "proplet-1", *site.at)
     assert ran.code == 0, ran
@@ -98,7 +104,7 @@ def test_a_device_runs_a_program(site: Site, roost: Roost) -> None:
 def test_only_the_sum_of_word_counts_is_read(site: Site, roost: Roost) -> None:
     """Each of the five devices counts; neither its answer nor a line of it is kept anywhere."""
     counts = ("--", "sh", "-c", "echo one two three | wc -w")
-    allowed = roost("program", "allow", "count", *site.at, *counts)
+    allowed = roost("program", "allow", "count", *site.allowing, *counts)
     assert allowed.code == 0, allowed
     ran = roost("task", "run", "program:count", "--all", "--sum-of", 5, *site.at)
     assert ran.code == 0, ran
@@ -117,7 +123,7 @@ def test_an_owner_lets_out_nothing_but_sums(site: Site, roost: Roost) -> None:
         allowed = roost("data", "allow", *mount, *only, *site.at)
         assert allowed.code == 0, allowed
     counts = ("--mount", "wards", "--", "sh", "-c", 'cat "$ROOST_DATA/wards/beds"')
-    assert roost("program", "allow", "beds", *site.at, *counts).code == 0
+    assert roost("program", "allow", "beds", *site.allowing, *counts).code == 0
     refused = roost("task", "run", "program:beds", "--on", "proplet-1", *site.at)
     assert refused.code == 1
     assert "order it with --sum-of 5" in refused.out

@@ -1,27 +1,37 @@
 """Programs that a device's owner allows, for tests."""
 
 import json
+import os
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import pytest
 from roost.proplet.runtimes.port import Run
 from roost.proplet.runtimes.program.entries import Entry
 from roost.proplet.runtimes.program.files import ProgramFiles
 from roost.proplet.runtimes.program.loaded import Loaded
 from roost.proplet.runtimes.program.runtime import Program, Programs
+from roost.proplet.runtimes.program.sandbox import bubblewrap
 from roost.protocol.task.request import Limits
 
 PYTHON = [sys.executable, "-I", "-S", "-c"]
 PREFIXES = sorted({sys.prefix, sys.base_prefix, str(Path(sys.executable).resolve().parents[1])})
 
+sandboxed = pytest.mark.skipif(bubblewrap() is None, reason="bubblewrap does not work here")
+
+
+def able_user() -> dict[str, str]:
+    """Return whom an entry must name here: without a sandbox only root enters root's folders."""
+    return {"user": "root"} if os.geteuid() == 0 and bubblewrap() is None else {}
+
 
 def entry(folder: Path, command: list[str], **more: Any) -> Entry:
     """Return what an owner may allow; it runs in a folder of that name."""
     (folder / "work").mkdir(exist_ok=True)
-    said = {"command": command, "folder": str(folder / "work"), "read": PREFIXES, **more}
-    return Entry.model_validate_json(json.dumps(said))
+    said = {"command": command, "folder": str(folder / "work"), "read": PREFIXES}
+    return Entry.model_validate_json(json.dumps({**said, **able_user(), **more}))
 
 
 def allow(folder: Path, **entries: Entry) -> Path:

@@ -17,6 +17,7 @@ from roost.proplet.core.data_guard import Rules
 from roost.proplet.core.events import BudgetsFound
 from roost.proplet.core.states import Link
 from roost.proplet.guest import ModuleCache, Stopper
+from roost.proplet.runtimes.program.sandbox import bubblewrap
 from roost.protocol.task.accounting import gaussian
 from roost.protocol.task.health import HealthCheck
 from roost.protocol.task.outcome import Outcome
@@ -146,7 +147,8 @@ def test_who_says_nothing_of_its_cost_gets_no_data(device: Budgeted, asked: str,
     """And is told in its own words (BUDGET-010, BUDGET-011)."""
     refused = device.run(asked=asked)
     assert (refused.reason, device.steps) == (REFUSED, [])
-    assert why in refused.message
+    # Without a sandbox it could have kept something of the data, to say it now.
+    assert (why in refused.message) == (bubblewrap() is not None)
 
 
 def test_a_guest_is_asked_as_well(device: Budgeted) -> None:

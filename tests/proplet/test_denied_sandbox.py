@@ -9,8 +9,8 @@ import pytest
 from roost.proplet.runtimes.program.identity import user_of
 from roost.proplet.runtimes.program.sandbox import bubblewrap, missing
 
-from .programs import PREFIXES, PYTHON, entry, find
-from .test_programs import run, sandboxed
+from .programs import PREFIXES, PYTHON, entry, find, sandboxed
+from .test_programs import run
 
 BWRAP = shutil.which("bwrap") or "bwrap"
 root = pytest.mark.skipif(os.geteuid() != 0, reason="only root gives programs users of their own")

@@ -243,6 +243,7 @@ LEAVES = "print(1); open(os.environ['{}'] + '/left', 'w').write(found)"
 FINDS = "print(open(os.environ['{}'] + '/left').read())"
 
 
+@programs.sandboxed
 def test_what_it_keeps_is_not_there_without_the_data(device: Device) -> None:
     """A later task that reads no mount could say it aloud (SUM-032)."""
     assert device.run(LEAVES.format("HOME")).reason is None

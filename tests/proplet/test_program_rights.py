@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from roost.proplet.runtimes.program.rights import missing_right
 
-from .programs import entry
-from .test_programs import python, run, sandboxed
+from .programs import entry, sandboxed
+from .test_programs import python, run
 
 
 @sandboxed

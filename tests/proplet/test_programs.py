@@ -26,9 +26,7 @@ from roost.protocol.task.report import FailureReason
 
 from tests.children import children
 
-from .programs import PYTHON, allow, entry, find, order, runtime
-
-sandboxed = pytest.mark.skipif(bubblewrap() is None, reason="bubblewrap does not work here")
+from .programs import PYTHON, allow, entry, find, order, runtime, sandboxed
 
 
 @pytest.fixture
@@ -334,7 +332,7 @@ def test_a_closed_way_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(runtime_module, "missing", lambda: "no bubblewrap")
     tmp_path.chmod(0o700)
     with pytest.raises(ImageRefused, match=f"who may not enter {tmp_path}: no bubblewrap$"):
-        run(python(tmp_path, "pass"), tmp_path)
+        run(python(tmp_path, "pass", user=None), tmp_path)
 
 
 def test_what_cannot_be_started_is_named(tmp_path: Path) -> None:
