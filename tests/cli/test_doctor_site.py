@@ -19,6 +19,7 @@ from roost.chassis.state_lock import lock_state
 from roost.cli.checks import broker as broker_checks
 from roost.cli.checks import logged, machine, services, tasks
 from roost.cli.checks.process import stopped_of
+from roost.cli.options import Call
 from roost.cli.state import StateDir
 from roost.client.errors import NoBroker
 from roost.client.finding import Instance

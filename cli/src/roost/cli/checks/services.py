@@ -37,6 +37,9 @@ def who_answers(call: Call) -> Iterator[Finding]:
     pid = call.state.running_pid()
     about = f"runs with pid {pid}" if pid is not None else "is not running"
     yield ok("instance", success.INSTANCE, folder=call.state.root, about=about)
+    if pid is not None and call.broker is None and call.state.read_instance() is None:
+        yield _not_found(call.state, pid)
+        return  # whoever answers at the usual port may be another broker
     resting = call.state.services_at_rest() if pid is not None else []
     yield from (at_rest(call.state, name) for name in resting)
     url = ""
@@ -81,18 +84,21 @@ def who_answers(call: Call) -> Iterator[Finding]:
     yield from site.all_of(things, {*resting, *still}, time.time())
 
 
+def _not_found(state: StateDir, pid: int) -> Finding:
+    return fault(
+        "instance",
+        "has lost the file by which commands find it",
+        f"`kill {pid}` ends it, and `roost up{state.option}` with the options of before writes "
+        "that file again",
+        since=changed_at(state.instance_file),
+        why=f"{state.instance_file} is gone or damaged",
+    )
+
+
 def unreachable(state: StateDir, url: str, problem: CliError) -> Finding:
     """Why nobody could be asked."""
     instance = state.read_instance()
     pid = state.running_pid()
-    if pid is not None and instance is None:
-        return fault(
-            "instance",
-            "is not found by commands",
-            f"`kill {pid}` ends it, and `roost up{state.option}` with the options of before writes "
-            "that file again",
-            why=f"{state.instance_file} is gone or damaged",
-        )
     is_here = instance is not None and instance.broker == url and pid is not None
     if is_here and (loop := logged.broker_ends(state)) is not None:
         return loop
