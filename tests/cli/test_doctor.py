@@ -807,6 +807,19 @@ def no_network(board: Joined) -> None:
     board.patch.setattr(socket, "create_connection", unreachable)
 
 
+def renamed_script(board: Joined) -> None:
+    """Somebody tidied up."""
+    allow(board.programs, "report", entry_of(("sh", "report.sh"), board.board.root))
+    written(board.board.root / "report-old.sh")
+
+
+def no_certificate(board: Joined) -> None:
+    """Small packets pass, so it gets a connection, and then nothing."""
+    mute = board.kept.enter_context(socket.create_server(("127.0.0.1", 0)))
+    board.set(broker=f"mqtts://127.0.0.1:{mute.getsockname()[1]}")
+    board.patch.setattr("roost.cli.checks.way._CONNECT_S", 0.5)
+
+
 def no_settings(board: Joined) -> None:
     """A power cut emptied the file; only the log knows who the board was."""
     board.say("[info     ] broker.connected client_id=attic generation=1")
@@ -966,6 +979,22 @@ BOARD = {
     ),
     "its password was changed by hand": Fault(
         cut(lambda board: board.set(password="x" * 43)), WHAT, "was changed after", "of before back"
+    ),
+    "a full disk cut a line of its log off": Fault(
+        lambda board: board.say(
+            "[error    ] state.unwritable why='cannot write: ma2026-01-01T00:00:00.000000Z "
+            "[info     ] state.writable_again", "[error    ] service.failed why='a thread en",
+        ),
+        WHAT, "it said last: a thread en", "roost.updater", None,
+    ),
+    "its data folder is misspelt": Fault(
+        lambda board: board.set(data_dir="/no/dat"), WHAT, "/no/dat, is not there", "Correct", None
+    ),
+    "its script was renamed": Fault(
+        renamed_script, "program:report", "report.sh is gone", "report-old.sh ", None
+    ),
+    "its line passes no certificate": Fault(
+        cut(no_certificate), WHAT, "no certificate comes", "ping -M do"
     ),
     "it has no address": Fault(
         cut(no_network), WHAT, "has no address or no route", "sudo dhclient"

@@ -231,19 +231,25 @@ def test_the_broker_s_last_words(site: StateDir, roost: Roost) -> None:
 
 def test_any_process_of_a_roost_that_is_stopped() -> None:
     """Regression: only some services were looked at."""
+    began = time.time()
     with subprocess.Popen(["sleep", "60"]) as child:
         child.send_signal(signal.SIGSTOP)
         os.waitpid(child.pid, os.WUNTRACED)
         found = [*stopped_of(os.getpid(), [])]
         assert [each.what for each in found] == ["sleep"]
         assert f"`kill -CONT {child.pid}`" in found[0].found
-        assert ("is stopped since" in found[0].found) == Path("/proc/self/sched").exists()
+        if Path("/proc/self/sched").exists():
+            since = datetime.fromisoformat(found[0].found.partition(" since ")[2][:19]).timestamp()
+            assert began - 5 < since <= time.time()
         assert not [*stopped_of(os.getpid(), found)]
         child.kill()
 
 
-def test_a_running_roost_whose_file_is_gone(site: StateDir, roost: Roost) -> None:
-    """Regression: `is Roost running?`."""
+def test_a_running_roost_whose_file_is_gone(
+    site: StateDir, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: `is Roost running?`, or nothing where another broker has the usual port."""
+    monkeypatch.setattr(Call, "wire", lambda _call: pytest.fail("it asks the usual port"))
     site.instance_file.unlink()
     with site.locked():
         told = named(roost, site, "instance")

@@ -71,6 +71,11 @@ class Here:
         """Its proplet's state folder."""
         return Path(self.settings.get("ROOST_STATE_DIR", str(self.board.root / "state")))
 
+    @property
+    def data(self) -> Path:
+        """The folder of its mounts and its owner's rules."""
+        return Path(self.settings.get("ROOST_DATA_DIR", str(self.board.root / "data")))
+
     @cached_property
     def lines(self) -> Sequence[str]:
         """What its proplet printed last, from systemd's journal or its state folder."""
@@ -128,6 +133,20 @@ def disk(here: Here) -> Iterator[Finding]:
         )
     else:
         yield ok("disk", success.DISK, free=free, place=folder)
+
+
+def data_folder(here: Here) -> Iterator[Finding]:
+    """Whether the folder is there in which its settings say that its data is."""
+    usual = here.board.root / "data"
+    if here.data != usual and not here.data.is_dir():
+        yield fault(
+            here.what,
+            "finds neither data nor programs",
+            f"Correct ROOST_DATA_DIR in {here.board.settings} (it joined with {usual}), or mount "
+            f"that disk. Then `{_start(here.board)}`",
+            since=changed_at(here.board.settings),
+            why=f"its ROOST_DATA_DIR, {here.data}, is not there",
+        )
 
 
 def clock(here: Here, now: datetime) -> Iterator[Finding]:

@@ -66,8 +66,9 @@ def each_of(*checks: Iterator[Finding]) -> Iterator[Finding]:
     for check in checks:
         try:
             yield from check
-        except (RoostError, ValueError) as problem:
-            if (text := str(problem)) not in said:
+        except Exception as problem:  # noqa: BLE001 - what is damaged may raise anything
+            is_worded = isinstance(problem, RoostError | ValueError | OSError)
+            if (text := str(problem) if is_worded else f"not checked: {problem!r}") not in said:
                 said.add(text)
                 yield Finding(getattr(check, "__name__", "check"), PROBLEM, text)
 

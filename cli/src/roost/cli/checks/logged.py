@@ -180,6 +180,8 @@ def going_on(
         elif noun in _LASTING:
             troubles.pop(noun, None)
     found = [them for them in troubles.values() if _goes_on(them, now)]
+    if any(each.what == what and "its broker" in each.found for each in told if each.level != OK):
+        found = [them for them in found if _noun(them[-1].event) != "broker"]  # its cause was told
     new = (them for them in found if not _is_said(them[-1].text, told))
     for them in islice(new, _NAMED):
         last = them[-1]

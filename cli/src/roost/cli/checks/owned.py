@@ -5,6 +5,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from difflib import get_close_matches
 from itertools import islice
 from pathlib import Path
 
@@ -21,6 +22,7 @@ from roost.proplet.runtimes.program.sandbox import missing
 
 _RUN_BY_ANYBODY = 0o111
 _NAMED = 5
+_SCRIPT = re.compile(r"[\w./-]+\.(py|sh|R|r|js|pl|rb|jl|lua|jar)")
 _HEADER_BYTES = 4096
 _ARRAY = re.compile(rb"'descr': '.[biuf](?P<bytes>\d+)'.*?'shape': \((?P<shape>[\d, ]*)\).*?\n")
 
@@ -42,6 +44,8 @@ def programs(call: Call, *more: Path) -> Iterator[Finding]:
         yield Finding("programs", WARNING, f"{', '.join(allowed)}; {open_to}, so {reach}")
     for name, file in sorted({(name, entry.command[0]) for name, entry in entries}):
         yield from _command(name, Path(file))
+    for name, file in sorted({(name, each) for name, entry in entries for each in _scripts(entry)}):
+        yield from _gone(name, file)
     for name, place in sorted({(name, each) for name, entry in entries for each in entry.write}):
         yield from _place(name, Path(place))
 
@@ -53,23 +57,40 @@ def _allowed(call: Call, more: Iterable[Path]) -> Iterator[tuple[str, Entry]]:
 
 def _command(program: str, file: Path) -> Iterator[Finding]:
     """Whether the file of a program can be run."""
+    yield from _gone(program, file)
     try:
         found = file.stat()
+    except OSError:
+        return  # it is gone, or another user's
+    if not found.st_mode & _RUN_BY_ANYBODY:
+        yield fault(
+            f"program:{program}",
+            "cannot be run",
+            f"`chmod +x {shlex.quote(str(file))}` lets it",
+            since=datetime.fromtimestamp(found.st_ctime, UTC),
+            why=f"{file} is not executable",
+        )
+
+
+def _scripts(entry: Entry) -> list[Path]:
+    """The script that a program's command gives to its interpreter, if it seems to have one."""
+    return [Path(entry.folder, word) for word in entry.command[1:2] if _SCRIPT.fullmatch(word)]
+
+
+def _gone(program: str, file: Path) -> Iterator[Finding]:
+    """A file that a program needs and that is not there, with one that it may have become."""
+    try:
+        file.stat()
     except FileNotFoundError:
-        cure = f"Put it back, or name another command: `roost program allow {program}`"
+        names = [each.name for each in file.parent.glob("*")]
+        alike = [file.with_name(each) for each in get_close_matches(file.name, names, 1)]
+        moves = [shlex.join(["mv", str(each), str(file)]) for each in alike]
+        back = "".join(f" (if it was renamed: `{move}`)" for move in moves)
+        cure = f"Put it back{back}, or name another command: `roost program allow {program}`"
         why, since = f"{file} is gone", changed_at(file)
         yield fault(f"program:{program}", "cannot be run", cure, since=since, why=why)
     except OSError:
         return  # it is another user's
-    else:
-        if not found.st_mode & _RUN_BY_ANYBODY:
-            yield fault(
-                f"program:{program}",
-                "cannot be run",
-                f"`chmod +x {shlex.quote(str(file))}` lets it",
-                since=datetime.fromtimestamp(found.st_ctime, UTC),
-                why=f"{file} is not executable",
-            )
 
 
 def _place(program: str, place: Path) -> Iterator[Finding]:
@@ -105,7 +126,8 @@ def mounts(proplet: str, data: Path) -> Iterator[Finding]:
         yield fault(
             f"proplet {proplet}",
             f"has a damaged file in its mount {file.parent.name}",
-            "Copy it again, or import its table again: `roost data import FILE --replace`",
+            "Copy it again, or import its table again: `roost data import FILE --label COLUMN "
+            f"--data {shlex.quote(str(data))} --mount {file.parent.name} --replace`",
             since=changed_at(file),
             why=f"{file} ends before all its numbers",
         )

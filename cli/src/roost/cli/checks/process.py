@@ -1,6 +1,8 @@
 """Processes that are there and do nothing."""
 
+import os
 import re
+import sys
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -9,6 +11,7 @@ from roost.cli.checks.finding import Finding, fault
 from roost.cli.checks.words import Said
 from roost.cli.views import local_time
 
+_PROCESSOR = 36
 _LAST_RUN = re.compile(r"^se\.exec_start\s*:\s*([\d.]+)", re.MULTILINE)
 
 
@@ -49,15 +52,21 @@ def stopped_of(supervisor: int, told: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def _ran_at(pid: int) -> datetime | None:
-    """When a process last had a processor, by the scheduler's clock; None: it does not tell."""
-    try:
-        told = [Path(f"/proc/{each}/sched").read_text("utf-8", "replace") for each in (pid, "self")]
-    except OSError:
+    """When a process last ran, by its processor's clock; None: the scheduler does not tell."""
+    if sys.platform != "linux":
         return None
-    then, now = map(_LAST_RUN.search, told)
+    usual = os.sched_getaffinity(0)
+    try:
+        os.sched_setaffinity(0, {int(_status(pid)[_PROCESSOR])})  # each has a clock of its own
+        files = [Path(f"/proc/{each}/sched") for each in (pid, "thread-self")]
+        then, now = (_LAST_RUN.search(each.read_text("utf-8", "replace")) for each in files)
+    except (OSError, IndexError):
+        return None
+    finally:
+        os.sched_setaffinity(0, usual)
     if then is None or now is None:
         return None
-    return datetime.now(UTC) - timedelta(milliseconds=float(now[1]) - float(then[1]))
+    return datetime.now(UTC) - timedelta(milliseconds=max(0.0, float(now[1]) - float(then[1])))
 
 
 def _status(pid: int) -> list[str]:

@@ -24,8 +24,8 @@ _LATELY_S = 3600.0
 _GETS_BACK = {
     "label": "On that board put it back into ROOST_LABELS in /var/lib/roost/proplet.env, then "
     "`sudo systemctl restart roost-proplet`",
-    "mount": "On that board: is its disk mounted (`lsblk`), and is the folder of that name in its "
-    "data folder? `roost data import` makes one",
+    "mount": "On that board: is its disk mounted (`lsblk`), is ROOST_DATA_DIR right, and is the "
+    "folder of that name in there? `roost doctor` there tells, `roost data import` makes one",
     "program": "`roost program allow` on that board allows it again",
 }
 

@@ -30,7 +30,8 @@ _CURES = {
     FailureReason.MOUNT_UNKNOWN.value: _MOUNT,
     "cannot open /data/": _MOUNT,
     FailureReason.MEMORY_LIMIT.value: "`roost program allow --memory-mb` on the device, and "
-    "`--memory-mb` of the task, let it have more",
+    "`--memory-mb` of the task, let it have more. If it did with less before, it leaks now, and "
+    "reaches any limit: undo the last change of the program or of its settings",
     os.strerror(errno.ENOSPC): "`sudo roost doctor` on the device names the disk that is full",
     "still on their way to the device": "`roost doctor` on that board says whether its line holds",
     FailureReason.INPUT_UNAVAILABLE.value: "If other boards get it, this one's line is too slow or "
@@ -39,6 +40,8 @@ _CURES = {
     "exit code 126": "`chmod +x` on the device lets the file be run",
     FailureReason.TIME_LIMIT.value: "`--wall-s` of the task, and of `roost program allow`, "
     "gives it more time",
+    "No such file": "Put that file back on the device, or let the program name the new one. `roost "
+    "doctor` there says more",
     "No module named": "Install that module on the device, for the Python that runs the program",
     os.strerror(errno.EADDRINUSE): "Another process there holds the port: `ss -ltnp` on the device "
     "names it",

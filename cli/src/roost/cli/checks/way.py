@@ -136,7 +136,16 @@ def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) ->
     except OSError as problem:
         why = f"{place[0]}:{place[1]} agrees on no TLS: {problem}"
         cure = "Is that the right port? `roost broker show` on the broker's machine tells"
-        return fault(here.what, "cannot talk to its broker", cure, why=why)
+        if isinstance(problem, TimeoutError):
+            why = f"{place[0]}:{place[1]} takes a connection, and no certificate comes"
+            cure = (
+                f"If `ping -M do -s 1400 {place[0]}` is not answered, the line drops large "
+                "packets: correct the MTU on the way, or lower it here until it works, `sudo ip "
+                "link set DEVICE mtu 576`. Else the broker stands still: `roost doctor` there"
+            )
+        return fault(
+            here.what, "cannot talk to its broker", cure, since=here.since_cut_off, why=why
+        )
     return None
 
 

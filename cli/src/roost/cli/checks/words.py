@@ -14,7 +14,9 @@ from typing import Final, NamedTuple
 from roost.cli.logs import ENDED
 
 _LINE = re.compile(r"(?P<at>\S+Z) \[(?P<level>\w+) *\] (?P<event>\S+)(?P<fields>.*)")
-_FIELD = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|\S+)""")
+_FIELD = re.compile(r""" (\w+)=('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|['"].*|\S+)""")
+#: Where a line begins that was written right after one that a full disk cut off.
+_AFTER_TORN = re.compile(r"(?<=.)(?=\d{4}-\d\d-\d\dT[\d:.]+Z \[\w+ *\] )")
 _BROKER_LINE = re.compile(r"(?P<at>\d{9,}): (?P<text>.*)")
 MOSQUITTO: Final = "mosquitto"
 _ERROR = re.compile(r"[A-Za-z_.]+(Error|Exception)\b")
@@ -76,7 +78,8 @@ def lines_of(log: Path, last: int | None = None) -> list[str]:
 
 def read(lines: Iterable[str]) -> list[Said]:
     """The lines of a service; others, such as those of a traceback, are left out."""
-    return [said for line in lines if (said := _read(line.strip())) is not None]
+    parts = (part for line in lines for part in _AFTER_TORN.split(line.strip()))
+    return [said for part in parts if (said := _read(part)) is not None]
 
 
 def _read(line: str) -> Said | None:
@@ -86,12 +89,18 @@ def _read(line: str) -> Said | None:
     if found is None:
         return _read_broker(line)
     fields = {name: _plain(value) for name, value in _FIELD.findall(found["fields"])}
-    at = datetime.fromisoformat(found["at"])
+    try:
+        at = datetime.fromisoformat(found["at"])
+    except ValueError:
+        return None
     return Said(at, found["event"], _why(fields), found["level"], fields)
 
 
 def _plain(value: str) -> str:
-    return str(ast.literal_eval(value)) if value[:1] in ("'", '"') else value
+    try:
+        return str(ast.literal_eval(value)) if value[:1] in ("'", '"') else value
+    except (SyntaxError, ValueError):  # a full disk cut it off
+        return value[1:]
 
 
 def _why(fields: Mapping[str, str]) -> str:

@@ -59,8 +59,9 @@ def _look_at_board(call: Call, here: board.Here) -> Iterator[Finding]:
         board.last_tasks(here, now),
         board.last_services(here, now),
         board.version(here),
-        owned.programs(call, here.board.root / "data" / NAME),
-        owned.mounts(here.name, here.board.root / "data"),
+        board.data_folder(here),
+        owned.programs(call, here.data / NAME),
+        owned.mounts(here.name, here.data),
     )
 
 
