@@ -25,7 +25,7 @@ from roost.site.files import give, locked, private_folder, setting_in, write_pri
 from roost.site.invitations import Invitations
 from roost.site.mosquitto import ANY_RELEASE, Release
 from roost.site.paths import SitePaths
-from roost.site.running import started_pid
+from roost.site.running import await_reload, started_pid
 from roost.site.settings import Site, present_hosts
 from roost.site.team import Team
 from roost.site.trust import ensure_certificates, is_due
@@ -229,6 +229,7 @@ class BrokerFolder:
         pid = started_pid(self.paths)
         if sys.platform == "win32" or pid is None:
             return False
+        await_reload(self.site())
         try:
             os.kill(pid, signal.SIGHUP)
         except PermissionError:

@@ -1,7 +1,8 @@
-"""Which mosquitto runs on a broker's folder."""
+"""Which mosquitto runs on a broker's folder, and when it can take a signal."""
 
 import os
 import signal
+import socket
 import sys
 import time
 from contextlib import suppress
@@ -9,6 +10,7 @@ from pathlib import Path
 
 from roost.client.errors import RoostError
 from roost.site.paths import SitePaths
+from roost.site.settings import Site
 
 if sys.platform != "linux":
     import psutil
@@ -16,6 +18,8 @@ if sys.platform != "linux":
 _STARTS_WITHIN_S = 20.0
 _LOOK_S = 0.02
 _STARTED_S = 3.0
+_RELOADS_WITHIN_S = 10.0
+_LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing listens here
 
 
 def running_pid(paths: SitePaths) -> int | None:
@@ -49,6 +53,20 @@ def started_pid(paths: SitePaths) -> int | None:
             )
         time.sleep(_LOOK_S)
     return pid
+
+
+def await_reload(site: Site) -> None:
+    """Wait until mosquitto is through with a reload: it forgets a SIGHUP that comes during one.
+
+    It has one thread, so it is through when it hangs up on somebody who has nothing to say.
+    """
+    place = _LOOPBACK_OF.get(site.listen, site.listen), site.port
+    if site.loopback_port is not None:
+        place = "127.0.0.1", site.loopback_port
+    # One that cannot be asked gets its signal all the same.
+    with suppress(OSError), socket.create_connection(place, _RELOADS_WITHIN_S) as line:
+        line.shutdown(socket.SHUT_WR)
+        line.recv(1)
 
 
 def _words(pid: int) -> list[str]:
