@@ -390,7 +390,11 @@ SITE = {
         "proplet attic", "0 MB are free", "roost doctor",
     ),
     "a board is shut out without a last will": Fault(
-        feels("mute", ago_s=200), "proplet mute", "has said nothing since", "roost doctor", None
+        lambda site: (
+            feels("mute", ago_s=200)(site),
+            feels("just-back", ago_s=200, since=datetime.now(UTC).isoformat())(site),
+        ),
+        "proplet mute", "has said nothing since", "roost doctor", None,
     ),
     "a board's clock is wrong": Fault(
         lambda site: (feels("punctual")(site), feels("late", 0, -18_000, clock_since=MOMENT)(site)),
@@ -680,6 +684,7 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
         "healed",
         "working",
         "tidied",
+        "just-back",
     ],
 )
 def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:

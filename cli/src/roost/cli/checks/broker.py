@@ -2,7 +2,6 @@
 
 import ipaddress
 import re
-import shlex
 import shutil
 import socket
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ from pathlib import Path
 
 from roost.cli import success
 from roost.cli.broker import parse_url
+from roost.cli.checks import room
 from roost.cli.checks.finding import PROBLEM, WARNING, Finding, changed_at, fault, ok
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call
@@ -107,9 +107,9 @@ def store(call: Call) -> Iterator[Finding]:
     if free < saved.stat().st_size + _SPARE_BYTES:  # it writes a new file before the old one goes
         yield fault(
             "broker's store",
-            "cannot be saved",
-            f"Make room: `df -h {shlex.quote(str(folder))}`. Until then a restart of the broker "
-            "loses what waits there",
+            "cannot be saved, and has not been",
+            f"{room.cure(folder, is_full=True)}. Until then a restart of the broker loses what "
+            "waits there",
             since=changed_at(saved),
             why=f"{free // 1_000_000} MB are free at {folder}",
         )

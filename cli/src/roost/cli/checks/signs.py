@@ -49,6 +49,13 @@ class _Board(NamedTuple):
     def what(self) -> str:
         return f"proplet {self.card.proplet_id}"
 
+    @property
+    def heard_at(self) -> float | None:
+        """When it last said something: one that is just back has sent no telemetry yet."""
+        if self.felt_at is None or self.known is None or self.known.since is None:
+            return self.felt_at
+        return max(self.felt_at, unix_seconds(self.known.since))
+
 
 def all_of(site: Site, explained: Collection[str], wanted: Collection[str]) -> Iterator[Finding]:
     """What is the matter with the boards that are online.
@@ -80,12 +87,12 @@ def _silent(boards: Sequence[_Board], now: float) -> Iterator[Finding]:
     """Those that the broker has not yet given up, or whose last will it has dropped."""
     for board in boards:
         period_s = (board.felt and board.felt.period_s) or 0.0
-        if board.felt_at and now - board.felt_at > max(_SILENT_S, _SILENT_PERIODS * period_s):
+        if board.heard_at and now - board.heard_at > max(_SILENT_S, _SILENT_PERIODS * period_s):
             yield fault(
                 board.what,
                 "has said nothing",
                 "`roost doctor` on that board says which",
-                since=datetime.fromtimestamp(board.felt_at, UTC),
+                since=datetime.fromtimestamp(board.heard_at, UTC),
                 why="its line is cut or stalls, its proplet stands still, or it was shut out",
                 level=WARNING,
             )
@@ -122,6 +129,8 @@ def _apart(ahead_s: float) -> str:
 def _losses(boards: Sequence[_Board], wanted: Collection[str], now: float) -> Iterator[Finding]:
     """Labels, mounts and programs that went lately, or that are still wanted."""
     for board in boards:
+        if board.felt is not None and board.felt.trouble:
+            continue  # such as a file of programs that cannot be read, which is named itself
         for lost, since in (board.known.lost if board.known else {}).items():
             kind, _, thing = lost.partition(" ")
             if kind in _GETS_BACK and (lost in wanted or now - unix_seconds(since) < _LATELY_S):
