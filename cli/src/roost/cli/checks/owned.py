@@ -44,8 +44,10 @@ def programs(call: Call, *more: Path) -> Iterator[Finding]:
         yield Finding("programs", WARNING, f"{', '.join(allowed)}; {open_to}, so {reach}")
     for name, file in sorted({(name, entry.command[0]) for name, entry in entries}):
         yield from _command(name, Path(file))
-    for name, file in sorted({(name, each) for name, entry in entries for each in _scripts(entry)}):
-        yield from _gone(name, file)
+    for name, script in sorted(
+        {(name, each) for name, entry in entries for each in _scripts(entry)}
+    ):
+        yield from _gone(name, script)
     for name, place in sorted({(name, each) for name, entry in entries for each in entry.write}):
         yield from _place(name, Path(place))
 
