@@ -15,7 +15,7 @@ from typing import Final
 from roost.cli.errors import NoBroker, UsageProblem
 from roost.cli.ports import holder_of
 from roost.cli.state import StateDir
-from roost.site.settings import bracketed, own_addresses
+from roost.site.settings import bracketed, own_addresses, reached_here
 
 #: Its name as a service.
 DASHBOARD: Final = "dashboard"
@@ -26,8 +26,6 @@ _HOST = "ROOST_DASHBOARD_HOST"
 _FIRST = 8080
 _TRIES = 100
 _MOST = 65535
-#: No browser opens the address that stands for all.
-_LOOPBACK = {"0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}  # noqa: S104 - is not listened on
 
 
 @dataclass(frozen=True)
@@ -103,7 +101,7 @@ def open_door(said: str | None = None) -> Door | None:
             f"port {wanted}, for the dashboard, is {taken}; leave --dashboard-port and {_PORT} out "
             f"to take a free one, or say {OFF}"
         )
-    shown = bracketed(_LOOPBACK.get(host, host))
+    shown = bracketed(reached_here(host))
     return Door(found, f"http://{shown}:{found.getsockname()[1]}")
 
 

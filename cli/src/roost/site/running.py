@@ -10,7 +10,7 @@ from pathlib import Path
 
 from roost.client.errors import RoostError
 from roost.site.paths import SitePaths
-from roost.site.settings import Site
+from roost.site.settings import Site, reached_here
 
 if sys.platform != "linux":
     import psutil
@@ -19,7 +19,6 @@ _STARTS_WITHIN_S = 20.0
 _LOOK_S = 0.02
 _STARTED_S = 3.0
 _RELOADS_WITHIN_S = 10.0
-_LOOPBACK_OF = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing listens here
 
 
 def running_pid(paths: SitePaths) -> int | None:
@@ -60,7 +59,7 @@ def await_reload(site: Site) -> None:
 
     It has one thread, so it is through when it hangs up on somebody who has nothing to say.
     """
-    place = _LOOPBACK_OF.get(site.listen, site.listen), site.port
+    place = reached_here(site.listen), site.port
     if site.loopback_port is not None:
         place = "127.0.0.1", site.loopback_port
     # One that cannot be asked gets its signal all the same.

@@ -239,6 +239,13 @@ def default_user(folder: Path) -> str | None:
     return "mosquitto" if reachable else "root"
 
 
+def reached_here(listen: str) -> str:
+    """Where this machine reaches what listens at an address, which may be a wildcard."""
+    if listen and listen not in WILDCARDS:
+        return listen
+    return "::1" if ":" in listen else "127.0.0.1"
+
+
 def bracketed(host: str) -> str:
     """A host as URLs have it: an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host else host
