@@ -1180,6 +1180,7 @@ def test_last_words_are_read_as_they_were_said(
         (f"{SINCE:%Y-%m-%dT%H:%M:%S.000000Z} [error    ] service.failed why='no room'", "no room"),
         ("Traceback (most recent call last):\nImportError: no x\n", "ImportError: no x"),
     ],
+    ids=["logged", "traceback"],  # without the time, which each process of a run reads anew
 )
 def test_a_board_s_journal_is_read(
     printed: str, why: str, joined: Joined, roost: Roost, tmp_path: Path
