@@ -1,4 +1,4 @@
-"""Runs one service until an order to kill is fulfilled: ``failpoint.py roost.manager FOLDER NAME``.
+"""Runs one service until an order to kill is fulfilled.
 
 The service is the product's own, unchanged; its methods are wrapped from outside before it begins.
 Without an order in ``FOLDER/NAME.order`` nothing happens. An order names an instant, what must
@@ -7,7 +7,6 @@ order is taken away, and this process, or another one whose pid is in ``FOLDER/{
 gets SIGKILL. So the next life of the process runs unharmed until it gets an order of its own.
 """
 
-import ctypes
 import json
 import os
 import runpy
@@ -20,7 +19,17 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, Final
 
-_PR_SET_PDEATHSIG: Final = 1
+from roost.chassis.effects import Publish
+from roost.chassis.runner import Runner
+from roost.chassis.runner.intake import Intake
+from roost.chassis.runner.perform import EffectPerformer
+from roost.chassis.runner.queue import Happened, Message
+from roost.chassis.session import Session
+from roost.manager.adapters.forwarder import Forwarder
+from roost.model_server.adapters.files import Files
+from roost.proplet.guest.process import _Supervision
+from roost.wire.topic import matches
+
 SELF: Final = "self"
 
 
@@ -57,8 +66,6 @@ class Thing:
 
     def suits(self, order: Order) -> bool:
         """Tell whether this is what an order waits for."""
-        from roost.wire.topic import matches  # noqa: PLC0415 - the service chooses what is imported
-
         if order.kind and self.kind != order.kind:
             return False
         if order.contains.encode() not in self.payload:
@@ -133,8 +140,6 @@ def wrap(owner: Any, name: str, around: Callable[..., Any]) -> None:
 
 def thing_of(effect: Any) -> Thing:
     """Return what an effect is to an order."""
-    from roost.chassis.effects import Publish  # noqa: PLC0415 - as above
-
     if isinstance(effect, Publish):
         return Thing("publish", effect.topic, effect.payload)
     return Thing("effect", type(effect).__name__)
@@ -142,10 +147,6 @@ def thing_of(effect: Any) -> Thing:
 
 def watch_runner(points: Failpoints) -> None:
     """Instants of a batch."""
-    from roost.chassis.runner import Runner  # noqa: PLC0415 - as above
-    from roost.chassis.runner.intake import Intake  # noqa: PLC0415 - as above
-    from roost.chassis.runner.queue import Happened, Message  # noqa: PLC0415 - as above
-
     taken: list[Thing] = []  # into the present batch; there is one runner, on one thread
 
     def process(original: Any, self: Any, items: Any, **how: Any) -> Any:
@@ -187,7 +188,6 @@ def watch_runner(points: Failpoints) -> None:
 
 def watch_effects(points: Failpoints) -> None:
     """Instants of a service's own effects."""
-    from roost.chassis.runner.perform import EffectPerformer  # noqa: PLC0415 - as above
 
     def init(original: Any, self: Any, performers: Any, *rest: Any) -> None:
         original(self, {kind: around(each) for kind, each in performers.items()}, *rest)
@@ -206,7 +206,6 @@ def watch_effects(points: Failpoints) -> None:
 
 def watch_session(points: Failpoints) -> None:
     """Instants of one message: it came, it goes, the broker has it."""
-    from roost.chassis.session import Session  # noqa: PLC0415 - as above
 
     def came(original: Any, self: Any, message: Any) -> None:
         thing = Thing("took", message.topic, bytes(message.payload))
@@ -231,7 +230,6 @@ def watch_session(points: Failpoints) -> None:
 
 def watch_manager(points: Failpoints) -> None:
     """Instants of a forward."""
-    from roost.manager.adapters.forwarder import Forwarder  # noqa: PLC0415 - as above
 
     def take(original: Any, self: Any, received: Any, token: Any) -> None:
         thing = Thing("took", received.topic, received.payload)
@@ -248,7 +246,6 @@ def watch_manager(points: Failpoints) -> None:
 
 def watch_model_server(points: Failpoints) -> None:
     """The instant at which a model is in its place and nobody knows."""
-    from roost.model_server.adapters.files import Files  # noqa: PLC0415 - as above
 
     def release(original: Any, self: Any, version: Any) -> None:
         original(self, version)
@@ -259,14 +256,13 @@ def watch_model_server(points: Failpoints) -> None:
 
 def watch_proplet(points: Failpoints) -> None:
     """The instant at which a guest has begun."""
-    from roost.proplet.guest import process  # noqa: PLC0415 - as above
 
     def hear(original: Any, self: Any, news: dict[str, Any]) -> None:
         original(self, news)
         if news["news"] == "ready":
             points.reach("guest running", [Thing("guest", "")], worker=self.worker)
 
-    wrap(process._Supervision, "_hear", hear)
+    wrap(_Supervision, "_hear", hear)
 
 
 WATCHES: Final = {
@@ -276,25 +272,13 @@ WATCHES: Final = {
 }
 
 
-def main() -> None:
-    """Wrap the service's methods, then become the service."""
-    from roost.chassis.quick_imports import quick_imports  # noqa: PLC0415 - as above
-
-    module, folder, name, parent = sys.argv[1:5]
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != int(parent):
-        os._exit(1)
-    del sys.path[0]  # this folder; the service has no business here
-    points = Failpoints(Path(folder), name)
-    with quick_imports():
-        watch_runner(points)
-        watch_effects(points)
-        watch_session(points)
-        if module in WATCHES:
-            WATCHES[module](points)
+def serve(module: str, folder: Path, name: str) -> None:
+    """Wrap a service's methods, then become the service."""
+    points = Failpoints(folder, name)
+    watch_runner(points)
+    watch_effects(points)
+    watch_session(points)
+    if module in WATCHES:
+        WATCHES[module](points)
     sys.argv[:] = [module]
     runpy.run_module(module, run_name="__main__", alter_sys=True)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,23 +1,24 @@
 """The real processes of a fleet: mosquitto, the services, and their lives after each kill."""
 
 import os
-import select
 import signal
 import subprocess
-import sys
+import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from roost.cli.local import find_workloads
 from roost.site.mosquitto import find_mosquitto, mosquitto_config
 
+from tests.faults.failpoint import serve
+from tests.faults.forks import Fork
 from tests.ports import free_port, wait_open
 
 DEADLINE_S = 60.0
-FAILPOINT = Path(__file__).with_name("failpoint.py")
 WORKLOADS = find_workloads(str(Path(__file__).parents[2] / "workloads"))
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")
 SERVICES = ("manager", "model-server", "coordinator", *PROPLETS)
@@ -33,26 +34,21 @@ class Life:
 
     Attributes:
         name: The service.
-        argv: How it is started.
-        env: Its settings.
+        begin: Starts a process of it.
         log: Where it says what.
         pids: All processes it ever was.
         process: The present one, None after a kill.
     """
 
     name: str
-    argv: Sequence[str]
-    env: dict[str, str]
+    begin: "Callable[[], Fork | subprocess.Popen[bytes]]"
     log: Path
     pids: list[int] = field(default_factory=list)
-    process: "subprocess.Popen[bytes] | None" = None
+    process: "Fork | subprocess.Popen[bytes] | None" = None
 
     def start(self) -> None:
         """Begin another life; failpoints find its pid in a file."""
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                self.argv, env={**os.environ, **self.env}, stdout=log, stderr=log
-            )
+        self.process = self.begin()
         self.pids.append(self.process.pid)
         self.log.with_name(f"{self.name}.pid").write_text(str(self.process.pid))
 
@@ -73,7 +69,7 @@ class Life:
         """Let it end in good order and return its exit code."""
         if self.process is None:
             return 0
-        self.process.send_signal(signal.SIGTERM)
+        self.process.terminate()
         try:
             return self.process.wait(DEADLINE_S)
         finally:
@@ -100,8 +96,12 @@ class Broker(Life):
         if not persistence:
             config = config.replace("persistence true", "persistence false")
         (folder / "mosquitto.conf").write_text(config)
-        argv = (program, "-c", str(folder / "mosquitto.conf"))
-        super().__init__("broker", argv, {}, folder / "broker.log")
+        super().__init__("broker", partial(self._run, program), folder / "broker.log")
+
+    def _run(self, program: str) -> "subprocess.Popen[bytes]":
+        with self.log.open("ab") as log:
+            argv = (program, "-c", self.folder / "mosquitto.conf")
+            return subprocess.Popen(argv, stdout=log, stderr=log)
 
     @property
     def url(self) -> str:
@@ -118,7 +118,7 @@ class Broker(Life):
         assert self.process is not None
         store = self.folder / "store" / "mosquitto.db"
         store.unlink(missing_ok=True)
-        self.process.send_signal(signal.SIGUSR1)
+        os.kill(self.process.pid, signal.SIGUSR1)
         for _ in ticks():
             if store.exists():  # renamed there when it is whole
                 return
@@ -131,18 +131,13 @@ def ticks(deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = ()) -> Ite
         DiedError: naming it, with what it said.
         AssertionError: the deadline passed.
     """
-    handles = {os.pidfd_open(life.process.pid): life for life in watched if life.process}
-    try:
-        end = time.monotonic() + deadline_s
-        while time.monotonic() < end:
-            yield
-            ended, _, _ = select.select(list(handles), [], [], 0.02)
-            if ended:
-                life = handles[ended[0]]
+    end, pause = time.monotonic() + deadline_s, threading.Event()
+    while time.monotonic() < end:
+        yield
+        pause.wait(0.02)
+        for life in watched:
+            if life.process is not None and life.process.poll() is not None:
                 raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.said()}")
-    finally:
-        for handle in handles:
-            os.close(handle)
     raise AssertionError(f"it did not happen within {deadline_s:g} s")
 
 
@@ -161,5 +156,5 @@ def service(name: str, url: str, folder: Path, **settings: Any) -> Life:
     }
     if is_proplet:
         env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(home / "data"), "ROOST_SLOTS": "2"}
-    argv = (sys.executable, str(FAILPOINT), module, str(folder), name, str(os.getpid()))
-    return Life(name, argv, env, folder / f"{name}.log")
+    run, log = partial(serve, module, folder, name), folder / f"{name}.log"
+    return Life(name, lambda: Fork(run, os.environ | env, log), log)

@@ -1,0 +1,65 @@
+"""Services as copies of one process that has loaded them, and which runs none itself.
+
+The tests of faults start services hundreds of times, and a new interpreter takes a second for its
+imports. A copy has a process id, an environment and an exit code of its own.
+"""
+
+import ctypes
+import multiprocessing
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Final
+
+_PR_SET_PDEATHSIG: Final = 1
+_SERVICES: Final = ("manager", "coordinator", "model_server", "sum_server", "proplet")
+_MAINS: Final = [f"roost.{name}.__main__" for name in _SERVICES]
+
+_CONTEXT: Final = multiprocessing.get_context("forkserver")
+_CONTEXT.set_forkserver_preload([*_MAINS, "cryptography.hazmat.primitives.asymmetric.ec"])
+
+
+class Fork:
+    """A function that runs in such a copy, as ``subprocess.Popen`` shows a process."""
+
+    def __init__(self, run: Callable[[], None], env: Mapping[str, str], log: Path) -> None:
+        self._process = _CONTEXT.Process(target=_become, args=(run, dict(env), log), daemon=True)
+        self._process.start()
+        assert self._process.pid is not None
+        self.pid: int = self._process.pid
+
+    def poll(self) -> int | None:
+        """Return its exit code if it has ended."""
+        return self._process.exitcode
+
+    def wait(self, timeout: float) -> int:
+        """Return its exit code."""
+        self._process.join(timeout)
+        if self._process.exitcode is None:
+            raise subprocess.TimeoutExpired(str(self.pid), timeout)
+        return self._process.exitcode
+
+    def terminate(self) -> None:
+        """Send it SIGTERM, unless it has ended."""
+        self._process.terminate()
+
+    def kill(self) -> None:
+        """Send it SIGKILL, unless it has ended."""
+        self._process.kill()
+
+
+def _become(run: Callable[[], None], env: dict[str, str], log: Path) -> None:
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    with log.open("ab") as file:
+        for output in (1, 2):
+            os.dup2(file.fileno(), output)
+    # Among them the pipe at whose end the original, and so each copy, ends with the tests.
+    os.closerange(3, os.sysconf("SC_OPEN_MAX"))
+    os.environ.clear()
+    os.environ.update(env)
+    for main in _MAINS:
+        sys.modules.pop(main, None)  # it runs anew, as the main program
+    run()
