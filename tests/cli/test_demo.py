@@ -120,7 +120,7 @@ def test_up_goes_on_where_the_demo_ended(
 ) -> None:
     """The last model is there, byte for byte good for what the demo said; a round continues it."""
     at = ["--state", demo.state.root]
-    with up(demo.state) as ready:
+    with up(demo.state, forked=False) as ready:
         assert ready["missing"] == []
         assert ready["model"] == "fl/models/global_model_v15"
         pulled = roost("model", "pull", "15", "-o", tmp_path / "m.safetensors", *at)

@@ -87,6 +87,7 @@ def run_demo(
     if state.site is None:  # a team has the site's broker
         options += ["--broker", broker, "--port", str(port or choose_port(out, state))]
     options += ["--slow", str(slow)] if slow else []
+    options += [] if stays else ["--forked"]
     with running_roost(state, *options) as roost:
         roost.on_ended = lambda event: out.note(_ended(event, state))
         out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 RENEWED_S: Final = 7 * 86_400 + 3_600
 """By then the last sum has ended that knows the key before: tasks have a week."""
+_LIBRARY: Final = "cryptography.hazmat.primitives.asymmetric.ec"
 _PRIVATE: Final = 0o600
 _MADE_WITHIN_S: Final = 60.0
 
@@ -42,8 +43,12 @@ class SumKeys:
 
     def begin(self) -> None:
         """Have the first keys made, where there are none."""
-        if self._told("public") is None:
-            with suppress(OSError):  # then whoever needs them makes them, with the memory it takes
+        if self._told("public") is not None:
+            return
+        with suppress(OSError):  # then whoever needs them makes them, with the memory it takes
+            if _LIBRARY in sys.modules:  # in a copy of `roost up`, which shares that memory
+                self._make()
+            else:
                 self.renew()
 
     @property
