@@ -1,5 +1,6 @@
 """Proof 3: the manager's tests run where only the manager is installed."""
 
+import os
 import re
 import subprocess
 import sys
@@ -56,6 +57,7 @@ def test_the_managers_tests_pass_there(python: str) -> None:
     chosen = ["-m", "not slow and not system", "-q", "-p", "no:cacheprovider"]
     ended = subprocess.run(
         [python, "-m", "pytest", "tests/manager", *chosen],
+        env={**os.environ, "EXAMPLES": "0.1"},  # all of them are tried where all is installed
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
     )  # fmt: skip
     assert ended.returncode == 0, ended.stdout[-5000:] + ended.stderr[-2000:]
