@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -40,8 +41,8 @@ LONGEST = (
     "cli/test_smoke.py",
     "readme/test_readme.py",
     "examples/test_guests.py",
-    "examples/test_edge_fog_cloud.py",
     "faults/test_kill_matrix.py",
+    "examples/test_edge_fog_cloud.py",
     "cli/test_demo.py",
     "faults/test_sums.py",
     "hostile/test_fuzz.py",
@@ -100,6 +101,44 @@ WANT_MORE = (
     "train/test_tied.py",
 )
 
+#: What it leaves out to end within five minutes: these start many processes, wait for deadlines,
+#: or draw many examples, and others go through the same parts.
+TAKE_LONG = (
+    "architecture/test_manager_alone.py",
+    "architecture/test_members.py",
+    "architecture/test_verbatim.py",
+    "chassis/test_migrations.py",
+    "chassis/test_service.py",
+    "cli/test_broker.py",
+    "cli/test_doctor.py",
+    "cli/test_seat.py",
+    "cli/test_site_learning.py",
+    "cli/test_sites.py",
+    "client_wasm/test_private.py",
+    "coordinator/test_non_trainable.py",
+    "dashboard/test_inviting.py",
+    "hostile/test_decoders.py",
+    "hostile/test_restored.py",
+    "ios_bridge/test_strangers.py",
+    "ios_bridge/test_web.py",
+    "manager/test_scale.py",
+    "operating",
+    "proplet/test_guest_memory.py",
+    "proplet/test_modules.py",
+    "proplet/test_old_kernel.py",
+    "security/test_authority.py",
+    "security/test_cards.py",
+    "security/test_join_server.py",
+    "simulation",
+    "tables/test_wide.py",
+    "train/test_ahead.py",
+    "train/test_joining.py",
+    "train/test_private.py",
+    "train/test_script.py",
+    "train/test_trees.py",
+    "upgrade/test_shapes.py",
+)
+
 # Multicast DNS stays on this machine.
 os.environ["ROOST_MDNS"] = "127.0.0.1"
 
@@ -138,21 +177,22 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
 
 
-def wants_more(path: Path) -> bool:
-    """Whether a file's tests are among those that `make test` has no packages for."""
+@cache
+def is_left_out(path: Path) -> bool:
+    """Whether `make test` does not even read a file or folder."""
     here = path.relative_to(Path(__file__).parent)
-    return any(here.is_relative_to(each) for each in WANT_MORE)
+    return any(here.is_relative_to(each) for each in (*WANT_MORE, *TAKE_LONG))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Import nothing whose packages may be missing."""
-    return (config.getoption("--part") == "quick" and wants_more(collection_path)) or None
+    return (config.getoption("--part") == "quick" and is_left_out(collection_path)) or None
 
 
 def is_quick(item: pytest.Item) -> bool:
     """Whether `make test` runs it."""
     marks = {mark.name for mark in item.iter_markers()}
-    return "smoke" in marks or not (marks & {"extra", "slow", "system"} or wants_more(item.path))
+    return "smoke" in marks or not (marks & {"extra", "slow", "system"} or is_left_out(item.path))
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
@@ -163,9 +203,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         items[:] = [item for item in items if is_quick(item) == (part == "quick")]
     here = Path(__file__).parent
     rank = {here / name: place for place, name in enumerate(LONGEST)}
-    missing = [str(path) for path in rank if not path.exists()]
+    missing = [name for name in (*LONGEST, *WANT_MORE, *TAKE_LONG) if not (here / name).exists()]
     if missing:
-        raise pytest.UsageError(f"LONGEST in tests/conftest.py names what is not there: {missing}")
+        raise pytest.UsageError(f"tests/conftest.py names what is not there: {missing}")
     items.sort(key=lambda item: rank.get(item.path, len(rank)))
 
 
