@@ -8,10 +8,10 @@ from pathlib import Path
 from queue import SimpleQueue
 
 import pytest
+from roost.chassis import files as chassis_files
+from roost.chassis.errors import NotDurable
 from roost.chassis.files import sync
-from roost.coordinator.adapters import spool as spool_module
 from roost.coordinator.adapters.spool import Spool
-from roost.coordinator.core.errors import UpdateNotDurable
 from roost.coordinator.core.participants import Arrival
 
 UPDATE = b'{"round_id":"r","base_model_uri":"fl/models/m_v0","num_samples":1,"update":{"w":[1.0]}}'
@@ -33,7 +33,7 @@ def synced(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
         seen.append(path)
         sync(path)
 
-    monkeypatch.setattr(spool_module, "sync", watch)
+    monkeypatch.setattr(chassis_files, "sync", watch)
     return seen
 
 
@@ -42,13 +42,13 @@ def test_a_group_of_updates_is_synced_at_once(spool: Spool, synced: list[Path]) 
     taken = [spool.take_in("r", f"p{number}", UPDATE) for number in range(20)]
     taken.append(spool.take_in("s", "p0", UPDATE))
     assert synced == []
-    spool.settle()
+    spool.unsynced.settle()
     files = {spool.path(arrival.spool) for arrival in taken}
     folders = {path.parent for path in files} | {path.parent.parent for path in files}
     assert len(synced) == len(files | folders)
     assert set(synced) == files | folders
     synced.clear()
-    spool.settle()
+    spool.unsynced.settle()
     assert synced == [], "nothing is new"
 
 
@@ -56,7 +56,7 @@ def test_what_was_dropped_before_need_not_be_synced(spool: Spool, synced: list[P
     """Another thread may have judged and refused it already."""
     one, two = (spool.take_in(round_id, "a", UPDATE) for round_id in ("r", "s"))
     spool.drop([one.spool])
-    spool.settle()
+    spool.unsynced.settle()
     assert spool.path(two.spool) in synced
 
 
@@ -70,8 +70,8 @@ def test_a_disk_that_does_not_keep_an_update_ends_the_process(
 
     spool.take_in("r", "a", UPDATE)
     monkeypatch.setattr(os, "fsync", fail)
-    with pytest.raises(UpdateNotDurable, match="No space"):
-        spool.settle()
+    with pytest.raises(NotDurable, match="No space"):
+        spool.unsynced.settle()
 
 
 def test_what_comes_while_others_are_synced_is_synced_next(
@@ -88,11 +88,11 @@ def test_what_comes_while_others_are_synced_is_synced_next(
                 late.append(spool.take_in("r", "b", UPDATE))
         sync(path)
 
-    monkeypatch.setattr(spool_module, "sync", slow)
-    spool.settle()
-    assert spool._unsettled == [spool.path(late[0].spool)]
-    spool.settle()
-    assert spool._unsettled == []
+    monkeypatch.setattr(chassis_files, "sync", slow)
+    spool.unsynced.settle()
+    assert spool.unsynced._paths == [spool.path(late[0].spool)]
+    spool.unsynced.settle()
+    assert spool.unsynced._paths == []
     assert spool.path(first.spool).exists()
 
 

@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted
 from roost.chassis.effects import Publish
+from roost.chassis.errors import NotDurable
 from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.images.access import Access
 from roost.images.registry import Registry
@@ -31,7 +32,6 @@ from roost.proplet.adapters.streams import Streams
 from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
 from roost.proplet.core.events import PreparationEnded
-from roost.proplet.errors import OutputsNotDurable
 from roost.proplet.guest import ModuleCache
 from roost.proplet.guest.kept import KeptFolders
 from roost.proplet.runtimes.port import Runtimes
@@ -305,7 +305,7 @@ def test_a_disk_that_does_not_keep_an_output_ends_the_process(
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr(run_outcome.os, "fsync", fail)
-    with pytest.raises(OutputsNotDurable, match="No space"):
+    with pytest.raises(NotDurable, match="No space"):
         bench.executor.unsettled.settle()
 
 

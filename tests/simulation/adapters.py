@@ -7,9 +7,11 @@ models are read and written by the real protocol code.
 import hashlib
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import numpy as np
+from roost.chassis.files import Unsynced
 from roost.coordinator.adapters.averaging import Made
 from roost.coordinator.adapters.models import Description
 from roost.coordinator.adapters.spool import Arrival, arrival
@@ -45,6 +47,7 @@ class MemorySpool:
     def __init__(self, folder: MemoryPath, nonce: Callable[[], str], *_clock: object) -> None:
         self._disk, self._folder, self._nonce = folder.disk, folder.name, nonce
         self._disk.remove_all(f"{self._folder}/.working/")
+        self.unsynced = Unsynced(Path())  # it stays empty: this disk keeps what was written
 
     def take_in(self, round_id: str, sender: str, payload: bytes) -> Arrival:
         """Read an update and keep its tensors."""
@@ -56,12 +59,6 @@ class MemorySpool:
     def take_in_file(self, round_id: str, sender: str, path: MemoryPath) -> Arrival:
         """Read an update that was fetched to a file."""
         return self.take_in(round_id, sender, path.read_bytes())
-
-    def sync_later(self, path: MemoryPath) -> None:
-        """Nothing to do: this disk keeps what was written."""
-
-    def settle(self) -> None:
-        """Nothing to wait for."""
 
     def path(self, name: str) -> MemoryPath:
         """Return where an update lies."""

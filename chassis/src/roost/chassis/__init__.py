@@ -14,4 +14,5 @@ Error tree of this package::
     ├── SettingUnusable     a folder or port that a setting names cannot be used
     ├── TrustUnusable       a certificate or key file cannot be used
     └── Unwritable          what a core decided cannot be stored or sent
+    NotDurable              the disk lost a file: the process ends, its message comes again
 """

@@ -51,3 +51,10 @@ class PerformerMissing(ChassisError):  # noqa: N818 - names what is not there
 
 class Unwritable(ChassisError):  # noqa: N818 - names what cannot be done
     """What a core decided cannot be stored or sent."""
+
+
+class NotDurable(Exception):  # noqa: N818 - names an outcome
+    """The disk did not keep a file; the process ends before a commit names it.
+
+    No ``ChassisError``: those end a service with exit code 2, and this one is to be started again.
+    """

@@ -8,14 +8,18 @@ import shutil
 import stat
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from roost.chassis.errors import NotDurable
 
 _USUAL: Final = 0o666
 """Less what the process's umask takes away."""
 _OWNER_ONLY: Final = 0o600
 _LONGEST_NAME: Final = 48
+_SYNCS: Final = 8
 _DEVICES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
 
 if sys.platform == "win32":  # as text, a file would lose a last byte 0x1A when it is opened
@@ -47,6 +51,44 @@ def sync(path: Path) -> None:
         os.fsync(handle)
     finally:
         os.close(handle)
+
+
+class Unsynced:
+    """New files below a folder, which a service makes durable before the commit that names them."""
+
+    def __init__(self, folder: Path) -> None:
+        """Begin with none."""
+        self._folder = folder
+        self._paths: list[Path] = []
+        self._syncing = ThreadPoolExecutor(_SYNCS, thread_name_prefix="sync")
+
+    def add(self, path: Path) -> None:
+        """Take note of a file, from any thread."""
+        self._paths.append(path)
+
+    def settle(self) -> None:
+        """Return when all that are still there survive the loss of power, with their names.
+
+        They are synced side by side: a disk writes many at once hardly later than one.
+
+        Raises:
+            NotDurable: the disk did not keep one. Trying again would be no use: a second sync does
+                not tell what the first one lost.
+        """
+        paths = self._paths[:]
+        if not paths:
+            return
+        folders = {self._folder, *(path.parent for path in paths)}
+        try:
+            list(self._syncing.map(_sync_if_there, [*paths, *folders]))
+        except OSError as error:
+            raise NotDurable(f"the disk did not keep a file of {self._folder}: {error}") from error
+        del self._paths[: len(paths)]
+
+
+def _sync_if_there(path: Path) -> None:
+    with suppress(FileNotFoundError):  # refused and dropped meanwhile
+        sync(path)
 
 
 def write_whole(

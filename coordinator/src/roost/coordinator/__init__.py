@@ -3,7 +3,6 @@
 Error tree of this package::
 
     CoordinatorError
-    ├── UpdateNotDurable    the disk lost an update: the process ends, its message comes again
     ├── StrategyFailed      a strategy raised an exception, or did not return what it should
     └── IllegalTransition   a round was pushed where its table does not lead: a bug of ours
 """

@@ -25,7 +25,7 @@ def build(settings: CoordinatorSettings, context: Context) -> Wiring:
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
     folder, clock = settings.state_dir, context.clock
     spool = Spool(folder / "spool", lambda: f"{process}-{next(count)}", clock)
-    models = Models(folder / "models", clock, spool.sync_later)
+    models = Models(folder / "models", clock, spool.unsynced.add)
     context.metrics.read(GAUGES, LABEL, lambda: read_models(folder / STORE_NAME))
     keep = Retention(settings.keep_rounds, settings.keep_updates, settings.outcome_expiry_s)
     performers = Performers(
@@ -37,7 +37,7 @@ def build(settings: CoordinatorSettings, context: Context) -> Wiring:
         subscriptions=[row.filter for row in SUBSCRIPTIONS],
         orders=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         performers=performers.table(),
-        before_commit=spool.settle,
+        before_commit=spool.unsynced.settle,
     )
 
 

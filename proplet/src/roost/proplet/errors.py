@@ -82,7 +82,3 @@ class OutOfTime(PropletError):  # noqa: N818
 
 class TaskStopped(PropletError):  # noqa: N818
     """Someone stopped the task while it was being prepared."""
-
-
-class OutputsNotDurable(Exception):  # noqa: N818 - names what happened
-    """The disk did not keep outputs; the process ends, and their run begins again."""

@@ -63,7 +63,7 @@ def build(settings: SumServerSettings, context: Context) -> Wiring:
             DropTotal: lambda effect: adding.drop(effect.sum_id),
             Tidy: tidy,
         },
-        before_commit=files.settle,
+        before_commit=files.unsynced.settle,
     )
 
 

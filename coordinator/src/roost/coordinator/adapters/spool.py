@@ -1,7 +1,7 @@
 """Updates on disk: each a safetensors file, durable before its message is acknowledged.
 
 Writing one and making it durable are two steps, so that a group of messages waits for the disk
-once (``settle``, right before their commit). What a process left that ended in between is deleted
+once (``unsynced``, right before their commit). What a process left that ended in between is deleted
 at the next start, and comes again.
 
 ``spool/{round_id}/{sender}.{nonce}``. The nonce makes every arrival's file its own, so dropping
@@ -15,12 +15,10 @@ import shutil
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.files import mapped, sync, write_whole
-from roost.coordinator.core.errors import UpdateNotDurable
+from roost.chassis.files import Unsynced, mapped, write_whole
 from roost.coordinator.core.participants import Arrival
 from roost.coordinator.core.summed_updates import Summed
 from roost.protocol.round.tensorfile import (
@@ -37,7 +35,6 @@ from roost.protocol.round.update import Update, parse_update
 
 _WORKING: Final = ".working"
 _TOTAL: Final = "total"
-_SYNCS: Final = 8
 # What rounds to infinity as IEEE 754 binary16: half a step above its largest number, 65,504.
 _F16_OVERFLOWS: Final = 65_520.0
 _NEVER_BEYOND: Final = (UPDATE_DTYPES["F16"], UPDATE_DTYPES["I8"])
@@ -83,13 +80,6 @@ def _latest(folder: Path) -> float:
     return max((path.stat().st_mtime for path in folder.iterdir()), default=folder.stat().st_mtime)
 
 
-def _sync_if_there(path: Path) -> None:
-    try:
-        sync(path)
-    except FileNotFoundError:
-        return  # refused and dropped meanwhile
-
-
 def renew(folder: Path) -> None:
     """Make a folder, or make it empty."""
     shutil.rmtree(folder, ignore_errors=True)
@@ -97,7 +87,11 @@ def renew(folder: Path) -> None:
 
 
 class Spool:
-    """The coordinator's folder of updates."""
+    """The coordinator's folder of updates.
+
+    Attributes:
+        unsynced: Those that were written since the last commit.
+    """
 
     def __init__(
         self, folder: Path, nonce: Callable[[], str], clock: Callable[[], float] = time.time
@@ -111,9 +105,8 @@ class Spool:
         """
         self._folder, self._nonce, self._clock = folder, nonce, clock
         self._working = folder / _WORKING
-        self._unsettled: list[Path] = []
+        self.unsynced = Unsynced(folder)
         self._folders = threading.Lock()
-        self._syncing = ThreadPoolExecutor(_SYNCS, thread_name_prefix="sync")
         renew(self._working)
 
     def take_in(self, round_id: str, sender: str, payload: bytes | memoryview) -> Arrival:
@@ -156,7 +149,7 @@ class Spool:
         write_whole(path, update, at=self._clock())
 
     def _write(self, path: Path, content: Buffer) -> None:
-        """Write a file under its own name: nothing knows of it before ``settle``."""
+        """Write a file under its own name: nothing knows of it before it is synced."""
         with self._folders:  # one that is empty just now may be dropped
             path.parent.mkdir(parents=True, exist_ok=True)
             path.touch()
@@ -168,30 +161,7 @@ class Spool:
             # A full disk: it is tried again, and halves of files would not make room.
             path.unlink(missing_ok=True)
             raise
-        self.sync_later(path)
-
-    def sync_later(self, path: Path) -> None:
-        """Let ``settle`` make a file durable, with all others."""
-        self._unsettled.append(path)
-
-    def settle(self) -> None:
-        """Return when all updates that were taken in survive the loss of power.
-
-        They are synced side by side: a disk writes many at once hardly later than one.
-
-        Raises:
-            UpdateNotDurable: the disk did not keep one. Trying again would be no use: a second
-                sync does not tell what the first one lost.
-        """
-        paths = self._unsettled[:]
-        if not paths:
-            return
-        folders = {path.parent for path in paths}
-        try:
-            list(self._syncing.map(_sync_if_there, [*paths, *folders, self._folder]))
-        except OSError as error:
-            raise UpdateNotDurable(f"{self._folder}: {error}") from error
-        del self._unsettled[: len(paths)]
+        self.unsynced.add(path)
 
     def take_in_file(self, round_id: str, sender: str, path: Path) -> Arrival:
         """Read an update that was fetched to a file; the file is mapped, not loaded."""

@@ -5,9 +5,9 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from roost.chassis.errors import NotDurable
 from roost.chassis.files import sync
 from roost.proplet.adapters.task_folders import AttemptFolder
-from roost.proplet.errors import OutputsNotDurable
 from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.folders import read_regular
 from roost.protocol.task.outcome import TEXT_CHARS, Outcome
@@ -41,14 +41,14 @@ class Unsettled:
         """Wait for the disk.
 
         Raises:
-            OutputsNotDurable: it did not keep one; a second try would not tell.
+            NotDurable: it did not keep one; a second try would not tell.
         """
         while self._handles:
             handle = self._handles.pop(0)
             try:
                 os.fsync(handle)
             except OSError as error:
-                raise OutputsNotDurable(f"an output is lost: {error}") from error
+                raise NotDurable(f"an output is lost: {error}") from error
             finally:
                 os.close(handle)
 

@@ -1,20 +1,22 @@
 """Parts of sums on disk: durable before their arrival is committed."""
 
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.files import sync
+from roost.chassis.files import Unsynced
 from roost.protocol.task.sums import PartHead
 from roost.wire.refusal import MALFORMED, Refused
 
 _LINE_END: Final = b"\n"
-_SYNCS: Final = 8
 
 
 class PartFiles:
-    """The sum server's folder of parts."""
+    """The sum server's folder of parts.
+
+    Attributes:
+        unsynced: Those that came since the last commit.
+    """
 
     def __init__(self, folder: Path, nonce: Callable[[], str]) -> None:
         """Use a folder; it is created.
@@ -24,8 +26,7 @@ class PartFiles:
             nonce: Returns a text that no earlier arrival had.
         """
         self.folder, self._nonce = folder, nonce
-        self._unsettled: list[Path] = []
-        self._syncing = ThreadPoolExecutor(_SYNCS, thread_name_prefix="sync")
+        self.unsynced = Unsynced(folder)
         folder.mkdir(parents=True, exist_ok=True)
         self._left = frozenset(path.name for path in folder.iterdir())
 
@@ -42,11 +43,11 @@ class PartFiles:
         found = read_head(payload, len(payload))
         path = self.temporary()
         path.write_bytes(payload)
-        self._unsettled.append(path)
+        self.unsynced.add(path)
         return path.name, *found
 
     def read(self, path: Path) -> tuple[str, PartHead, int]:
-        """Read a part that was fetched to a file, and make it durable.
+        """Read a part that was fetched to a file.
 
         Raises:
             Refused: it is no part, and deleted.
@@ -54,21 +55,11 @@ class PartFiles:
         try:
             with path.open("rb") as file:
                 found = read_head(file.readline(PartHead.MAX_BYTES + 1), path.stat().st_size)
-            self._sync([path])
         except BaseException:
             path.unlink()
             raise
+        self.unsynced.add(path)
         return path.name, *found
-
-    def settle(self) -> None:
-        """Wait for the disk, before it is committed that these parts have come."""
-        if self._unsettled:
-            paths, self._unsettled = self._unsettled, []
-            self._sync(paths)
-
-    def _sync(self, paths: Iterable[Path]) -> None:
-        """Side by side, with their names: a disk writes many at once hardly later than one."""
-        list(self._syncing.map(sync, (*paths, self.folder)))
 
     def drop(self, names: Iterable[str]) -> None:
         """Remove files that nobody needs any more."""

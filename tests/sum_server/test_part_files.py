@@ -1,0 +1,34 @@
+"""Parts on the disk: a part whose numbers are damaged makes a wrong total, and nobody can tell."""
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+from roost.chassis.disk_faults import is_temporary
+from roost.chassis.errors import NotDurable
+from roost.protocol.task.sums import PartHead
+from roost.sum_server.adapters.part_files import PartFiles
+
+PART = PartHead(plan="0" * 64, count=1, boxes=(), checks="00").encode() + b"\n" + bytes(4)
+
+
+@pytest.mark.parametrize("is_fetched", [False, True])
+def test_a_disk_that_does_not_keep_a_part_ends_the_process(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_fetched: bool
+) -> None:
+    """Regression: that was waited out as a full disk, and the part was then taken for durable."""
+
+    def fail(_handle: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    files = PartFiles(tmp_path, lambda: "new")
+    if is_fetched:
+        files.temporary().write_bytes(PART)
+        files.read(files.temporary())
+    else:
+        files.take_in(PART)
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(NotDurable, match="No space") as raised:
+        files.unsynced.settle()
+    assert not is_temporary(raised.value)
