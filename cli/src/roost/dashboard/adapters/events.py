@@ -4,6 +4,7 @@ import asyncio
 import json
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import cache
 from typing import Annotated, Final
 
 from fastapi import APIRouter, Header, Request
@@ -21,8 +22,12 @@ GATHER_S: Final = 0.1
 
 
 router = APIRouter(tags=["See"])
-_BOOT_ID: Final = secrets.token_hex(4)
-"""Tells the numbers of this process from those of another one."""
+
+
+@cache
+def _boot_id() -> str:
+    """Tell the numbers of this process from another's; not at import, which forked ones share."""
+    return secrets.token_hex(4)
 
 
 @router.get(
@@ -64,9 +69,9 @@ async def follow(
         number = watch.feed.last
         if last_event_id:
             boot, _, text = last_event_id.partition("-")
-            number = int(text) if boot == _BOOT_ID and text.isdecimal() else -1
+            number = int(text) if boot == _boot_id() and text.isdecimal() else -1
         was_connected = watch.connected
-        yield f"id: {_BOOT_ID}-{max(number, 0)}\n\n"
+        yield f"id: {_boot_id()}-{max(number, 0)}\n\n"
         while not await is_over():
             changed.clear()
             number, text = _news(watch, number)
@@ -89,7 +94,7 @@ def _news(watch: Watch, number: int) -> tuple[int, str]:
     with watch.reading() as site:
         news = watch.feed.since(number)
         if news.changes is None:
-            return news.last, f"event: reset\nid: {_BOOT_ID}-{news.last}\ndata: {{}}\n\n"
+            return news.last, f"event: reset\nid: {_boot_id()}-{news.last}\ndata: {{}}\n\n"
         found = [(last, change, item(site, *change)) for last, change in news.changes]
     return news.last, "".join(_event(*each) for each in found)
 
@@ -97,4 +102,4 @@ def _news(watch: Watch, number: int) -> tuple[int, str]:
 def _event(number: int, change: Change, now: Item | None) -> str:
     row = "null" if now is None else as_row(now)
     data = f'{{"kind":"{change.kind}","id":{json.dumps(change.id)},"item":{row}}}'
-    return f"event: change\nid: {_BOOT_ID}-{number}\ndata: {data}\n\n"
+    return f"event: change\nid: {_boot_id()}-{number}\ndata: {data}\n\n"
