@@ -315,6 +315,17 @@ def test_pytorch_loads_a_model_as_the_guests_page_says(tmp_path: Path) -> None:
     assert json.loads(run.stdout) == [array.tolist() for array in tensors.values()]
 
 
+def test_what_contributors_are_told_to_run_and_open_is_there() -> None:
+    """Paths and modules; a `-k` would select nothing once tests have other names."""
+    text = (ROOT / "CONTRIBUTING.md").read_text()
+    modules = [name.replace(".", "/") for name in re.findall(r"python -m ([\w.]+)", text)]
+    paths = re.findall(r"\b(?:tests|round-protocol)/[\w/.]*\w", text)
+    assert modules
+    assert paths
+    assert [each for each in (*modules, *paths) if not list(ROOT.glob(f"{each}*"))] == []
+    assert " -k " not in text
+
+
 def test_pages_name_the_guest_that_is_shipped() -> None:
     """The image in the README's order is the one that `roost up` offers."""
     digest = (ROOT / "client-wasm/src/roost/client_wasm/fl-client.wasm.sha256").read_text()[:64]
