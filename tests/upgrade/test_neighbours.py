@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import io
 import json
 import os
 import subprocess
 import sys
-import tarfile
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -39,8 +37,7 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, st
         )
         if packed.returncode:
             pytest.skip(f"SKIPPED LOUDLY: this clone has no commit {commit}: git fetch --unshallow")
-        with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as archive:
-            archive.extractall(folder, filter="data")
+        subprocess.run(["tar", "-x", "-C", folder], input=packed.stdout, check=True)
         uv(["pip", "install", "--target", folder / "engine", "--no-deps", engine])
         sources = [str(each.parent) for each in folder.glob("**/src/roost")]
         path = os.pathsep.join([*sources, str(folder / "engine")])
