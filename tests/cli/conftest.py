@@ -133,7 +133,16 @@ GREETER = """
     (drop (call $write (i32.const 1) (i32.const 0) (i32.const 1) (i32.const 8)))
     (call $exit (i32.const CODE))))
 """
-SLEEPER = '(module (memory (export "memory") 1) (func (export "_start") (loop br 0)))'
+#: Sleeps for an hour.
+SLEEPER = """
+(module
+  (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (func (export "_start")
+    (i32.store (i32.const 80) (i32.const 1))
+    (i64.store (i32.const 88) (i64.const 3600000000000))
+    (drop (call $poll (i32.const 64) (i32.const 160) (i32.const 1) (i32.const 12)))))
+"""
 
 Roost = Callable[..., Answer]
 

@@ -26,7 +26,6 @@ from tests.ports import free_port
 
 from .conftest import PROPLETS, Roost, Running, kill_outright, start
 from .successes import breaks
-from .trouble import pid_of
 
 pytestmark = pytest.mark.system
 
@@ -383,7 +382,7 @@ def test_a_killed_proplet_is_started_again(running: Running) -> None:
         assert received is not None
         before = json.loads(received.payload)["boot_id"]
         wire.subscribe(topic)
-        kill_outright(pid_of(running.ready["pid"], "proplet-2"))
+        kill_outright(running.ready["pids"]["proplet-2"])
         wire.await_message(
             lambda r: (
                 json.loads(r.payload)["boot_id"] != before

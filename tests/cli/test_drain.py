@@ -17,7 +17,6 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import Presence, PresenceStatus, RunningTask
 
 from .conftest import SLEEPER, Roost, Running, kill_outright, start, wasm
-from .trouble import pid_of
 
 pytestmark = pytest.mark.system
 
@@ -50,7 +49,7 @@ def test_a_drained_proplet_finishes_and_gets_nothing_new(
         assert waiting.stderr is not None
         assert "1 task still running" in waiting.stderr.readline()
         for killed in ("proplet-2", "manager"):
-            kill_outright(pid_of(running.ready["pid"], killed))
+            kill_outright(running.ready["pids"][killed])
         patient = ("--timeout", DEADLINE_S)  # the manager is only starting
         assert roost("task", "launch", image, "--id", "drain-new", *patient, *on_it).code == 0
         (state,) = roost("task", "show", "drain-new", "--json", *running.at).json
