@@ -47,16 +47,17 @@ OLDEST_PYTHON = (3, 11)
 OLDEST_UV = (0, 9, 8)  # the first that knows exclude-dependencies
 
 #: What `uv sync` installs: what a user runs, what `make test` and what a developer needs beside it,
-#: the C compiler, the fuzzer.
+#: the C compiler, the fuzzer, pyarrow.
 USER = ("--package", "roost-cli", "--no-default-groups")
 TESTER = ("--all-packages", "--no-default-groups", "--group", "test")
 DEVELOPER = ("--all-packages", "--group", "dev")
 COMPILER = ("--group", "guest")
 FUZZER = ("--group", "fuzz")
+PARQUET = ("--extra", "parquet")
 
 #: For tests that are skipped without them.
 TORCH = ("torch==2.13.0", "opacus>=1.6,<2")
-SPARK = ("pyspark==4.3.0", "pyarrow>=21")  # the latter for sources in Python
+SPARK = ("pyspark==4.3.0",)
 
 #: Processors for which Wasmtime has no wheel; pip would only say that it found none.
 NO_WHEELS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
@@ -181,7 +182,7 @@ def sync(*what: str) -> None:
 
 def developer_tools() -> None:
     """Install what tests, benchmarks and the guest's build need."""
-    sync(*DEVELOPER, *COMPILER, *FUZZER)
+    sync(*DEVELOPER, *COMPILER, *FUZZER, *PARQUET)
     os.environ.setdefault("ZIG_GLOBAL_CACHE_DIR", str(VENV / "zig-cache"))
 
 
