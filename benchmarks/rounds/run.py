@@ -50,6 +50,7 @@ from benchmarks.rounds.floor import run_floor
 BIN = Path(sys.executable).parent
 DEADLINE_S = 120.0
 ROUNDS = 15
+ABOVE_THE_FLOOR = 1.5
 CASES = (
     ("4 × 10k parameters", 4, (64, 128, 10), 0.5, "0.5 s; Flower 6.3 to 8.2 s (published)"),
     ("4 × 1M parameters", 4, (784, 1000, 200, 10), 0.7, "0.7 s; Flower 6.3 s (published)"),
@@ -112,8 +113,9 @@ def measure_case(
             "peer": "the floor: same bytes by bare paho clients, average, fsync",
             "peer_value": floor,
             "ratio": above / floor,
-            "budget": "–",
-            "met": True,
+            # Of a small model the floor has next to nothing to move.
+            "budget": f"{ABOVE_THE_FLOOR} ×" if through_broker else "–",
+            "met": not through_broker or above <= ABOVE_THE_FLOOR * floor,
         },
         *(
             {
