@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from roost.client_wasm import reference
 from roost.client_wasm.reference import Hyperparams
@@ -99,10 +99,31 @@ cases = st.builds(
 )
 
 
+def amplifies_rounding(case: Case) -> bool:
+    """Whether the reference itself ends elsewhere once its samples differ in their last bit."""
+    x, y = case_data(case)
+    layers = random_layers(case.sizes, case.seed)
+    seed = reference.derived_seed(IDS["ROUND_ID"], IDS["PROPLET_ID"])
+    one, other = (
+        reference.train(layers, reference.prepare(each), y, case.hyperparams, seed).layers
+        for each in (x, np.nextafter(x, np.float32(np.inf)))
+    )
+    largest = max(float(abs(layer.weight).max()) for layer in one)
+    apart = max(float(abs(a.weight - b.weight).max()) for a, b in zip(one, other, strict=True))
+    return apart > TOLERANCE / 3 * max(1.0, largest)
+
+
+def test_only_an_unstable_training_is_left_out() -> None:
+    """Steps that are far too long let float32 and float64 drift apart; usual ones do not."""
+    assert amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.1, 1, 0.875), 209))
+    assert not amplifies_rounding(Case((27, 1, 1), 33, Hyperparams(2, 0.01, 1, 0.875), 209))
+
+
 @examples(60)
 @given(case=cases)
 def test_any_shape_agrees_with_the_reference(case: Case) -> None:
     """Agreement does not depend on shapes, batch sizes or terms."""
+    assume(not amplifies_rounding(case))
     compare(case)
 
 
