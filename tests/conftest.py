@@ -185,7 +185,7 @@ def is_left_out(path: Path) -> bool:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Import nothing whose packages may be missing."""
+    """Let `make test` import nothing that it leaves out: packages may be missing."""
     return (config.getoption("--part") == "quick" and is_left_out(collection_path)) or None
 
 

@@ -26,6 +26,7 @@ def fetch(folder: Path) -> tuple[Split, Split]:
     if found != SHA256:
         raise RuntimeError(f"{PACKAGE} has the SHA-256 {found}, expected is {SHA256}")
     with tarfile.open(archive) as package:
+        package.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has none
         package.extractall(folder)
     data = folder / "package" / "data"
     return read(data, "train"), read(data, "t10k")
