@@ -2,11 +2,8 @@
 
 import numpy as np
 from roost.cli.state import StateDir
-from roost.client.demo import MOUNT
-from roost.client.digits import ALPHA, Split, demo_parts, write_xy
-
-#: Folder below the state folder's data/ with the samples that no proplet sees.
-TEST_SPLIT = "digits-test"
+from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
+from roost.client.digits import Split, demo_parts, write_xy
 
 __all__ = ["ALPHA", "MOUNT", "TEST_SPLIT", "deal_digits"]
 

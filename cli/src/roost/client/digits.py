@@ -14,10 +14,10 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 from roost.chassis.files import replacing
+from roost.client.demo import ALPHA
 from roost.client.errors import UsageProblem
 
 CLASSES = 10
-ALPHA = 0.5
 _AT_LEAST = 20
 _FILE = Path(__file__).with_name("digits.csv.gz")
 _PIXEL_MAX = 16.0

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
+from roost.chassis.version import is_board_package
 from roost.cli import success
 from roost.cli.broker.embedded import embedded_version
 from roost.cli.checks.finding import PROBLEM, WARNING, Finding, fault, ok
@@ -19,6 +20,8 @@ from roost.site.mosquitto import find_mosquitto, mosquitto_version
 
 OLDEST_PYTHON = (3, 11)
 WHEELS = ("paho-mqtt", "numpy", "safetensors", "pydantic", "wasmtime")
+#: Not installed with `roost-board`.
+_SERVER_WHEELS = ("numpy", "safetensors")
 _FILES_NEEDED = 1024
 _DISK_NEEDED_MB = 500
 _MEMORY_NEEDED_MB = 1024
@@ -41,7 +44,8 @@ def installed() -> Iterator[Finding]:
     else:
         found = f"{system}: proplets run on Linux; the other services run here"
         yield Finding("platform", WARNING, found)
-    for wheel in WHEELS:
+    unneeded = _SERVER_WHEELS if is_board_package() else ()
+    for wheel in (name for name in WHEELS if name not in unneeded):
         try:
             yield ok(f"wheel {wheel}", success.WHEEL, version=version(wheel))
         except PackageNotFoundError:

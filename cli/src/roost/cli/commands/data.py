@@ -11,9 +11,9 @@ from roost.cli import mount_rules
 from roost.cli.commands.data_budget import budget
 from roost.cli.commands.data_import import import_, keep_data, replace_option
 from roost.cli.commands.data_sent import sent
-from roost.cli.digits_data import ALPHA, MOUNT, TEST_SPLIT, deal_digits
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
+from roost.client.demo import ALPHA, MOUNT, TEST_SPLIT
 from roost.client.ids import require_id
 from roost.client_wasm import guest_digest
 from roost.proplet.adapters.ledgers import Ledgers
@@ -70,6 +70,8 @@ group.add_command(budget)
 @local
 def digits(call: Call, proplets: int | None, seed: int, alpha: float, *, replace: bool) -> None:
     """Split the demo's handwritten digits among proplets, and keep a fifth for tests."""
+    from roost.cli.digits_data import deal_digits  # noqa: PLC0415 - roost-board has no NumPy
+
     number = proplets or call.state.proplet_count() or DEFAULT_PROPLETS
     names = [f"proplet-{n}" for n in range(1, number + 1)]
     keep_data({name: call.state.mount(name, MOUNT) for name in names}, MOUNT, replace=replace)

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.digits_data import MOUNT
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
 from roost.cli.table_options import answers_from, reading_options, table_problems
 from roost.client.column_values import counts_text, values_text
+from roost.client.demo import MOUNT
 from roost.client.ids import require_id
 from roost.tables import Column, Imported, Predict, import_table
 

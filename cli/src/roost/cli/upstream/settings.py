@@ -19,10 +19,10 @@ from roost.cli.errors import UsageProblem
 from roost.cli.programs import allow, entry_of, read
 from roost.cli.state import StateDir
 from roost.cli.upstream.verdicts import login_of
-from roost.client.connection import broker_settings
+from roost.client.connection import Wire, broker_settings
 from roost.client.errors import RoostError
 from roost.client.ids import SITE, require_id
-from roost.client.site import Roost
+from roost.client.retained import proplets
 from roost.proplet.runtimes.program.entries import NAME
 from roost.site.board import Board, enrol
 from roost.site.invitations import JoinLine
@@ -149,7 +149,8 @@ def _refuse_taken(site: str, broker: str) -> None:
         UsageProblem: there is one.
     """
     try:
-        there = Roost(broker).proplets()
+        with Wire.connect(broker) as wire:
+            there = proplets(wire)
     except RoostError:
         return  # without a line this site works alone
     if any(each.name == site and each.online for each in there):

@@ -1,0 +1,42 @@
+"""The commands of a device owner start with only the dependencies of `roost-board`."""
+
+import subprocess
+import sys
+import tomllib
+
+import pytest
+from packaging.requirements import Requirement
+
+from tests.uv import ROOT
+
+#: `tests/install/test_board.py` runs their subcommands from the installed package.
+OWNER_COMMANDS = ("doctor", "data", "program", "proplet", "guest", "work", "image")
+
+SCRIPT = """
+import sys
+from importlib.metadata import packages_distributions
+
+missing, commands = sys.argv[1].split(), sys.argv[2:]
+for module, names in packages_distributions().items():
+    if any(name.lower() in missing for name in names):
+        sys.modules[module] = None
+
+from roost.cli.app import main
+
+print("failed:", *(name for name in commands if main([name, "--help"])))
+"""
+
+
+def dependencies(folder: str) -> set[str]:
+    """Return the names of the packages that the project in `folder` depends on."""
+    project = tomllib.loads((ROOT / folder / "pyproject.toml").read_text())["project"]
+    return {Requirement(line).name for line in project["dependencies"]}
+
+
+@pytest.mark.system
+def test_owner_commands_import_no_server_dependency() -> None:
+    """`roost model` needs NumPy, which shows that the packages are really hidden."""
+    missing = " ".join(dependencies(".") - dependencies("deploy/board"))
+    argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, "model"]
+    result = subprocess.run(argv, capture_output=True, text=True, check=True)
+    assert result.stdout.splitlines()[-1] == "failed: model", result.stderr
