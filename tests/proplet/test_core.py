@@ -161,8 +161,9 @@ def test_presence_names_the_guarded_mounts() -> None:
 
 def test_presence_tells_of_what_only_sums_leave() -> None:
     """So that an order can ask for one at once (SUM-035)."""
-    found = MountsFound(1.0, ("attic",), ("attic",), (("attic", 5),))
+    found = MountsFound(1.0, ("attic",), ("attic",), (("attic", 5),), {"attic": {"program:x": 5}})
     [card] = published(world().do(found), "presence")
+    assert card["readers"] == {"attic": {"program:x": 5}}
     assert card["sums_of"] == {"attic": 5}
 
 

@@ -329,12 +329,12 @@ def test_the_sampler_tells_mounts_and_telemetry(
 
 
 def test_the_sampler_tells_what_is_guarded(sampled: Sampled) -> None:
-    """Names alone, as soon as they change (GUEST-050)."""
+    """Mounts and readers but no topics, as soon as they change (GUEST-050)."""
     (sampled.folder / "attic").mkdir()
     entry = '[[allow]]\nmount = "attic"\nimages = []\ntopics = ["secret/place"]\n'
     (sampled.folder / NAME).write_text(entry)
     sampled.sampler.look()
-    assert sampled.posted == [MountsFound(7.0, ("attic",), ("attic",))]
+    assert sampled.posted == [MountsFound(7.0, ("attic",), ("attic",), (), {"attic": {}})]
 
 
 def test_the_sampler_tells_of_what_only_sums_leave(sampled: Sampled) -> None:
@@ -342,7 +342,8 @@ def test_the_sampler_tells_of_what_only_sums_leave(sampled: Sampled) -> None:
     entry = "[[allow]]\nmount = 'attic'\nimages = ['program:x']\ntopics = []\nsum_of = 5"
     (sampled.folder / NAME).write_text(entry)
     sampled.sampler.look()
-    assert sampled.posted == [MountsFound(7.0, (), ("attic",), (("attic", 5),))]
+    readers = {"attic": {"program:x": 5}}
+    assert sampled.posted == [MountsFound(7.0, (), ("attic",), (("attic", 5),), readers)]
 
 
 def test_telemetry_tells_what_is_wrong(sampled: Sampled) -> None:

@@ -6,9 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.proplet.core.data_grants import ANY, Grant, RulesInvalid, read_grants
-from roost.proplet.core.data_guard import Guard, Rules
+from roost.proplet.core.data_guard import MAX_READERS, Guard, Rules
 from roost.proplet.errors import DataRefused
 from roost.protocol.task.outcome import Outcome
+from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.report import FailureReason, Usage
 from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.protocol.task.sums import PrivateSum
@@ -295,3 +296,31 @@ def test_reports_belong_to_the_program_that_has_them() -> None:
     assert rules.guard(["attic"]).admit(A).quiet
     assert not rules.guard(["attic"]).admit(B).quiet
     assert not Guard().quiet, "a task without guarded mounts speaks freely"
+
+
+def test_presence_predicts_which_images_a_policy_admits() -> None:
+    """A client can check a request against the owner's policy before it starts (GUEST-050)."""
+    grants = (
+        Grant("a", frozenset({A}), ("#",), sum_of=4),
+        allow("a", "program:fit"),
+        allow("any", ANY),
+        allow("programs", "program:fit"),
+    )
+    rules = Rules(grants, shut=frozenset({"closed"}))
+    old = Presence(
+        proplet_id="p", status=PresenceStatus.ONLINE, boot_id="b", guarded=tuple(rules.guarded)
+    )
+    new = Presence.decode(old.model_copy(update={"readers": rules.readers}).encode())
+    guest, other, registry = f"blob:operator/{A}", f"blob:operator/{B}", "oci://r/guest:1"
+    images = (guest, other, "program:fit", "program:x", registry)
+    assert [new.may_read("a", image) for image in images] == [True, False, True, False, None]
+    assert [new.min_sum_size("a", image) for image in images] == [4, 0, 0, 0, 0]
+    assert all(new.may_read(mount, image) for mount in ("any", "open") for image in images)
+    assert [new.may_read("closed", guest), new.may_read("programs", registry)] == [False, False]
+    assert old.may_read("a", guest) is None
+
+
+def test_presence_omits_a_mount_with_too_many_readers() -> None:
+    """Its policy is then unknown rather than incomplete (GUEST-050)."""
+    many = allow("a", *(f"program:p{n}" for n in range(MAX_READERS + 1)))
+    assert Rules((many, allow("b", A))).readers == {"b": {f"sha256:{A}": 0}}

@@ -40,10 +40,6 @@ class Mounts:
         """Return the names of the mounts that are not for everybody."""
         return tuple(sorted(self.rules.now().guarded))
 
-    def sums_of(self) -> tuple[tuple[str, int], ...]:
-        """Return the mounts of which nothing leaves but sums, and of how many devices."""
-        return tuple(self.rules.now().sums_of.items())
-
     def budgets(self) -> dict[str, Budget]:
         """Return the budgets that mounts have, with what is spent of them."""
         if self.ledgers is None:

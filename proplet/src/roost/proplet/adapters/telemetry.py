@@ -61,7 +61,9 @@ class Sampler(Every):
 
     def look(self) -> None:
         """Tell the core of the mounts if they changed."""
-        found = (tuple(self._mounts.find()), self._mounts.guarded(), self._mounts.sums_of())
+        rules = self._mounts.rules.now()
+        guarded, sums_of = tuple(sorted(rules.guarded)), tuple(rules.sums_of.items())
+        found = (tuple(self._mounts.find()), guarded, sums_of, rules.readers)
         if found != self._known:
             self._known = found
             self._post(MountsFound(self._clock(), *found))

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from roost.proplet.core.data_grants import Grant, Limit, limits_of, sums_by_program
+from roost.proplet.core.data_grants import ANY, Grant, Limit, limits_of, sums_by_program
 from roost.proplet.errors import DataRefused
 from roost.protocol.task.outcome import Outcome
 from roost.protocol.task.report import FailureReason, Usage
@@ -12,6 +12,7 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.blob import BLOB_MANIFEST
 from roost.wire.topic import matches
 
+MAX_READERS = 256
 _BLOBS = BLOB_MANIFEST.template.partition("/")[0]
 
 
@@ -197,6 +198,20 @@ class Rules:
             if programs and all(programs.values())
         }
 
+    @property
+    def readers(self) -> dict[str, dict[str, int]]:
+        """The images allowed to read each guarded mount, in the form of ``Presence.readers``.
+
+        Mounts that would take the total above ``MAX_READERS`` are omitted, to bound the presence.
+        """
+        readers, room = dict[str, dict[str, int]](), MAX_READERS
+        for mount in sorted(self.guarded):
+            sizes = sums_by_program(self.grants, mount)
+            if len(sizes) <= room:
+                readers[mount] = {_reader_name(image): size for image, size in sizes.items()}
+                room -= len(sizes)
+        return readers
+
     def held_for(self, image: str) -> frozenset[str]:
         """Return the mounts of which this program may let out only sums, or what is counted."""
         return frozenset(
@@ -218,6 +233,10 @@ class Rules:
             if name in self.guarded
         }
         return Guard(found, self.broken if names else None)
+
+
+def _reader_name(image: str) -> str:
+    return image if image == ANY or image.startswith(PROGRAM_SCHEME) else f"sha256:{image}"
 
 
 def _not_there(mount: str, topic: str) -> str:

@@ -1,6 +1,7 @@
 """What can happen to a proplet, beside what happens to its tasks."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from roost.agent.events import AttemptEvent, Trigger
@@ -33,12 +34,14 @@ class MountsFound:
         mounts: Their names.
         guarded: The names of those that are not for everybody.
         sums_of: Those of which nothing leaves but sums, each with how many devices these must have.
+        readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
     """
 
     at: float
     mounts: tuple[str, ...]
     guarded: tuple[str, ...] = ()
     sums_of: tuple[tuple[str, int], ...] = ()
+    readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,6 +1,7 @@
 """What a proplet remembers beside its tasks."""
 
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 
 from roost.proplet.core.events import BudgetsFound, MountsFound, ProgramsFound
 from roost.protocol.task.budgets import Budget
@@ -17,6 +18,7 @@ class Link:
         mounts: Names of the data mounts.
         guarded: Names of those that are not for everybody.
         sums_of: Those of which nothing leaves but sums, each with how many devices these must have.
+        readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
         budgets: Those that have a budget, each with it.
         programs: Names of the programs that the device's owner allows.
         runtimes: What runs them.
@@ -30,6 +32,7 @@ class Link:
     mounts: tuple[str, ...] = ()
     guarded: tuple[str, ...] = ()
     sums_of: tuple[tuple[str, int], ...] = ()
+    readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     budgets: tuple[tuple[str, Budget], ...] = ()
     programs: tuple[str, ...] = ()
     runtimes: tuple[str, ...] = ()
@@ -41,7 +44,13 @@ class Link:
     def learn(self, event: MountsFound | BudgetsFound | ProgramsFound) -> "Link":
         """Return what is known after some news of the device."""
         if isinstance(event, MountsFound):
-            return replace(self, mounts=event.mounts, guarded=event.guarded, sums_of=event.sums_of)
+            return replace(
+                self,
+                mounts=event.mounts,
+                guarded=event.guarded,
+                sums_of=event.sums_of,
+                readers=event.readers,
+            )
         if isinstance(event, BudgetsFound):
             return replace(self, budgets=event.budgets)
         return replace(self, programs=event.programs, runtimes=event.runtimes)
@@ -53,6 +62,7 @@ class Link:
             "mounts": self.mounts,
             "guarded": self.guarded,
             "sums_of": dict(self.sums_of),
+            "readers": self.readers or None,
             "budgets": dict(self.budgets),
             "programs": self.programs,
             "runtimes": runtimes,

@@ -1,5 +1,6 @@
 """What a proplet says of itself: its card, and how its device feels."""
 
+import re
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from typing import Final
@@ -7,7 +8,7 @@ from typing import Final
 from pydantic import Field
 from roost.protocol.task.budgets import Budget
 from roost.protocol.task.fields import Attempt, ShortText
-from roost.protocol.task.runtimes import HEALTH, SERVICES, SHARES, STREAMS, SUMS
+from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, STREAMS, SUMS
 from roost.wire.ids import DerivedId, Id
 from roost.wire.message import MAX_WHOLE, Count, Message, Part
 
@@ -53,6 +54,19 @@ class RunningTask(Part):
     )
 
 
+ANY_READER: Final = "*"
+_DIGEST: Final = "sha256:"
+_BLOB: Final = re.compile(r"blob:\S*?([0-9a-f]{64})")
+
+
+def reader_name(image: str) -> str | None:
+    """Return an image's name in ``Presence.readers``, or None if its digest is unknown."""
+    if image.startswith(PROGRAM_SCHEME):
+        return image
+    blob = _BLOB.fullmatch(image)
+    return None if blob is None else _DIGEST + blob[1]
+
+
 _NO: Final = ("no", "none", "false", "off", "0", "")
 
 
@@ -92,6 +106,12 @@ class Presence(Message):
         default_factory=dict,
         max_length=1024,
         description="of these mounts nothing leaves but private sums, of at least so many devices",
+    )
+    readers: dict[Id, dict[ShortText, Count]] | None = Field(
+        default=None,
+        description="for each guarded mount, the images that its owner allows (`sha256:HEX`, "
+        "`program:NAME` or `*`), each with the minimum number of devices in its secure sums, or 0 "
+        "if it needs none. A guarded mount without an entry has an unknown policy",
     )
     budgets: dict[Id, Budget] = Field(
         default_factory=dict,
@@ -138,6 +158,32 @@ class Presence(Message):
     def has_mounts(self, wanted: Iterable[str]) -> bool:
         """Tell whether it has all of these data folders; those with a `?` may be missing."""
         return all(name.endswith("?") or name in self.mounts for name in wanted)
+
+    def may_read(self, mount: str, image: str) -> bool | None:
+        """Return whether the owner's policy lets an image read a mount.
+
+        Args:
+            mount: The name of the mount.
+            image: A reference such as ``blob:…/DIGEST`` or ``program:NAME``.
+
+        Returns:
+            None if that is unknown: the proplet does not announce the policy, as older releases do
+            not, or the reference does not contain the guest's digest.
+        """
+        if mount not in self.guarded:
+            return True
+        allowed, reader = (self.readers or {}).get(mount), reader_name(image)
+        if allowed is None:
+            return None
+        if ANY_READER in allowed or reader in allowed:
+            return True
+        is_unknown = reader is None and any(name.startswith(_DIGEST) for name in allowed)
+        return None if is_unknown else False
+
+    def min_sum_size(self, mount: str, image: str) -> int:
+        """Return the smallest secure sum in which an image may release a mount; 0 needs none."""
+        allowed = (self.readers or {}).get(mount, {})
+        return allowed.get(reader_name(image) or "", self.sums_of.get(mount, 0))
 
     @property
     def reads_topics(self) -> bool:
