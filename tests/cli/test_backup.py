@@ -468,3 +468,75 @@ def test_by_schedule_needs_a_number(site: StateDir, roost: Roost, tmp_path: Path
     """Else the disk would fill."""
     answer = roost("backup", tmp_path / "x", "--every", 1, "--state", site.root)
     assert (answer.code, "--every needs --keep" in answer.err) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "folder",
+    ["proplets/proplet-1/data/train", "data/test", "teams/a/proplets/p/data/m",
+     "proplets/proplet-1/state/kept/a.1", "proplets/proplet-1/state/programs/homes/x",
+     "proplets/proplet-1/state/tasks/t/1/outputs"],
+)  # fmt: skip
+def test_user_files_are_saved_whatever_their_names(
+    roost: Roost, site: StateDir, tmp_path: Path, folder: str
+) -> None:
+    """UPKEEP-003: names that services use for temporary files mean nothing in user data."""
+    names = {"0.part", "x.partial", "lock", "mosquitto.db", "state.sqlite", "state.sqlite-wal"}
+    (site.root / folder / "empty").mkdir(parents=True)
+    for name in names:
+        (site.root / folder / name).write_text(name)
+        (site.root / folder / name).chmod(0o644)
+    saved = roost("backup", "all", "--keep", 1, "--with-data", "--state", site.root, "--json")
+    assert saved.code == 0, saved
+    assert roost("restore", saved.json[0]["file"], "--state", "new").code == 0
+    restored = tmp_path / "new" / folder
+    assert {(restored / name).read_text() for name in names} == names
+    assert (restored / "empty").is_dir()
+    assert {(site.root / folder / name).stat().st_mode & 0o777 for name in names} == {0o644}
+
+
+@pytest.mark.parametrize("kind", ["link to a file", "link to a folder", "broken link", "pipe"])
+def test_every_skipped_entry_is_reported(
+    roost: Roost, site: StateDir, tmp_path: Path, kind: str
+) -> None:
+    """UPKEEP-003: the warning and the JSON result name each entry that is not in the backup."""
+    name = "proplets/proplet-1/data/elsewhere"
+    targets = {"link to a file": __file__, "link to a folder": tmp_path, "broken link": "gone"}
+    if kind == "pipe":
+        os.mkfifo(site.root / name)
+    else:
+        (site.root / name).symlink_to(targets[kind])
+    saved = roost("backup", "a", "--with-data", "--state", site.root)
+    assert (saved.code, name in saved.err, "1 skipped" in saved.out) == (0, True, True)
+    saved = roost("backup", "b", "--with-data", "--state", site.root, "--json")
+    assert list(saved.json[0]["skipped"]) == [name]
+    assert roost("backup", "c", "--state", site.root).err == ""
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["roost-before-upgrade.backup", "roost-2026-12-01-before-upgrade.backup",
+     "roost-2020121-000000.backup"],
+)  # fmt: skip
+def test_retention_ignores_manually_named_backups(
+    site: StateDir, roost: Roost, tmp_path: Path, name: str
+) -> None:
+    """UPKEEP-008: only generated names count, however the others sort."""
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    (folder / name).touch()
+    saved = roost("backup", folder, "--keep", 1, "--state", site.root, "--json")
+    assert saved.code == 0, saved
+    assert files(folder) == {name, Path(saved.json[0]["file"]).name}
+
+
+def test_retention_keeps_the_new_backup_after_the_clock_was_set_back(
+    site: StateDir, roost: Roost, tmp_path: Path
+) -> None:
+    """UPKEEP-008: the new backup stays even if others have later names."""
+    folder = tmp_path / "backups"
+    folder.mkdir()
+    for year in (2998, 2999):
+        (folder / f"roost-{year}0101-000000.backup").touch()
+    saved = roost("backup", folder, "--keep", 2, "--state", site.root, "--json")
+    assert saved.code == 0, saved
+    assert files(folder) == {"roost-29990101-000000.backup", Path(saved.json[0]["file"]).name}

@@ -8,7 +8,8 @@ from roost.chassis.core import migrations_of
 from roost.chassis.store import Store
 from roost.cli.errors import CliError
 from roost.cli.state import StateDir
-from roost.cli.upkeep.snapshot import DATABASE, copy_database
+from roost.cli.upkeep.contents import DATABASE
+from roost.cli.upkeep.snapshot import copy_database
 from roost.protocol.round.model import encode_safetensors, is_json, parse_model
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.totals import as_differences, read_total

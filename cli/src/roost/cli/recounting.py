@@ -11,7 +11,8 @@ from roost.chassis.errors import StateDamaged, StateNewer
 from roost.chassis.store import Store
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.state import StateDir
-from roost.cli.upkeep.snapshot import DATABASE, copy_database
+from roost.cli.upkeep.contents import DATABASE
+from roost.cli.upkeep.snapshot import copy_database
 from roost.client.connection import Wire
 from roost.client.models import find_version
 from roost.coordinator.adapters.recount import (

@@ -5,6 +5,7 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 from roost.chassis.errors import StateNewer
@@ -20,6 +21,13 @@ from roost.cli.upkeep.snapshot import snapshot
 
 _AGAIN_S = 600.0
 _SECRETS = "it holds passwords, keys and models: keep it readable for you alone"
+
+
+class _Written(NamedTuple):
+    """The number of files in a backup, and the reason for each entry that is not in it."""
+
+    files: int
+    skipped: dict[Path, str]
 
 
 @click.command("backup")
@@ -82,20 +90,21 @@ def backup(
 
 def _add(call: Call, folder: Path, keep: int, *, with_data: bool) -> None:
     """Add a backup to a folder of them."""
-    files: list[int] = []
+    written: list[_Written] = []
     made = series.add(
         folder,
         keep,
         datetime.now(UTC),
-        lambda into: files.append(_write(call, into, with_data=with_data)),
+        lambda into: written.append(_write(call, into, with_data=with_data)),
     )
-    _tell(call, made, files[0], with_data=with_data)
+    _tell(call, made, written[0], with_data=with_data)
 
 
-def _write(call: Call, file: Path, *, with_data: bool) -> int:
-    """Write a backup, and return how many files it has."""
+def _write(call: Call, file: Path, *, with_data: bool) -> _Written:
+    """Write a backup, and warn of everything that it lacks."""
+    skipped: dict[Path, str] = {}
     label = Label(FORM, roost_version(), datetime.now(UTC), with_data)
-    with snapshot(call.state, with_data=with_data) as folder:
+    with snapshot(call.state, with_data=with_data, skipped=skipped) as folder:
         files = pack(folder, label, file)
         lost = lost_models.find(folder)
     if lost is not None:
@@ -103,15 +112,25 @@ def _write(call: Call, file: Path, *, with_data: bool) -> int:
             f"warning: this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
             f"{call.state.option}` says how to get them back"
         )
-    return files
+    for path, why in skipped.items():
+        call.out.note(f"warning: not in the backup, save it separately: {path} ({why})")
+    return _Written(files, skipped)
 
 
-def _tell(call: Call, file: Path, files: int, *, with_data: bool) -> None:
+def _tell(call: Call, file: Path, written: _Written, *, with_data: bool) -> None:
     size = file.stat().st_size
     data = "with private data" if with_data else "without proplets' private data"
+    skipped = {path.as_posix(): why for path, why in written.skipped.items()}
+    omitted = f", {len(skipped)} skipped" if skipped else ""
     call.out.result(
-        {"file": str(file), "files": files, "bytes": size, "with_data": with_data},
-        f"{file}: {files} files, {size:,} bytes, {data}\n{_SECRETS}",
+        {
+            "file": str(file),
+            "files": written.files,
+            "bytes": size,
+            "with_data": with_data,
+            "skipped": skipped,
+        },
+        f"{file}: {written.files} files{omitted}, {size:,} bytes, {data}\n{_SECRETS}",
     )
 
 

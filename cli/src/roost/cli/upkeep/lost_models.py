@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from roost.chassis.blobs import file_sha256
 from roost.chassis.store import reading
-from roost.cli.upkeep.snapshot import DATABASE
+from roost.cli.upkeep.contents import DATABASE
 from roost.model_server.core.states import file_name
 
 SERVICE: Final = "model-server"

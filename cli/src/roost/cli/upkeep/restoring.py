@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.chassis.core import Migration
 from roost.chassis.schema import refuse_newer
-from roost.cli.upkeep.snapshot import DATABASE
+from roost.cli.upkeep.contents import databases
 from roost.manager.core.migrations import MIGRATIONS as MANAGERS
 from roost.proplet.core.migrations import MIGRATIONS as PROPLETS
 
@@ -20,6 +20,6 @@ def refuse_newer_states(folder: Path) -> None:
     Raises:
         roost.chassis.errors.StateNewer: one was written by a newer Roost.
     """
-    for path in sorted(folder.rglob(DATABASE)):
+    for path in databases(folder):
         parts = path.relative_to(folder).parts
         refuse_newer(path, MIGRATIONS.get(parts[2] if parts[0] == "teams" else parts[0], ()))

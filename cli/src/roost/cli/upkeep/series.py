@@ -5,7 +5,7 @@ import sqlite3
 import tempfile
 from collections.abc import Callable
 from contextlib import closing
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -14,8 +14,8 @@ from roost.chassis.schema import check_whole
 from roost.cli.errors import CliError
 from roost.cli.upkeep import lost_models
 from roost.cli.upkeep.archive import unpack
+from roost.cli.upkeep.contents import databases
 from roost.cli.upkeep.restoring import refuse_newer_states
-from roost.cli.upkeep.snapshot import DATABASE
 
 PLANNED: Final = "backups.planned"
 """What a process logs that makes them by itself."""
@@ -46,25 +46,32 @@ def add(folder: Path, keep: int, now: datetime, write: Callable[[Path], object])
         partial.rename(file)
     finally:
         partial.unlink(missing_ok=True)
-    for old in all_of(folder)[:-keep] if has_models else all_of(folder)[keep:-1]:
+    earlier = [backup for backup in all_of(folder) if backup != file]
+    for old in earlier[::-1][keep - 1 :] if has_models else earlier[keep:]:
         old.unlink()
     return file
 
 
 def all_of(folder: Path) -> list[Path]:
-    """The backups of a folder, the oldest first."""
-    return sorted(folder.glob("roost-*.backup"))
+    """Return the backups in a folder that have generated names, the oldest first."""
+    return sorted(
+        file for file in folder.glob("roost-*.backup") if _made_at(file) and file.is_file()
+    )
+
+
+def _made_at(file: Path) -> datetime | None:
+    """Return the time in a generated file name, or None if a person chose the name."""
+    try:
+        made = datetime.strptime(file.name, _NAME).replace(tzinfo=UTC)
+    except ValueError:
+        return None
+    return made if made.strftime(_NAME) == file.name else None
 
 
 def due(folder: Path, every: timedelta, now: datetime) -> timedelta:
     """How long until the next one is due."""
-    for file in reversed(all_of(folder)):
-        try:
-            made = datetime.strptime(file.name, _NAME).replace(tzinfo=now.tzinfo)
-        except ValueError:
-            continue  # a person gave it that name
-        return max(timedelta(0), min(every, made + every - now))
-    return timedelta(0)
+    last = max(filter(None, map(_made_at, all_of(folder))), default=None)
+    return timedelta(0) if last is None else max(timedelta(0), min(every, last + every - now))
 
 
 def open_once(file: Path) -> bool:
@@ -77,7 +84,7 @@ def open_once(file: Path) -> bool:
     try:
         unpack(file, folder)
         refuse_newer_states(folder)
-        for path in folder.rglob(DATABASE):
+        for path in databases(folder):
             with closing(sqlite3.connect(path)) as database:
                 check_whole(database)
     except (CliError, StateNewer, sqlite3.Error, OSError) as problem:

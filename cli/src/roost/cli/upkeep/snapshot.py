@@ -10,34 +10,31 @@ that moment would have left, which services recover from by their own rules.
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from roost.chassis.locks import try_lock
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.state import StateDir
+from roost.cli.upkeep.contents import STAGING, databases, is_database, scan
 from roost.site.files import is_root, locked, private_folder
 
-DATABASE = "state.sqlite"
-_STAGING = ".backup"
 #: A service that waits longer than 5 s for its own database ends.
 _HELD_WITHIN_S = 3.0
-#: Services make these files again, or they are of no use to another process.
-_TRANSIENT_FOLDERS = {("logs",), ("blobs",), ("releases",), ("broker", "store"), (_STAGING,)}
-_TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
-_TRANSIENT_ENDS = (".partial", ".part")
-_BROKERS_STORE = "mosquitto.db"
 _TWICE = 2
 
 
 @contextmanager
-def snapshot(state: StateDir, *, with_data: bool) -> Iterator[Path]:
+def snapshot(
+    state: StateDir, *, with_data: bool, skipped: MutableMapping[Path, str] | None = None
+) -> Iterator[Path]:
     """Yield a folder that holds the copy, for as long as the block lasts.
 
     Args:
         state: What is copied.
         with_data: Whether private data is, too.
+        skipped: Receives the reason for each entry that cannot be saved.
 
     Raises:
         UsageProblem: the folder cannot be written, or another backup of it runs.
@@ -45,13 +42,18 @@ def snapshot(state: StateDir, *, with_data: bool) -> Iterator[Path]:
     """
     with _staging(state.root) as staging, ExitStack() as readers:
         copy = staging / "state"  # open to whom the original is, in a folder that is not
-        databases = sorted(_wanted(state.root, with_data, DATABASE))
-        with _held(state, databases):
-            reading = [(readers.enter_context(_reader(state.root / d)), d) for d in databases]
+        names = [path.relative_to(state.root) for path in databases(state.root)]
+        with _held(state, names):
+            reading = [(readers.enter_context(_reader(state.root / d)), d) for d in names]
             # Twice: a file that is given another name meanwhile is under one of the two.
             for _ in range(_TWICE):
-                for name in sorted(_wanted(state.root, with_data)):
+                contents = scan(state.root, with_data=with_data)
+                for name in sorted(contents.files):
                     _link(state.root / name, copy / name)
+        for name in contents.user_folders:
+            (copy / name).mkdir(parents=True, exist_ok=True)
+        if skipped is not None:
+            skipped.update(sorted(contents.skipped.items()))
         for reader, name in reading:
             with _in_words(state.root / name):
                 _copy(reader, copy / name)
@@ -62,7 +64,7 @@ def snapshot(state: StateDir, *, with_data: bool) -> Iterator[Path]:
 @contextmanager
 def _staging(root: Path) -> Iterator[Path]:
     """A private folder beside what is copied: files of one disk are linked, not copied."""
-    folder = root / _STAGING
+    folder = root / STAGING
     try:
         private_folder(folder)
     except OSError as problem:
@@ -85,61 +87,13 @@ def _empty(folder: Path) -> None:
         shutil.rmtree(path) if path.is_dir() else path.unlink()
 
 
-def _wanted(root: Path, with_data: bool, only: str | None = None) -> Iterator[Path]:
-    """Yield the files to copy, relative to the root; databases only if they are asked for."""
-    for start in (each for each in _starts(root) if not _is_transient(each, with_data)):
-        for place, folders, files in os.walk(root / start):
-            here = Path(place).relative_to(root)
-            folders[:] = [f for f in folders if not _is_transient(here / f, with_data)]
-            for name in files:
-                path = here / name
-                if name == DATABASE if only else name != DATABASE and _is_kept(root / path):
-                    yield path
-
-
-def _starts(root: Path) -> Iterator[Path]:
-    """Yield the root, and services' folders that lie elsewhere, as systemd's dynamic users' do.
-
-    No other link is followed: guests may make some.
-    """
-    yield Path()
-    for parent in (root, root / "proplets"):
-        for each in sorted(parent.iterdir()) if parent.is_dir() else ():
-            if each.is_symlink() and each.is_dir():
-                yield each.relative_to(root)
-
-
-def _is_transient(folder: Path, with_data: bool) -> bool:
-    parts = folder.parts
-    match parts:
-        case ("teams", _, _, *_):
-            return _is_transient(Path(*parts[2:]), with_data)  # a state folder of its own
-        case ("data",) | ("proplets", _, "data"):
-            return not with_data
-        case ("proplets", _, "state", "images" | "printed"):
-            return True  # a cache, and a log
-        case ("proplets", _, "state", "sums"):
-            return True  # keys, and what they may never do again: an older copy would allow it
-        case ("proplets", _, "state", "programs" | "kept"):
-            return not with_data  # what programs and guests keep comes from the device's data
-        case _:
-            return parts in _TRANSIENT_FOLDERS
-
-
-def _is_kept(path: Path) -> bool:
-    name = path.name
-    if name in _TRANSIENT_NAMES or name.endswith(_TRANSIENT_ENDS):
-        return False
-    return not name.startswith(_BROKERS_STORE) and path.is_file() and not path.is_symlink()
-
-
 @contextmanager
-def _held(state: StateDir, databases: Sequence[Path]) -> Iterator[None]:
+def _held(state: StateDir, names: Sequence[Path]) -> Iterator[None]:
     """Block commits to all databases, and changes of the broker's users."""
     with ExitStack() as holders:
         if (state.broker / "site.json").exists():
             holders.enter_context(locked(state.broker))
-        for name in databases:
+        for name in names:
             holder = holders.enter_context(_open(state.root / name))
             with _in_words(state.root / name):
                 holder.execute("BEGIN IMMEDIATE")
@@ -198,7 +152,9 @@ def _resemble(root: Path, copy: Path) -> None:
     """
     for folder in (each for each in root.glob("broker/*") if each.is_dir()):
         (copy / folder.relative_to(root)).mkdir(parents=True, exist_ok=True)
-    made = (each for each in copy.rglob("*") if each.is_dir() or each.name == DATABASE)
+    made = (
+        each for each in copy.rglob("*") if each.is_dir() or is_database(each.relative_to(copy))
+    )
     for path in (copy, *(each for each in made if not each.is_symlink())):
         with suppress(FileNotFoundError):  # it is gone meanwhile
             like = (root / path.relative_to(copy)).stat()

@@ -1,0 +1,131 @@
+"""Selects the files of a state folder that belong in a backup.
+
+Services' temporary files are recognized by name. Users and their tasks choose their own file
+names, so no name has a special meaning inside their folders.
+"""
+
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+DATABASE: Final = "state.sqlite"
+STAGING: Final = ".backup"
+#: Services make these files again, or they are of no use to another process.
+_TRANSIENT_FOLDERS = {("logs",), ("blobs",), ("releases",), ("broker", "store"), (STAGING,)}
+_TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
+_TRANSIENT_ENDS = (".partial", ".part")
+_BROKERS_STORE = "mosquitto.db"
+
+
+@dataclass
+class Contents:
+    """The entries of a state folder, with paths relative to it.
+
+    Attributes:
+        databases: The services' databases.
+        files: All other files to save.
+        user_folders: Folders of users and their tasks, which are saved even if they are empty.
+        skipped: The reason for each entry that cannot be saved.
+    """
+
+    databases: list[Path] = field(default_factory=list)
+    files: list[Path] = field(default_factory=list)
+    user_folders: list[Path] = field(default_factory=list)
+    skipped: dict[Path, str] = field(default_factory=dict)
+
+
+def scan(root: Path, *, with_data: bool) -> Contents:
+    """List the contents of a state folder; `with_data` includes private data."""
+    contents, starts = Contents(), set(_starts(root))
+    pending = [start for start in starts if not _is_transient(start, with_data)]
+    while pending:
+        folder = pending.pop()
+        try:
+            entries = list(os.scandir(root / folder))
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            contents.skipped[folder] = f"cannot be read: {error.strerror}"
+            continue
+        if is_user_folder(folder):
+            contents.user_folders.append(folder)
+        for entry in entries:
+            path = folder / entry.name
+            if path in starts or _is_transient(path, with_data) or _is_temporary_file(path, entry):
+                continue
+            if entry.is_symlink():
+                contents.skipped[path] = "symbolic link"
+            elif entry.is_dir():
+                pending.append(path)
+            elif not entry.is_file():
+                contents.skipped[path] = "not a regular file"
+            else:
+                (contents.databases if is_database(path) else contents.files).append(path)
+    return contents
+
+
+def databases(root: Path) -> list[Path]:
+    """Return the absolute paths of the services' databases in a state folder."""
+    return sorted(root / name for name in scan(root, with_data=False).databases)
+
+
+def is_database(path: Path) -> bool:
+    """Return whether a path, relative to the state folder, is a service's database."""
+    return path.name == DATABASE and not is_user_folder(path.parent)
+
+
+def is_user_folder(folder: Path) -> bool:
+    """Return whether users or their tasks name the files in a folder."""
+    match _within_team(folder):
+        case ("data" | "workloads", *_) | ("proplets", _, "data", *_):
+            return True
+        case ("proplets", _, "state", "programs" | "kept" | "tasks", *_):
+            return True
+        case _:
+            return False
+
+
+def _within_team(path: Path) -> tuple[str, ...]:
+    """Return a path's parts, without the prefix of a team: it has a state folder of its own."""
+    match path.parts:
+        case ("teams", _, _, *_):
+            return path.parts[2:]
+        case _:
+            return path.parts
+
+
+def _starts(root: Path) -> Iterator[Path]:
+    """Yield the root, and services' folders that lie elsewhere, as systemd's dynamic users' do.
+
+    No other link is followed: guests may make some.
+    """
+    yield Path()
+    for parent in (root, root / "proplets"):
+        for child in sorted(parent.iterdir()) if parent.is_dir() else ():
+            if child.is_symlink() and child.is_dir():
+                yield child.relative_to(root)
+
+
+def _is_transient(folder: Path, with_data: bool) -> bool:
+    parts = _within_team(folder)
+    match parts:
+        case ("data",) | ("proplets", _, "data"):
+            return not with_data
+        case ("proplets", _, "state", "images" | "printed"):
+            return True  # a cache, and a log
+        case ("proplets", _, "state", "sums"):
+            return True  # keys, and what they may never do again: an older copy would allow it
+        case ("proplets", _, "state", "programs" | "kept"):
+            return not with_data  # what programs and guests keep comes from the device's data
+        case _:
+            return parts in _TRANSIENT_FOLDERS
+
+
+def _is_temporary_file(path: Path, entry: "os.DirEntry[str]") -> bool:
+    if entry.is_dir(follow_symlinks=False) or is_user_folder(path.parent):
+        return False
+    if _within_team(path)[0] == "broker" and path.name.startswith(_BROKERS_STORE):
+        return True
+    return path.name in _TRANSIENT_NAMES or path.name.endswith(_TRANSIENT_ENDS)
