@@ -26,7 +26,8 @@ from roost.proplet.runtimes.signed import trusted_keys
 from roost.protocol.task.release import MARK, OWNER, Package, Release
 from roost.protocol.task.report import FailureReason
 from roost.site import certificates
-from roost.updater.folder import Updates
+from roost.updater.folder import INSTALLED, Updates
+from roost.updater.launch import LAUNCHED
 from roost.updater.record import Failure, Record, Switch
 
 from .programs import order
@@ -202,3 +203,20 @@ def test_a_trial_ends_with_a_test_task(board: Board, modules: ModuleCache) -> No
     trial.thread.join(WITHIN_S)
     assert board.updates.read().trial is None
     assert not board.restarted.is_set()
+
+
+@pytest.mark.parametrize("running", [INSTALLED, "0.2.0+old"])
+def test_another_release_cannot_pass_the_trial(
+    board: Board, monkeypatch: pytest.MonkeyPatch, running: str
+) -> None:
+    """The launcher could not record that it fell back, as on a full disk (RELEASE-004)."""
+    monkeypatch.setenv(LAUNCHED, running)
+    board.updates.write(Record().wanting("0.3.0+new", "t:1:2").switched(0.0, "boot"))
+    trial = UpdateTrial(board.updates, lambda: True, None, board.restarted.set, joined_s=0.0)
+    trial.start()
+    assert trial.thread is not None
+    trial.thread.join(WITHIN_S)
+    failure = board.updates.read().failure
+    assert failure is not None
+    assert f"0.3.0+new did not start: {running} runs instead" in failure.why
+    assert board.restarted.is_set()

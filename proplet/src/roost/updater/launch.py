@@ -10,7 +10,7 @@ import signal
 import sqlite3
 import sys
 import time
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterator, Mapping, MutableMapping
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -43,18 +43,47 @@ def launch(environ: MutableMapping[str, str] = os.environ) -> None:
     updates = updates_of(Path(state)) if state else None
     if sys.platform != "linux" or updates is None or LAUNCHED in environ:
         return
+    by_hand = environ.get("ROOST_SITE_KEYS") == NOBODY
     try:
-        record = _chosen(updates, by_hand=environ.get("ROOST_SITE_KEYS") == NOBODY)
-        environ[LAUNCHED] = record.runs or INSTALLED
-        if record.trial is not None:
-            signal.setitimer(signal.ITIMER_REAL, max(1.0, record.trial.until - _now()))
-            environ[STDERR] = str(_redirect(updates.log, fresh=record.trial.starts == 1))
-        if record.runs is not None:
-            python = str(updates.python(record.runs))
-            os.execve(python, [python, "-m", "roost.proplet"], environ)  # noqa: S606 - no shell
+        record = _chosen(updates, by_hand=by_hand)
+        while (error := _become(updates, record, environ)) is not None:
+            _tell(f"{record.runs} cannot be started: {error}")
+            if record.trial is not None:
+                updates.write(record.rejected(f"cannot be started: {error}"))
+            else:
+                updates.write(record.returning_to_installed())
+            failed, record = record.runs, _chosen(updates, by_hand=by_hand)
+            if record.runs == failed:  # another process holds the state
+                raise error
     except (OSError, ValueError) as problem:
         _tell(f"the version that was installed by hand runs: {problem}")
         environ[LAUNCHED] = INSTALLED
+
+
+def other_release(record: Record, environ: Mapping[str, str] = os.environ) -> str | None:
+    """Return the release of this process if it is not the recorded one, otherwise None."""
+    launched = environ.get(LAUNCHED)
+    return None if launched == (record.runs or INSTALLED) else launched
+
+
+def _become(updates: Updates, record: Record, environ: MutableMapping[str, str]) -> OSError | None:
+    """Execute the recorded release.
+
+    Returns:
+        None if this process is that release already, otherwise why it cannot be executed.
+    """
+    environ[LAUNCHED] = record.runs or INSTALLED
+    if record.trial is not None:
+        signal.setitimer(signal.ITIMER_REAL, max(1.0, record.trial.until - _now()))
+        environ[STDERR] = str(_redirect(updates.log, fresh=record.trial.starts == 1))
+    if record.runs is None:
+        return None
+    python = str(updates.python(record.runs))
+    try:
+        os.execve(python, [python, "-m", "roost.proplet"], environ)  # noqa: S606 - no shell
+    except OSError as error:
+        _leave_trial(updates, environ)
+        return error
 
 
 def _chosen(updates: Updates, *, by_hand: bool) -> Record:
@@ -72,13 +101,18 @@ def settle(updates: Updates, environ: MutableMapping[str, str] = os.environ) -> 
         OSError: that cannot be written.
     """
     record = updates.write(updates.read().settled())
+    _leave_trial(updates, environ)
+    return record
+
+
+def _leave_trial(updates: Updates, environ: MutableMapping[str, str]) -> None:
+    """Cancel the trial's timer and restore standard error."""
     if sys.platform == "linux":
         signal.setitimer(signal.ITIMER_REAL, 0)
     if (real := environ.pop(STDERR, None)) is not None:
         _pass_on(updates.log, int(real))
         os.dup2(int(real), sys.stderr.fileno())
         os.close(int(real))
-    return record
 
 
 def choose(updates: Updates, now: float, boot: str, *, by_hand: bool = False) -> Record:
@@ -94,9 +128,10 @@ def choose(updates: Updates, now: float, boot: str, *, by_hand: bool = False) ->
         ValueError: the record is damaged.
     """
     record = updates.read()
-    if by_hand and record.runs is not None:
-        record = replace(record, trial=None).wanting(None, None)
     try:
+        if by_hand and (cancelled := record.returning_to_installed()) != record:
+            record = cancelled
+            updates.write(record)
         if record.trial is not None:
             record = record.started(now, boot, _last_words(updates.log))
             updates.write(record)

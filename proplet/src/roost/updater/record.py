@@ -125,10 +125,22 @@ class Record:
         what = "did not join the broker and end a test task in time"
         if trial.starts >= TRIAL_STARTS:
             what = f"ended {trial.starts} times before it had joined the broker"
-        why = f"{self.runs or 'the installed version'} {what}" + (said and f": {said}")
-        return replace(
-            self, trial=None, switch=Switch(self.before, None), failure=Failure(trial.order, why)
-        )
+        return self.rejected(what + (said and f": {said}"))
+
+    def rejected(self, problem: str) -> Self:
+        """Fail the release on trial, so that the next start rolls back.
+
+        Args:
+            problem: The reason, as a sentence without its subject, the release.
+        """
+        assert self.trial is not None
+        failure = Failure(self.trial.order, f"{self.runs or 'the installed version'} {problem}")
+        return replace(self, trial=None, switch=Switch(self.before, None), failure=failure)
+
+    def returning_to_installed(self) -> Self:
+        """Cancel any trial or pending switch, and select the manually installed release."""
+        switch = None if self.runs is None else Switch(None, None)
+        return replace(self, trial=None, switch=switch)
 
     def saved(self) -> Self:
         """The state was copied."""

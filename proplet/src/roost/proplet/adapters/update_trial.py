@@ -3,6 +3,7 @@
 import tempfile
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -11,7 +12,7 @@ from roost.chassis.logs import get_logger
 from roost.chassis.service import Background
 from roost.proplet.guest import GuestRun, ModuleCache, run_guest
 from roost.updater.folder import Updates
-from roost.updater.launch import settle
+from roost.updater.launch import other_release, settle
 
 _AGAIN_S: Final = 5.0
 _TEST_S: Final = 60.0
@@ -56,6 +57,9 @@ class UpdateTrial(Background):
         self._over.set()
 
     def _watch(self) -> None:
+        if (running := other_release(self.updates.read())) is not None:
+            self._reject(f"did not start: {running} runs instead")
+            return
         while not self._has_joined():
             if self._over.is_set():
                 return
@@ -73,6 +77,13 @@ class UpdateTrial(Background):
             else:
                 get_logger().info("update.settled", release=record.runs)
                 return
+
+    def _reject(self, problem: str) -> None:
+        """Roll back. If that cannot be recorded, the trial's own timeout still applies."""
+        get_logger().error("update.failed", why=problem)
+        with suppress(OSError):
+            self.updates.write(self.updates.read().rejected(problem))
+            self.restart()
 
     def _has_joined(self) -> bool:
         before = self.is_connected()

@@ -25,6 +25,7 @@ from roost.protocol.task.release import MARK, RELEASE_FILE, SIGNATURE_FILE, UPDA
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.updater.folder import INSTALLED, Updates
+from roost.updater.launch import other_release
 from roost.wire.refusal import Refused
 
 TELL_S: Final = 20.0
@@ -96,13 +97,17 @@ class OwnUpdate:
             if release is not None:
                 stage(self.updates, release, self.kind, self.transport, self.patience_s)
             self._wait_for_quiet(stopper)
-            self.updates.write(record.wanting(wanted, order))
+            self.updates.write(self.updates.read().wanting(wanted, order))
             get_logger().info("update.begun", to=wanted or INSTALLED)
             self.restart()
             _wait(stopper, QUIET_S)
         while self.updates.read().trial is not None:
             _wait(stopper, _LOOK_S)
         record = self.updates.read()
+        if record.switch is not None:  # the trial failed, and this process is about to exit
+            _wait(stopper, QUIET_S)
+        if (running := other_release(record)) is not None:
+            raise ImageRefused(f"{record.runs or INSTALLED} did not start: {running} runs instead")
         marked = record.marks.get(mark or "", record.runs)
         self.updates.tidy([record.runs, record.before, marked])
         forget_packages(self.updates, release)
