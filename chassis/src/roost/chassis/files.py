@@ -1,5 +1,6 @@
 """Making what is on disk durable, replacing it as a whole, and reading it without copying."""
 
+import errno
 import hashlib
 import mmap
 import os
@@ -20,11 +21,14 @@ _USUAL: Final = 0o666
 _OWNER_ONLY: Final = 0o600
 _LONGEST_NAME: Final = 48
 _SYNCS: Final = 8
+_UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 _DEVICES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
 
 if sys.platform == "win32":  # as text, a file would lose a last byte 0x1A when it is opened
     READ_WRITE: Final = os.O_RDWR | os.O_BINARY
 else:
+    import fcntl
+
     READ_WRITE: Final = os.O_RDWR
 
 
@@ -42,13 +46,28 @@ def name_on_disk(id_: str) -> str:
     return f"_{hashlib.sha256(id_.encode()).hexdigest()[:32]}"
 
 
+def sync_descriptor(descriptor: int) -> None:
+    """Flush an open file or directory to permanent storage. Use this instead of ``os.fsync``.
+
+    On macOS, ``fsync`` leaves the data in the drive's cache, so this also requests
+    ``F_FULLFSYNC`` on the file systems that support it.
+    """
+    os.fsync(descriptor)
+    if sys.platform != "win32" and hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+
+
 def sync(path: Path) -> None:
     """Wait until a file's bytes, or the names in a folder, survive the loss of power."""
     if sys.platform == "win32" and path.is_dir():  # nobody can open one, and NTFS has a journal
         return
     handle = os.open(path, READ_WRITE if sys.platform == "win32" else os.O_RDONLY)
     try:
-        os.fsync(handle)
+        sync_descriptor(handle)
     finally:
         os.close(handle)
 
@@ -177,7 +196,7 @@ def _writing(
             shutil.chown(descriptor, owner)
         if at is not None:
             os.utime(descriptor if os.utime in os.supports_fd else partial, (at, at))
-        os.fsync(descriptor)
+        sync_descriptor(descriptor)
 
 
 @contextmanager

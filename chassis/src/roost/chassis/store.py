@@ -69,6 +69,7 @@ class Store:
         with self._reading():
             refuse_newer(path, migrations)
             self._db = self._connect(path)
+            self._db.execute("PRAGMA fullfsync=ON")  # macOS: also flush the drive's cache
             self._db.execute("PRAGMA journal_mode=WAL")
             self._db.execute("PRAGMA synchronous=FULL")
             check_whole(self._db)

@@ -18,6 +18,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 
 from pydantic import TypeAdapter, ValidationError
+from roost.chassis.files import sync_descriptor
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.output import saving
 from roost.site.files import is_root
@@ -181,7 +182,7 @@ def _extract(opened: tarfile.TarFile, member: tarfile.TarInfo, target: Path) -> 
             digest.update(piece)
             out.write(piece)
         out.flush()
-        os.fsync(out.fileno())
+        sync_descriptor(out.fileno())
     _give_back(target, member)
     return digest.hexdigest()
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.files import sync, write_whole
+from roost.chassis.files import sync, sync_descriptor, write_whole
 from roost.chassis.locks import try_lock
 from roost.proplet.core.data_grants import Limit
 from roost.proplet.core.ledger import Entry, Ledger, demand_room
@@ -154,7 +154,7 @@ class Ledgers:
                     out.write(b"\n")
             out.write(entry.line())
             out.flush()
-            os.fsync(out.fileno())
+            sync_descriptor(out.fileno())
         ledger.add(entry)
         self._known[mount] = (_stamp(file), ledger)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from roost.chassis.errors import NotDurable
-from roost.chassis.files import sync
+from roost.chassis.files import sync, sync_descriptor
 from roost.proplet.adapters.task_folders import AttemptFolder
 from roost.proplet.guest import GuestOutcome
 from roost.proplet.guest.folders import read_regular
@@ -46,7 +46,7 @@ class Unsettled:
         while self._handles:
             handle = self._handles.pop(0)
             try:
-                os.fsync(handle)
+                sync_descriptor(handle)
             except OSError as error:
                 raise NotDurable(f"an output is lost: {error}") from error
             finally:

@@ -6,7 +6,6 @@ megabyte are kept, some ten thousand lines.
 """
 
 import json
-import os
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, field, fields
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.clock import boot_id
+from roost.chassis.files import sync_descriptor
 from roost.chassis.service import Background
 
 NAME: Final = "sent"
@@ -113,7 +113,7 @@ class SentLog(Background):
             log.write(before + json.dumps(entry).encode() + b"\n")
             log.flush()
             if sync:
-                os.fsync(log.fileno())
+                sync_descriptor(log.fileno())
             is_long = log.tell() > self.most_bytes
         if is_long:
             file.replace(self.folder / _BEFORE)
