@@ -115,9 +115,9 @@ def test_the_whole_distribution_has_all_members_and_needs_what_they_need() -> No
             name = name_of.findall(line)[0]
             if not name.startswith("roost-"):
                 needed.setdefault(name, set()).add(line)
-    whole = {name_of.findall(line)[0]: line for line in WHOLE["project"]["dependencies"]}
-    assert set(whole) == set(needed)
-    assert [line for name, line in whole.items() if line not in needed[name]] == []
+    whole = {line: name_of.findall(line)[0] for line in WHOLE["project"]["dependencies"]}
+    assert set(whole.values()) == set(needed)
+    assert [line for line, name in whole.items() if line not in needed[name]] == []
 
 
 def test_the_boards_distribution_has_the_same_packages_and_needs_less() -> None:

@@ -49,6 +49,16 @@ def test_mosquitto_that_is_not_there_is_a_usage_problem_with_a_cure(state: State
         plan_broker("mosquitto", free_port(), state, find=lambda: None)
 
 
+def test_mac_without_a_broker_is_referred_to_homebrew(
+    state: StateDir, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The embedded broker is absent where it has no wheel, so pip would not help."""
+    monkeypatch.setattr("roost.cli.broker.choice.embedded_version", lambda: None)
+    monkeypatch.setattr("sys.platform", "darwin")
+    with pytest.raises(NoBroker, match="brew install mosquitto"):
+        plan_broker("auto", free_port(), state, find=lambda: None)
+
+
 def test_no_broker_at_all(state: StateDir, monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither program nor wheel."""
     monkeypatch.setattr("roost.cli.broker.choice.embedded_version", lambda: None)

@@ -36,6 +36,31 @@ def test_all_that_roost_needs_has_wheels(system: str, python: str) -> None:
     assert ended.returncode == 0, ended.stderr
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("platform", "python"),
+    [("aarch64-apple-darwin", "3.15"), ("x86_64-pc-windows-msvc", "3.15"),
+     ("aarch64-manylinux_2_28", "3.15"), ("x86_64-apple-darwin", "3.14"),
+     ("aarch64-pc-windows-msvc", "3.14")],
+)  # fmt: skip
+def test_newest_allowed_releases_have_wheels(platform: str, python: str) -> None:
+    """Pip builds the newest release from source rather than falling back to an older wheel."""
+
+    def resolve(*options: str) -> str:
+        result = subprocess.run(
+            [find_uv(), "pip", "compile", "--quiet", "--no-header", "--no-annotate", "--no-sources",
+             "--python-platform", platform, "--python-version", python, *options, "pyproject.toml",
+             "--no-emit-package", "zeroconf"],  # builds as pure Python without a compiler
+            cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
+        )  # fmt: skip
+        if result.returncode and UNREACHABLE.search(result.stderr):
+            pytest.skip("SKIPPED LOUDLY: the package index cannot be reached")
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    assert resolve("--only-binary", ":all:") == resolve()
+
+
 @pytest.mark.parametrize("system", SYSTEMS)
 def test_types_hold_on_other_systems(system: str) -> None:
     """Such as the attributes of `os` and `signal`, of which mypy knows what each system has."""

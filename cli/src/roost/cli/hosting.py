@@ -15,7 +15,7 @@ from roost.client.errors import RoostError
 from roost.client.finding import is_open
 from roost.site.acl import BRIDGE, SERVICES
 from roost.site.folder import BrokerFolder
-from roost.site.mosquitto import release_of
+from roost.site.mosquitto import install_command, release_of
 from roost.site.registrar import vouch_here
 from roost.site.settings import Site
 
@@ -54,7 +54,7 @@ def host(wishes: Wishes, plan: BrokerPlan, root: Path, proplets: Mapping[str, Pa
         raise UsageProblem(
             "--listen needs mosquitto, started here: the embedded broker has neither TLS nor "
             "rights, and another broker is not ours to configure. Install mosquitto "
-            "(`apt-get install mosquitto`), or use `roost broker setup` for one that runs elsewhere"
+            f"(`{install_command()}`), or use `roost broker setup` for one that runs elsewhere"
         )
     folder = BrokerFolder(root)
     site = plan_site(wishes, folder)

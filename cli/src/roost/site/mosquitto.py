@@ -8,6 +8,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -81,6 +82,11 @@ class Release:
 
 #: For a configuration whose reader is not known, as where another machine or container runs it.
 ANY_RELEASE: Final = Release((2, 0, 0))
+
+
+def install_command() -> str:
+    """Return the command that installs Mosquitto on this system."""
+    return "brew install mosquitto" if sys.platform == "darwin" else "apt-get install mosquitto"
 
 
 def find_mosquitto() -> str | None:

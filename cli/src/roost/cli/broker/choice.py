@@ -16,7 +16,13 @@ from roost.cli.ports import holder_of
 from roost.cli.processes import has_ended
 from roost.cli.state import StateDir
 from roost.client.finding import is_open, no_broker
-from roost.site.mosquitto import find_mosquitto, mosquitto_config, mosquitto_version, release_of
+from roost.site.mosquitto import (
+    find_mosquitto,
+    install_command,
+    mosquitto_config,
+    mosquitto_version,
+    release_of,
+)
 
 _DEFAULT_PORTS = {"mqtt": 1883, "mqtts": 8883}
 #: As long as a supervisor gives it.
@@ -97,7 +103,7 @@ def plan_broker(
     if choice == "mosquitto" and program is None:
         raise UsageProblem(
             "mosquitto is not installed (looked on PATH and in /usr/sbin): install it, for example "
-            "with `apt-get install mosquitto`, or use --broker embedded"
+            f"with `{install_command()}`, or use --broker embedded"
         )
     _require_free(port, state)
     state.broker.mkdir(parents=True, exist_ok=True)
@@ -130,7 +136,7 @@ def _embedded(port: int, state: StateDir, *, fallback: bool) -> BrokerPlan:
     if version is None:
         raise NoBroker(
             "there is neither mosquitto nor the embedded broker on this machine: install mosquitto "
-            "(`apt-get install mosquitto`) or the iotcore wheel (`pip install iotcore`)"
+            f"(`{install_command()}`), or use another broker with --broker URL"
         )
     config = state.broker / "embedded.toml"
     config.write_text(embedded_config(port))
