@@ -9,7 +9,19 @@ from roost.manager.core.binding import Binding, Bindings, BindingsInvalid, Probl
 from roost.manager.core.binding_rules import check as check_rules
 from roost.manager.core.read_binding import read_binding
 
-__all__ = ["Binding", "Bindings", "BindingsInvalid", "Problem", "check", "load"]
+__all__ = ["Binding", "Bindings", "BindingsInvalid", "Problem", "binding_files", "check", "load"]
+
+_LEFTOVERS = ("._", ".#")
+"""Prefixes of the metadata files of macOS and the lock files of Emacs."""
+
+
+def binding_files(folder: Path) -> list[Path]:
+    """Return a folder's ``*.toml`` files, whatever the case of the suffix, sorted by name."""
+    return sorted(
+        path
+        for path in folder.glob("*")
+        if path.suffix.lower() == ".toml" and not path.name.startswith(_LEFTOVERS)
+    )
 
 
 def load(folder: Path) -> Bindings:
@@ -23,7 +35,7 @@ def load(folder: Path) -> Bindings:
         raise BindingsInvalid([Problem(str(folder), 1, text)])
     files: list[Binding] = []
     problems: list[Problem] = []
-    for path in sorted(folder.glob("*.toml")):
+    for path in binding_files(folder):
         try:
             files.append(read_binding(path.name, path.read_bytes()))
         except OSError as error:

@@ -41,6 +41,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
 )
 from roost.protocol.round.topics import EXPERIMENT_START, EXPERIMENT_STATE, MODEL
+from roost.protocol.task.calendar import step_warnings
 
 
 @click.group(name="experiment")
@@ -65,6 +66,8 @@ def group() -> None:
 def start(call: Call, detach: bool, file: Path | None, mount: str | None, **options: Any) -> int:
     """Start an experiment and watch it to its end."""
     given = keeping_rule(merge(file, options))
+    for warning in step_warnings(str(given.get("cron"))):
+        call.out.note(f"warning: {warning}")
     if "task_wasm_image" not in given:
         _check_share((options["until"] or {}).get("accuracy"))
     experiment_id = require_id("experiment", given.get("experiment_id", fresh_id("e")))

@@ -23,6 +23,7 @@ from roost.client.schedules import (
 from roost.client.tasks import run_schedule
 from roost.client.words import image_text
 from roost.client.zone import zone_here
+from roost.protocol.task.calendar import step_warnings
 from roost.protocol.task.schedule import MissedRule, ScheduleState, SetSchedule
 
 #: Options of `task launch` that say nothing about the task itself.
@@ -180,3 +181,5 @@ def _show(call: Call, state: ScheduleState) -> None:
     if skipped := state.last_skipped:
         lines.append(f"  skipped {skipped.planned}: {skipped.reason}")
     call.out.result(state, "\n".join(lines))
+    for warning in step_warnings(state.cron):
+        call.out.note(f"warning: {warning}")

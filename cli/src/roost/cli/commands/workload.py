@@ -1,6 +1,7 @@
 """`roost workload`: check, reload and list the manager's workload bindings."""
 
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import TypedDict
 
 import click
@@ -10,7 +11,8 @@ from roost.cli.views import Row
 from roost.cli.workloads import find_workloads
 from roost.client.connection import await_state, kept
 from roost.client.ids import fresh_id
-from roost.manager.bindings import BindingsInvalid, load
+from roost.manager.bindings import BindingsInvalid, binding_files, load
+from roost.protocol.task.calendar import step_warnings
 from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
 from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
 
@@ -59,7 +61,22 @@ def check(call: Call, folder: str | None) -> int:
         for each in bindings.files
     ]
     _show(call, rows, empty=f"no binding in {place}")
+    for binding in bindings.files:
+        for rule in binding.schedules:
+            for warning in step_warnings(rule.schedule.cron):
+                call.out.note(f"warning: {binding.file}: schedule '{rule.name}': {warning}")
+    _note_skipped(call, place)
     return 0
+
+
+def _note_skipped(call: Call, folder: Path) -> None:
+    """Name the files that are not read as bindings, except hidden files and documentation."""
+    for path in sorted({*folder.glob("[!.]*")} - {*binding_files(folder)}):
+        if path.is_dir():
+            if binding_files(path):
+                call.out.note(f"skipped {path.name}/: bindings in subfolders are not read")
+        elif path.suffix.lower() not in (".md", ".wasm"):
+            call.out.note(f"skipped {path.name}: the name of a binding file must end in .toml")
 
 
 @group.command("list")

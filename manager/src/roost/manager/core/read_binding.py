@@ -1,5 +1,6 @@
 """Reads one binding file: TOML to frozen rules, every problem with its line."""
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
@@ -24,6 +25,7 @@ from roost.manager.core.binding_templates import Template, TemplateError, is_fie
 from roost.manager.core.launch import service_order
 from roost.manager.core.schedule import read_schedule
 from roost.protocol.task.request import TaskRequest
+from roost.wire.ids import ID_PATTERN
 from roost.wire.json import compact
 from roost.wire.refusal import Refused
 
@@ -164,6 +166,18 @@ class _Reader:
         self.complain((*path, name), f"'{name}' {problem}")
         return ""
 
+    def name(self, table: Mapping[str, Any], path: Path) -> str:
+        """Return the name of a schedule or service, or record a problem and return ''."""
+        name = self.text(table, "name", path)
+        if name and not re.fullmatch(ID_PATTERN, name):
+            self.complain(
+                (*path, "name"),
+                "'name' must be 1 to 64 letters, digits, '.', '_' or '-', starting with a letter "
+                f"or a digit, got {name!r:.80}",
+            )
+            return ""
+        return name
+
     def launch(self, path: Path, table: Mapping[str, Any]) -> LaunchRule:
         self.unknown_keys(table, _LAUNCH_KEYS, path)
         for_each = self._for_each(table, path)
@@ -188,7 +202,8 @@ class _Reader:
         """Read one that is as a message would set it; its task has no templates."""
         self.unknown_keys(table, _SCHEDULE_KEYS, path)
         self.plain_task(table, path)
-        name = self.text(table, "name", path)
+        if not (name := self.name(table, path)):
+            return None
         try:
             payload = compact({key: table[key] for key in table if key != "name"}).encode()
             schedule = replace(read_schedule(name, payload), file=self.file)
@@ -203,7 +218,9 @@ class _Reader:
     def service(self, path: Path, table: Mapping[str, Any]) -> ServiceRule | None:
         """Read one whose task has no templates."""
         self.unknown_keys(table, ("name", "task"), path)
-        name, task = self.text(table, "name", path), self.plain_task(table, path)
+        name, task = self.name(table, path), self.plain_task(table, path)
+        if not name:
+            return None
         try:
             payload = service_order(name, task)
         except Refused as error:

@@ -6,6 +6,7 @@ hour that comes twice runs once; an expression whose minute or hour begins with 
 time that passes.
 """
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, tzinfo
 from typing import Final
@@ -26,6 +27,32 @@ _NICKNAMES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+_WEEKDAYS: Final = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
+_MONTHS: Final = (
+    "jan",
+    "feb",
+    "mar",
+    "apr",
+    "may",
+    "jun",
+    "jul",
+    "aug",
+    "sep",
+    "oct",
+    "nov",
+    "dec",
+)
+_NUMBERS: Final = {name: number for number, name in (*enumerate(_WEEKDAYS), *enumerate(_MONTHS, 1))}
+_CYCLES: Final = (
+    (range(60), (), "minute", "hour"),
+    (range(24), (), "hour", "day"),
+    (range(1, 32), (), "day", "month"),
+    (range(1, 13), _MONTHS, "month", "year"),
+    (range(7), _WEEKDAYS, "day", "week"),
+)
+"""For each field: its values, their names, its unit, and the period after which it restarts."""
+_RANGE: Final = re.compile(r"([a-z]{3}|[0-9]{1,2})-([a-z]{3}|[0-9]{1,2})(?:/([1-9][0-9]?))?")
+_STEP: Final = re.compile(r"(\*|[0-9]{1,2})/([1-9][0-9]{0,8})")
 _CURE: Final = (
     "write minute (0-59), hour (0-23), day of month (1-31), month (1-12) and day of week (0-7, "
     "0 and 7 are Sunday), such as '0 3 * * *' for 03:00 every day"
@@ -52,6 +79,24 @@ def last_until(cron: str, zone: str, after: float, until: float) -> float | None
     while due <= until:
         last, due = due, first_after(cron, zone, due)
     return last
+
+
+def step_warnings(cron: str) -> list[str]:
+    """Return a warning for each step that looks like an interval and is not one, such as `*/90`."""
+    warnings = []
+    for field, (values, _, unit, period) in zip(cron.split(), _CYCLES, strict=False):
+        if (match := _STEP.fullmatch(field)) is None:
+            continue
+        step = int(match[2])
+        if step > len(values) or (unit != "day" and len(values) % step):
+            first = values.start if match[1] == "*" else int(match[1])
+            due = ", ".join(map(str, range(first, values.stop, step)))
+            warnings.append(
+                f"'{field}' in cron '{cron}' is not every {step} {unit}s: it runs at {unit} {due} "
+                f"of the {period}, because a step restarts each {period}. List the times instead, "
+                "in several schedules if necessary"
+            )
+    return warnings
 
 
 def in_words(moment: float, zone: str) -> str:
@@ -83,10 +128,29 @@ def _times(cron: str, start: datetime) -> Iterator[datetime]:
     if len(fields) != _FIELDS:
         text = f"cron '{cron}' has {len(fields)} fields, not {_FIELDS}: {_CURE}"
         raise Refused(SCHEDULE_INVALID, text)
+    fields = [
+        ",".join(_unwrap(term, values, names) for term in field.lower().split(","))
+        for field, (values, names, _, _) in zip(fields, _CYCLES, strict=True)
+    ]
     try:
         return CronSim(" ".join(fields), start)
     except CronSimError as error:
         raise Refused(SCHEDULE_INVALID, f"cron '{cron}': {_why(fields, start, error)}") from None
+
+
+def _unwrap(term: str, values: range, names: tuple[str, ...]) -> str:
+    """Return a range that wraps around, such as `sat-sun`, as a list; any other term as it is."""
+    if (match := _RANGE.fullmatch(term)) is None:
+        return term
+    first, last = (
+        _NUMBERS[end] if end in names else int(end) if end.isdigit() else -1
+        for end in match.group(1, 2)
+    )
+    highest = values.stop if names == _WEEKDAYS else values[-1]  # 7 is Sunday too
+    if not values.start <= last < first <= highest:
+        return term
+    listed = [*range(first, values.stop), *range(values.start, last + 1)]
+    return ",".join(map(str, listed[:: int(match[3] or 1)]))
 
 
 def _why(fields: list[str], start: datetime, error: Exception) -> str:
