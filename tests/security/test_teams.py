@@ -16,7 +16,7 @@ from roost.chassis.store import Store
 from roost.cli import app
 from roost.cli.state import StateDir
 from roost.cli.upkeep.restoring import MIGRATIONS
-from roost.client.errors import NoBroker
+from roost.client.errors import NoBroker, RoostError
 from roost.site import board, inviting, teams
 from roost.site.folder import BrokerFolder
 from roost.site.joining import CardRequest, renew_card
@@ -157,6 +157,31 @@ def test_a_removed_team_leaves_nothing_at_the_broker(secured: Secured, connect: 
     rights = secured.folder.paths.acl.read_text()
     secured.folder.setup(secured.site, NOW)
     assert secured.folder.paths.acl.read_text() == rights
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("then", ["remove", "add"])
+def test_messages_that_could_not_be_cleared_never_reach_a_later_team(
+    secured: Secured, connect: Connect, monkeypatch: pytest.MonkeyPatch, then: str
+) -> None:
+    """A second `remove`, or the `add` of that name, finishes the removal (BROKER-073)."""
+
+    def fail(*_: object) -> None:
+        raise NoBroker("the broker went away")
+
+    team(secured.folder, "red")
+    root = connect(secured, None, port=secured.site.loopback_port)
+    root.publish("teams/red/secret", retain=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(teams, "clear", fail)
+        with pytest.raises(RoostError):
+            teams.remove(secured.folder, "red")
+        with pytest.raises(RoostError, match="roost team remove red"):
+            team(secured.folder, "red")
+    (teams.remove if then == "remove" else team)(secured.folder, "red")
+    root.subscribe("#")
+    root.publish("end")
+    assert "teams/red/secret" not in root.until("end")
 
 
 @pytest.mark.parametrize(

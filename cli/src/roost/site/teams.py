@@ -1,10 +1,12 @@
 """On the broker's machine: make a team, and take it away again."""
 
 import shutil
+from dataclasses import replace
+from pathlib import Path
 
 from roost.client.clearing import clear, retained_sizes
 from roost.client.errors import RoostError, UsageProblem
-from roost.site.files import locked, private_folder
+from roost.site.files import locked, private_folder, write_private
 from roost.site.folder import BrokerFolder, workload_topics
 from roost.site.inviting import nameless
 from roost.site.running import running_pid
@@ -32,6 +34,7 @@ def add(site: BrokerFolder, team: Team) -> BrokerFolder:
 
     Raises:
         UsageProblem: there is such a team, or no site, or the site's topics would be among its own.
+        RoostError: the retained messages of an earlier team with this name cannot be cleared.
     """
     if (prefix := site.site().prefix).startswith(TOPICS):
         raise UsageProblem(
@@ -43,6 +46,8 @@ def add(site: BrokerFolder, team: Team) -> BrokerFolder:
     with locked(site.paths.root):
         if BrokerFolder(root).paths.of_team:
             raise UsageProblem(f"there is a team {team.name} already")
+        if has_leftovers(site, team.name):
+            _clear_messages(site, team.name)
         private_folder(site.paths.teams)
         private_folder(root)
     folder = BrokerFolder(root)
@@ -57,16 +62,43 @@ def remove(site: BrokerFolder, name: str) -> None:
         UsageProblem: there is no such team.
         RoostError: its messages could not be cleared, so that a later team would read them.
     """
-    folder = folder_of(site, name)
-    own = folder.site()
-    if own.loopback_port is not None and running_pid(site.paths) is None:
+    folder = BrokerFolder(site.paths.teams / require_name(name))
+    if folder.paths.of_team or not has_leftovers(site, name):
+        folder_of(site, name)
+    if site.site().loopback_port is not None and running_pid(site.paths) is None:
         raise RoostError(
             f"the broker does not run, and keeps the messages of {name}: start it, then try again"
         )
     with site.changing() as store:
-        folder.paths.team.unlink()
+        write_private(_tombstone(site, name), "")
+        folder.paths.team.unlink(missing_ok=True)
         store(site.users())
-        shutil.rmtree(folder.paths.root)
-    if own.loopback_port is not None:
-        with nameless(own) as wire:
-            clear(wire, retained_sizes(wire, ["#"]))
+        if folder.paths.root.exists():
+            shutil.rmtree(folder.paths.root)
+        _clear_messages(site, name)
+
+
+def has_leftovers(site: BrokerFolder, name: str) -> bool:
+    """Return whether the broker may still retain messages of a removed team with this name."""
+    return _tombstone(site, name).exists()
+
+
+def _tombstone(site: BrokerFolder, name: str) -> Path:
+    """Return the file that exists from a team's removal until its messages are cleared."""
+    return site.paths.teams / f"{name}.removed"
+
+
+def _clear_messages(site: BrokerFolder, name: str) -> None:
+    """Clear a removed team's retained messages, if the broker has a loopback listener."""
+    settings = replace(site.site(), prefix=f"{TOPICS}{name}/")
+    if settings.loopback_port is None:
+        return
+    try:
+        with nameless(settings) as connection:
+            clear(connection, retained_sizes(connection, ["#"]))
+    except RoostError as error:
+        raise RoostError(
+            f"cannot clear the retained messages of the removed team {name}: {error}; with the "
+            f"broker running, run `roost team remove {name}`"
+        ) from error
+    _tombstone(site, name).unlink()

@@ -39,6 +39,7 @@ def add(call: Call, name: str) -> None:
         f"Invite a board:  roost proplet invite {at}\n"
         f"Add a person:    roost broker user add NAME --role operator {at}",
     )
+    _warn_of_leftovers(call, name)
     if was_there:
         call.out.note(f"it goes on with the models and tasks that {state.root} has from before")
 
@@ -72,7 +73,6 @@ def list_(call: Call) -> None:
 def remove(call: Call, name: str) -> None:
     """Disconnect all boards and people of the team NAME for good. Its models stay on the disk."""
     site, state = _folder(call), _site(call).team(require_name(name))
-    teams.folder_of(site, name)
     if pid := state.running_pid():
         raise CliError(f"the Roost of {name} runs: end it first, with Ctrl-C there or `kill {pid}`")
     teams.remove(site, name)
@@ -80,6 +80,16 @@ def remove(call: Call, name: str) -> None:
         {"removed": name, "state": str(state.root)},
         f"nobody of {name} may connect any more; its models and tasks stay in {state.root}",
     )
+    _warn_of_leftovers(call, name)
+
+
+def _warn_of_leftovers(call: Call, name: str) -> None:
+    if teams.has_leftovers(_folder(call), name):
+        call.out.note(
+            f"warning: the broker has no loopback listener, so the retained messages of the "
+            f"removed team {name} were not cleared, and a new team with that name can read them; "
+            "give a new team another name"
+        )
 
 
 def _site(call: Call) -> StateDir:
