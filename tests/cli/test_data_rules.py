@@ -213,9 +213,9 @@ def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
 def test_an_owner_reads_what_left(roost: Roost, state: StateDir) -> None:
     """By device and time, with the sum that hides it, and with gaps (SUM-034)."""
     ask = ["data", "sent", "--state", state.root]
-    assert "nothing has left" in roost(*ask).out
     folder = state.proplet("p1") / "state"
     folder.mkdir(parents=True)
+    assert "nothing has left p1" in roost(*ask).out
     for at, boot, what in (
         (1e9, "before", Sent("output", "t1", "program:disk", "out/t1", 12)),
         (2e9, "now", Sent("part of a sum", "t2", f"{A}", "tasks/sums/s/parts/p1", 900, "s", 5)),

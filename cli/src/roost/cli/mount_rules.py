@@ -13,6 +13,7 @@ from pathlib import Path
 from roost.chassis.blobs import file_sha256
 from roost.chassis.files import write_whole
 from roost.chassis.toml import read_toml
+from roost.cli.editing import editing
 from roost.cli.errors import UsageProblem
 from roost.client_wasm import guest_digest, released_guests
 from roost.proplet.core.data_grants import ANY, Grant, Limit, RulesInvalid, limits_of, read_grants
@@ -105,28 +106,28 @@ def add(
     Raises:
         UsageProblem: the file has errors, or the entry would have.
     """
-    before = read(file)
-    old = file.read_bytes() if before or file.exists() else b""
-    try:
-        last = {"sum_of": sum_of, "numbers": numbers}
-        text = _entry(mount, images, topics, last, reports=reports).encode()
-        (entry,) = read_grants("the new entry", text)
-        read_grants(str(file), old + b"\n" + text)  # as a whole it may contradict itself
-    except UnicodeEncodeError as problem:
-        raise UsageProblem(f"{problem.object!r:.200} is not valid UTF-8") from problem
-    except RulesInvalid as problem:
-        raise UsageProblem(str(problem)) from problem
-    had = limits_of(before).get(mount)
-    is_new = (entry if had is None else entry.within(had)) not in before
-    new = _lengthened(old, text) if is_new else old
-    if budget is not None and budget != had:
-        new = _with_budget(file, new, mount, budget)
-    if new != old:
+    with editing(file) as target:
+        before = read(file)
+        old = file.read_bytes() if before or file.exists() else b""
         try:
-            file.parent.mkdir(parents=True, exist_ok=True)
-            write_whole(file, new)
-        except OSError as problem:
-            raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
+            last = {"sum_of": sum_of, "numbers": numbers}
+            text = _entry(mount, images, topics, last, reports=reports).encode()
+            (entry,) = read_grants("the new entry", text)
+            read_grants(str(file), old + b"\n" + text)  # as a whole it may contradict itself
+        except UnicodeEncodeError as problem:
+            raise UsageProblem(f"{problem.object!r:.200} is not valid UTF-8") from problem
+        except RulesInvalid as problem:
+            raise UsageProblem(str(problem)) from problem
+        had = limits_of(before).get(mount)
+        is_new = (entry if had is None else entry.within(had)) not in before
+        new = _lengthened(old, text) if is_new else old
+        if budget is not None and budget != had:
+            new = _with_budget(file, new, mount, budget)
+        if new != old:
+            try:
+                write_whole(target, new)
+            except OSError as problem:
+                raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
     return entry if is_new else None
 
 

@@ -17,6 +17,7 @@ from typing import Any
 import click
 from pydantic import ValidationError
 from roost.chassis.files import write_whole
+from roost.cli.editing import editing
 from roost.cli.errors import UsageProblem
 from roost.cli.output import Output
 from roost.cli.state import StateDir
@@ -178,10 +179,11 @@ def allow(file: Path, name: str, entry: Entry) -> None:
     Raises:
         UsageProblem: the file has errors, or cannot be written.
     """
-    before = read(file)
-    text = _without(file, name)
-    gap = "" if not text or text.endswith("\n\n") else "\n" if text.endswith("\n") else "\n\n"
-    _write(file, text + gap + _section(name, entry), {**before, name: entry})
+    with editing(file) as target:
+        before = read(target)
+        text = _without(target, name)
+        gap = "" if not text or text.endswith("\n\n") else "\n" if text.endswith("\n") else "\n\n"
+        _write(target, text + gap + _section(name, entry), {**before, name: entry})
 
 
 def forbid(file: Path, name: str) -> bool:
@@ -190,10 +192,11 @@ def forbid(file: Path, name: str) -> bool:
     Raises:
         UsageProblem: the file has errors, or cannot be written.
     """
-    before = read(file)
-    if name not in before:
+    if name not in read(file):
         return False
-    _write(file, _without(file, name), {each: before[each] for each in before if each != name})
+    with editing(file) as target:
+        others = {other: entry for other, entry in read(target).items() if other != name}
+        _write(target, _without(target, name), others)
     return True
 
 
@@ -206,7 +209,6 @@ def _write(file: Path, text: str, wanted: Mapping[str, Entry]) -> None:
     if found != wanted:
         raise UsageProblem(f"{file} says this in a way that only you can change: do it by hand")
     try:
-        file.parent.mkdir(parents=True, exist_ok=True)
         write_whole(file, text.encode())
     except OSError as problem:
         raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem

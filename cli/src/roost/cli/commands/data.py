@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 import click
-from roost.cli import mount_rules
+from roost.cli import local_proplets, mount_rules
 from roost.cli.commands.data_budget import budget
 from roost.cli.commands.data_import import import_, keep_data, replace_option
 from roost.cli.commands.data_sent import sent
@@ -95,9 +95,7 @@ def _place(call: Call, proplet: str | None, file: Path | None) -> Path:
     """
     if (proplet is None) == (file is None):
         raise UsageProblem("name the proplet with --proplet, or its file with --file")
-    if proplet is not None:
-        require_id("proplet", proplet)
-    return file or call.state.mount_rules(proplet or "")
+    return file or local_proplets.named(call.state, proplet or "").rules
 
 
 @group.command("allow")
@@ -187,12 +185,15 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
         written = f"{said} read {mount!r}; what they make of it {_only_summed(sum_of)}"
     if limit is not None:
         written += f", {_within(limit)}"
+    warning = local_proplets.unread_rules_warning(call.state, place)
     call.out.result(
         {"mount": mount, "images": digests, "topics": topics, "reports": reports,
          "sum_of": sum_of, "numbers": numbers, "budget": limit and asdict(limit),
-         "file": str(place), "new": entry is not None},
-        f"{', '.join(digests)} {written} ({place})",
+         "file": str(place), "new": entry is not None, "in_force": warning is None},
+        f"{'not in force: ' if warning else ''}{', '.join(digests)} {written} ({place})",
     )  # fmt: skip
+    if warning:
+        call.out.note(warning)
     if limit is not None:
         _begin_ledger(call, place, mount, limit, is_proplets=proplet is not None)
         if any(each.reports or ANY in each.images for each in before if each.mount == mount):
@@ -202,6 +203,11 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
             f"{', '.join(names)} can send over the network what it reads: allow it without "
             "that, by `roost program allow`"
         )
+    _note_gaps(call, proplet, place, mount)
+
+
+def _note_gaps(call: Call, proplet: str | None, place: Path, mount: str) -> None:
+    """Name the programs that are exempt from a mount's sum rule, and a mount without data."""
     grants = mount_rules.read(place)
     least = max((grant.sum_of or 0 for grant in grants if grant.mount == mount), default=0)
     owner = ("--proplet", proplet) if proplet else ("--file", str(place))
@@ -261,7 +267,7 @@ def _that_can_send(call: Call, images: Sequence[str]) -> list[str]:
 def policy(call: Call, proplet: str | None, file: Path | None) -> None:
     """Show which programs may read which data, and which topics they may write to."""
     if proplet is None and file is None:
-        places = [(name, call.state.mount_rules(name)) for name in call.state.proplet_names()]
+        places = [(found.name, found.rules) for found in local_proplets.find(call.state)]
     else:
         place = _place(call, proplet, file)
         places = [(proplet or str(place), place)]

@@ -8,11 +8,9 @@ from datetime import datetime
 from pathlib import Path
 
 import click
-from roost.cli import mount_rules
+from roost.cli import local_proplets, mount_rules
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
-from roost.client.ids import require_id
-from roost.proplet.adapters.data_rules import NAME
 from roost.proplet.adapters.ledgers import Ledgers
 from roost.proplet.core.data_grants import Limit, limits_of
 from roost.proplet.core.ledger import Entry, Ledger
@@ -128,13 +126,12 @@ def _places(
         return {str(file): (file, state)}
     if state is not None:
         raise UsageProblem("--proplet-state needs --file")
-    if proplet is not None:
-        require_id("proplet", proplet)
-    names = call.state.proplet_names() if proplet is None else [proplet]
-    files = {name: call.state.mount_rules(name) for name in names}
-    if proplet is None and call.state.has_joined:
-        files["board"] = call.state.board / "data" / NAME
-    return {name: (each, mount_rules.state_beside(each)) for name, each in files.items()}
+    proplets = (
+        local_proplets.find(call.state)
+        if proplet is None
+        else [local_proplets.named(call.state, proplet)]
+    )
+    return {found.name: (found.rules, found.state) for found in proplets}
 
 
 def _one(found: Sequence[_Mount]) -> _Mount:

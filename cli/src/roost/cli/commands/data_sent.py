@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from roost.cli import local_proplets
 from roost.cli.errors import UsageProblem
 from roost.cli.moments import seconds_ago
 from roost.cli.options import Call, local
@@ -26,13 +27,26 @@ _DIGEST = re.compile(r"^([0-9a-f]{12})[0-9a-f]{52}$")
     help="Show what left this proplet.",
 )
 @click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path),
+    help="Folder of a device that enrolled with --dir.",
+)
+@click.option(
+    "--file",
+    type=click.Path(path_type=Path),
+    help="Select the proplet that reads this file of data rules, as in `roost data allow`.",
+)
+@click.option(
     "--since",
     metavar="WHEN",
     show_default="all that is known",
     help="First moment of interest: yesterday, 3d, 03:00 or '2026-12-24 03:00'.",
 )
 @local
-def sent(call: Call, proplet: str | None, since: str | None) -> None:
+def sent(
+    call: Call, proplet: str | None, directory: Path | None, file: Path | None, since: str | None
+) -> None:
     """Show what programs on this machine sent away: when, where to, and in which private sum.
 
     Each proplet keeps the last two megabytes of this list, some ten thousand lines, and not the
@@ -43,7 +57,8 @@ def sent(call: Call, proplet: str | None, since: str | None) -> None:
     now = datetime.now().astimezone()
     begin = 0.0 if since is None else now.timestamp() - seconds_ago(since, now)
     is_empty = True
-    for name, folder in _places(call, proplet).items():
+    proplets = _select(call, proplet, directory, file)
+    for name, folder in ((found.name, found.state) for found in proplets):
         try:
             for each in read(folder):
                 if isinstance(each, Gap):
@@ -56,17 +71,36 @@ def sent(call: Call, proplet: str | None, since: str | None) -> None:
         except OSError as problem:
             raise UsageProblem(f"cannot read {problem.filename}: {problem.strerror}") from problem
     if is_empty:
-        call.out.line("nothing has left the proplets here")
+        names = ", ".join(found.name for found in proplets)
+        call.out.line(f"nothing has left {names}" + ("" if since is None else f" since {since}"))
 
 
-def _places(call: Call, proplet: str | None) -> dict[str, Path]:
-    """The state folders that are meant, by name."""
-    state = call.state
-    if proplet is not None:
-        require_id("proplet", proplet)
-        return {proplet: state.proplet(proplet) / "state"}
-    found = {name: state.proplet(name) / "state" for name in state.proplet_names()}
-    return found | ({"board": state.board / "state"} if state.has_joined else {})
+def _select(
+    call: Call, name: str | None, directory: Path | None, file: Path | None
+) -> list[local_proplets.LocalProplet]:
+    """Return the proplets that the options select.
+
+    Raises:
+        UsageProblem: If there is none, which must not be mistaken for an empty log.
+    """
+    if directory is not None:
+        found = list(filter(None, [local_proplets.enrolled_in(directory)]))
+    else:
+        found = local_proplets.find(call.state, file and file.parent)
+    selected = [
+        proplet
+        for proplet in found
+        if (name is None or proplet.name == require_id("proplet", name))
+        and (file is None or proplet.rules.resolve() == file.resolve())
+    ]
+    if not selected:
+        wanted = (f" {name}" if name else "") + (f" that reads {file}" if file else "")
+        others = f" (only {', '.join(proplet.name for proplet in found)})" if found else ""
+        raise UsageProblem(
+            f"found no proplet{wanted} in {directory or call.state.root}{others}; for a device "
+            "that enrolled with --dir, pass the same --dir, and if it enrolled with sudo, use sudo"
+        )
+    return selected
 
 
 def _show(call: Call, name: str, at: float, what: "Sent") -> None:

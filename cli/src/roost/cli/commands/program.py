@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli import on_linux, programs
+from roost.cli import local_proplets, on_linux, programs
 from roost.cli.errors import UsageProblem
 from roost.cli.field_options import Option, Row, field_options
 from roost.cli.options import Call, local, pairs, together
@@ -133,6 +133,8 @@ def allow(
             "alone, since scripts that train save files of the same names. They lie in "
             f"{call.state.proplet('ID')}/state/programs/changes/{name}"
         )
+    if file is not None and (warning := local_proplets.unread_programs_warning(call.state, file)):
+        call.out.note(warning)
     if named is None and not programs.is_read(call.state):
         call.out.note(
             "No proplet reads this file yet; `roost up` starts some that do. On a board that "
@@ -164,7 +166,7 @@ def _entry(
 
 def _tell_strange(call: Call, proplet: str) -> None:
     """Note that a proplet is none of this machine's, as far as is known here."""
-    here = call.state.proplet_names()
+    here = [known.name for known in local_proplets.find(call.state)]
     if here and proplet not in here and not call.state.may_come(proplet):
         call.out.note(
             f"`roost up` here has no proplet {proplet}, only {', '.join(here)}. For a board, run "
@@ -259,6 +261,5 @@ def _places(call: Call, proplet: str | None, file: Path | None) -> dict[Path, st
     if proplet is not None and file is not None:
         raise UsageProblem("name the proplet with --proplet, or its file with --file")
     if proplet is not None:
-        require_id("proplet", proplet)
-        return {call.state.programs_of(proplet): proplet}
+        return {local_proplets.named(call.state, proplet).programs[0]: proplet}
     return None if file is None else {file.absolute(): "all"}

@@ -1,0 +1,125 @@
+"""The proplets on this machine, and the files that they read."""
+
+import os
+import shlex
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from roost.cli.errors import UsageProblem
+from roost.cli.state import StateDir
+from roost.client.ids import require_id
+from roost.proplet.adapters.data_rules import NAME as RULES_FILE
+from roost.updater import SETTINGS
+
+_PROGRAMS_FILE = "programs.toml"
+
+
+@dataclass(frozen=True)
+class LocalProplet:
+    """A proplet whose files are on this machine.
+
+    Attributes:
+        name: Its id.
+        state: Its state folder.
+        rules: The file with its data rules.
+        programs: The files with the programs that it may run.
+    """
+
+    name: str
+    state: Path
+    rules: Path
+    programs: tuple[Path, ...]
+
+
+def find(state: StateDir, folder: Path | None = None) -> list[LocalProplet]:
+    """Return the proplets of `roost up`, the enrolled device, and the one in the environment.
+
+    Args:
+        state: The state folder of `roost up`.
+        folder: Another place to look: a device's folder, or any folder inside it.
+    """
+    found = [_managed(state, name) for name in state.proplet_names()]
+    nearby = (folder.resolve(), *folder.resolve().parents) if folder else ()
+    devices = [enrolled_in(root) for root in (state.board, Path.cwd(), *nearby)]
+    if "ROOST_DATA_DIR" in os.environ and "ROOST_STATE_DIR" in os.environ:
+        devices.insert(0, _configured(os.environ, Path.cwd()))
+    by_state: dict[Path, LocalProplet] = {}
+    for proplet in (*found, *filter(None, devices)):
+        by_state.setdefault(proplet.state.resolve(), proplet)
+    return list(by_state.values())
+
+
+def named(state: StateDir, name: str) -> LocalProplet:
+    """Return the proplet with this id or, if there is none, where `roost up` would put it."""
+    require_id("proplet", name)
+    matches = (proplet for proplet in find(state) if proplet.name == name)
+    return next(matches, _managed(state, name))
+
+
+def enrolled_in(root: Path) -> LocalProplet | None:
+    """Return the device that enrolled with this folder; None if none did, or it is unreadable."""
+    try:
+        lines = (root / SETTINGS).read_text("utf-8", "replace").splitlines()
+    except OSError:
+        return None
+    pairs = (line.removeprefix("export ").partition("=") for line in lines)
+    try:
+        settings = {
+            key: "".join(shlex.split(value)[:1])
+            for key, _, value in pairs
+            if key.startswith("ROOST_")
+        }
+    except ValueError as error:
+        raise UsageProblem(f"cannot read {root / SETTINGS}: {error}; fix its quotes") from error
+    return _configured(settings, root)
+
+
+def unread_rules_warning(state: StateDir, file: Path) -> str | None:
+    """Return a warning if no proplet reads its data rules from this file, else None."""
+    return _unread_warning(state, file, "ROOST_MOUNT_RULES", lambda proplet: [proplet.rules])
+
+
+def unread_programs_warning(state: StateDir, file: Path) -> str | None:
+    """Return a warning if no proplet reads its programs from this file, else None."""
+    return _unread_warning(state, file, "ROOST_PROGRAMS", lambda proplet: proplet.programs)
+
+
+def _unread_warning(
+    state: StateDir, file: Path, setting: str, files_of: Callable[[LocalProplet], Iterable[Path]]
+) -> str | None:
+    proplets = find(state, file.parent) + find(state, file.resolve().parent)
+    proplets.append(_managed(state, file.absolute().parent.parent.name))
+    proplets = [proplet for proplet in proplets if _will_run(state, proplet)]
+    read = {path.resolve(): proplet.name for proplet in proplets for path in files_of(proplet)}
+    if file.resolve() in read:
+        return None
+    others = "".join(f"; {name} reads {path}" for path, name in list(read.items())[-3:])
+    return (
+        f"warning: {file} is not in force, because no proplet found on this machine reads it"
+        f"{others}. Repeat the command with the proplet's file, or set its {setting} to this one"
+    )
+
+
+def _will_run(state: StateDir, proplet: LocalProplet) -> bool:
+    """Return False for a folder that holds nothing but a rule written under a misspelled id."""
+    name = proplet.name
+    if proplet != _managed(state, name) or state.may_come(name) or name in state.known_proplets():
+        return True
+    return any(path.is_dir() for path in proplet.rules.parent.glob("*"))
+
+
+def _managed(state: StateDir, name: str) -> LocalProplet:
+    programs = (state.programs_of(name), state.programs)
+    return LocalProplet(name, state.proplet(name) / "state", state.mount_rules(name), programs)
+
+
+def _configured(settings: Mapping[str, str], root: Path) -> LocalProplet:
+    data = root / settings.get("ROOST_DATA_DIR", "data")
+    programs = filter(None, settings.get("ROOST_PROGRAMS", "").split(os.pathsep))
+    return LocalProplet(
+        settings.get("ROOST_PROPLET_ID", "board"),
+        root / settings.get("ROOST_STATE_DIR", "state"),
+        root / (settings.get("ROOST_MOUNT_RULES") or data.absolute() / RULES_FILE),
+        tuple(root / path for path in programs) or (data / _PROGRAMS_FILE,),
+    )

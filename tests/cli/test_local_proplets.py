@@ -1,0 +1,102 @@
+"""An owner's commands find the proplet that is meant, and say so when they find none."""
+
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from roost.cli import mount_rules, programs
+from roost.proplet.adapters.sent_log import Sent, SentLog
+from roost.site.board import Board
+
+
+@pytest.fixture
+def device(tmp_path):
+    """Return the settings of a device that enrolled with --dir and has sent one output."""
+    root = tmp_path / "device"
+    settings = {
+        "ROOST_PROPLET_ID": "attic",
+        "ROOST_STATE_DIR": str(root / "state"),
+        "ROOST_DATA_DIR": str(root / "data"),
+    }
+    Board(root).keep(settings)
+    (root / "data" / "study").mkdir(parents=True)
+    (root / "state").mkdir()
+    SentLog(root / "state", lambda: 2e9).add(Sent("output", "t1", "program:x", "out/t1", 12))
+    return settings
+
+
+def test_concurrent_data_rules_are_all_stored(tmp_path):
+    file, mounts = tmp_path / "mounts.toml", [f"m{n}" for n in range(16)]
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(lambda m: mount_rules.add(file, m, ["*"], ["#"], reports=False), mounts))
+    assert {grant.mount for grant in mount_rules.read(file)} == set(mounts)
+
+
+def test_concurrent_changes_to_programs_are_all_stored(tmp_path):
+    file, entry = tmp_path / "programs.toml", programs.entry_of(["true"], tmp_path)
+    for number in range(8):
+        programs.allow(file, f"old{number}", entry)
+    with ThreadPoolExecutor(16) as pool:
+        jobs = [pool.submit(programs.allow, file, f"new{n}", entry) for n in range(8)]
+        jobs += [pool.submit(programs.forbid, file, f"old{n}") for n in range(8)]
+        for job in jobs:
+            job.result()
+    assert set(programs.read(file)) == {f"new{n}" for n in range(8)}
+
+
+@pytest.mark.parametrize("name", ["data/mount.toml", "mounts.toml", "data/study/mounts.toml"])
+def test_a_rule_in_a_file_that_no_proplet_reads_is_not_reported_as_in_force(roost, device, name):
+    root = Path(device["ROOST_DATA_DIR"]).parent
+    result = roost("data", "allow", "--mount", "study", "--sum-of", 3, "--file", root / name)
+    assert result.out.startswith("not in force: ")
+    assert f"attic reads {root / 'data/mounts.toml'}" in result.err
+
+
+def test_a_rule_for_a_misspelled_proplet_is_not_reported_as_in_force(roost, state):
+    state.mount("proplet-1", "study").mkdir(parents=True)
+    allow = ["data", "allow", "--mount", "study", "--sum-of", 3, "--state", state.root, "--json"]
+    for _ in range(2):  # the first attempt creates the folder
+        assert roost(*allow, "--proplet", "proplet1").json[0]["in_force"] is False
+    assert roost(*allow, "--proplet", "proplet-1").json[0]["in_force"] is True
+
+
+def test_a_rule_reaches_the_proplet_by_its_name_or_through_a_link(
+    roost, device, monkeypatch, tmp_path
+):
+    rules, link = Path(device["ROOST_DATA_DIR"], "mounts.toml"), tmp_path / "link.toml"
+    link.symlink_to(rules)
+    allow = ["data", "allow", "--sum-of", 3, "--mount"]
+    assert "not in force" not in roost(*allow, "study", "--file", link).out
+    for name, value in device.items():
+        monkeypatch.setenv(name, value)
+    assert "not in force" not in roost(*allow, "other", "--proplet", "attic").out
+    assert [grant.mount for grant in mount_rules.read(rules)] == ["study", "other"]
+    assert "other" in roost("data", "policy").out
+
+
+def test_a_program_in_a_file_that_no_proplet_reads_gets_a_warning(roost, device):
+    data = Path(device["ROOST_DATA_DIR"])
+    wrong = roost("program", "allow", "x", "--file", data / "program.toml", "--", "true")
+    assert f"attic reads {data / 'programs.toml'}" in wrong.err
+    right = roost("program", "allow", "x", "--file", data / "programs.toml", "--", "true")
+    assert "not in force" not in right.err
+
+
+@pytest.mark.parametrize("how", ["environment", "dir", "file", "working directory"])
+def test_sent_finds_a_device_that_enrolled_in_another_folder(roost, device, monkeypatch, how):
+    root = Path(device["ROOST_DATA_DIR"]).parent
+    if how == "environment":
+        for name, value in device.items():
+            monkeypatch.setenv(name, value)
+    elif how == "working directory":
+        monkeypatch.chdir(root)
+    options = {"dir": ["--dir", root], "file": ["--file", root / "data/mounts.toml"]}
+    assert "attic t1 of program:x" in roost("data", "sent", *options.get(how, [])).out
+
+
+@pytest.mark.parametrize("options", [[], ["--proplet", "atic"], ["--dir", "."]])
+def test_sent_fails_when_it_finds_no_proplet(roost, state, options):
+    result = roost("data", "sent", "--state", state.root, *options)
+    assert result.code == 2
+    assert "no proplet" in result.err
+    assert "nothing has left" not in result.out
