@@ -170,3 +170,31 @@ def test_a_setting_that_fails_ends_alone(roost: Roost, running: Running) -> None
     assert good["least"] < good["best accuracy"] < good["most"]
     assert bad["message"].startswith("failed: proplet-1")
     assert "1000" in bad["message"]
+
+
+@pytest.mark.parametrize(
+    ("written", "values"),
+    [
+        ("True,False", [True, False]),
+        ("true, FALSE,None,null", [True, False, None, None]),
+        ("[64,32],[128]", [[64, 32], [128]]),
+        ("(0.9, .99),(0.5,)", [[0.9, 0.99], [0.5]]),
+        ("""{'a': True, 'b': [1]},{"a": false}""", [{"a": True, "b": [1]}, {"a": False}]),
+        ("""'a,b',"1",relu,it's""", ["a,b", "1", "relu", "it's"]),
+        ("1_000,5.,+2,1e-3,-.5", [1000, 5.0, 2, 0.001, -0.5]),
+        ("a=1,b=2", ["a=1", "b=2"]),
+    ],
+)
+def test_values_may_be_written_as_in_python_or_json(written: str, values: list[object]) -> None:
+    """Commas inside brackets and quotes do not separate values."""
+    found = [applied({}, each)["hyperparams"]["x"] for each in combinations([f"x={written}"], 1)]
+    assert repr(found) == repr(values)
+
+
+@pytest.mark.parametrize(
+    "written", ["[64,32", "64],[32]", "[relu,tanh],[a]", "{1,2}", "1e999,1", "nan,1", "1j"]
+)
+def test_a_value_that_cannot_be_parsed_is_rejected(written: str) -> None:
+    """It would reach the script as a string."""
+    with pytest.raises(UsageProblem, match=r"--vary x=.*cannot parse.*\[64,32\]"):
+        combinations([f"x={written}"], 1)

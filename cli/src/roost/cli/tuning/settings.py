@@ -1,7 +1,9 @@
 """The settings that `roost tune` tries: each combination of what `--vary` lists."""
 
+import ast
 import json
 import re
+import warnings
 from collections.abc import Mapping, Sequence
 from itertools import product
 from math import prod
@@ -18,7 +20,14 @@ STRATEGY: Final = "strategy"
 MOST_RUNS: Final = 24
 USUAL: Final = ("lr=0.01,0.03,0.1,0.3,1",)
 #: A comma before `tau=0.01` goes on with the settings of a strategy.
-_BETWEEN: Final = re.compile(r",(?![^,:]*=)")
+_BETWEEN_STRATEGIES: Final = re.compile(r",(?![^,:]*=)")
+#: A quoted string, or any other single character. An apostrophe inside a word is not a quote.
+_TOKEN: Final = re.compile(r"""(?<!\w)(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*')|.""", re.DOTALL)
+_CONSTANTS: Final = {"true": True, "false": False, "none": None, "null": None}
+#: Text that is meant as a number or a container, and must not be passed on as a string.
+_NOT_A_WORD: Final = re.compile(
+    r"""[\[({"'].*|[^\[({]*[\])}]|[-+]?(?:nan|inf|infinity)""", re.IGNORECASE
+)
 
 
 def combinations(varied: Sequence[str], seeds: int) -> list[Setting]:
@@ -30,11 +39,20 @@ def combinations(varied: Sequence[str], seeds: int) -> list[Setting]:
     values: dict[str, dict[str, None]] = {}
     for each in varied:
         name, _, text = (part.strip() for part in each.partition("="))
-        listed = [value.strip() for value in _BETWEEN.split(text)]
+        parts = _BETWEEN_STRATEGIES.split(text) if name == STRATEGY else _split_values(text)
+        listed = [value.strip() for value in parts]
         if not name or not all(listed):
             raise UsageProblem(f"--vary {each}: write it as NAME=A,B,…, such as lr=0.01,0.1")
         if name == "seed":
             raise UsageProblem(f"--vary {each}: the best seed is luck; --seeds takes the mean")
+        for value in listed if name != STRATEGY else ():
+            try:
+                value_of(value)
+            except ValueError:
+                raise UsageProblem(
+                    f"--vary {each}: cannot parse {value}. Write each value as in Python or JSON, "
+                    'such as 0.1, True, None, [64,32] or ["relu"]; quote it to pass it as a string'
+                ) from None
         values.setdefault(name, {}).update(dict.fromkeys(listed))
     runs = seeds * prod(map(len, values.values()))
     if runs > MOST_RUNS:
@@ -61,11 +79,38 @@ def applied(order: Fields, setting: Setting, seed: int | None = None) -> Fields:
 
 
 def value_of(text: str) -> object:
-    """Return a number, `true` or `false` as such, and all else as text."""
-    try:
-        return json.loads(re.sub(r"^(-?)\.", r"\g<1>0.", text))
-    except ValueError:
-        return text
+    """Parse a Python or JSON literal into its JSON equivalent; a bare word is a string.
+
+    Raises:
+        ValueError: If the text is a malformed literal, or one that JSON cannot represent.
+    """
+    if text.lower() in _CONSTANTS:
+        return _CONSTANTS[text.lower()]
+    for parse in (json.loads, ast.literal_eval):
+        try:
+            with warnings.catch_warnings(action="ignore"):  # Python warns about words like `1if`
+                value = parse(text)
+        except (ValueError, SyntaxError, TypeError):
+            continue
+        try:
+            return json.loads(json.dumps(value, allow_nan=False))
+        except TypeError as error:
+            raise ValueError(text) from error
+    if _NOT_A_WORD.fullmatch(text):
+        raise ValueError(text)
+    return text
+
+
+def _split_values(text: str) -> list[str]:
+    """Split at the commas that are outside brackets and quotes."""
+    values, depth = [""], 0
+    for token in _TOKEN.findall(text):
+        depth += (token in {"[", "(", "{"}) - (token in {"]", ")", "}"})
+        if token == "," and depth <= 0:  # noqa: S105 - not a password
+            values.append("")
+        else:
+            values[-1] += token
+    return values
 
 
 def name_of(setting: Setting) -> str:
