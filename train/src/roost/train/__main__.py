@@ -18,6 +18,7 @@ from types import ModuleType
 
 from roost.train.ahead import Imports, import_ahead, is_spoilt
 from roost.train.beginning import begin_task
+from roost.train.finalizers import run_finalizers
 from roost.train.joining import LINES, may_join
 from roost.train.outdated import LoadedFiles
 from roost.train.printing import Complaints, Printing
@@ -156,12 +157,15 @@ def _end_at_once(imports: Imports) -> None:
     """Do what a script's end does, but free no memory: in a copy that takes longer than a round."""
     with suppress(OSError):  # a full disk: then the next task imports the same once more
         imports.tell()
-    for thread in threading.enumerate():
-        if thread is not threading.current_thread() and not thread.daemon:
-            thread.join()
+    # This also stops the workers of thread pools that the script never shut down.
+    threading._shutdown()  # type: ignore[attr-defined]  # noqa: SLF001 - there is no public way
     atexit._run_exitfuncs()  # noqa: SLF001 - there is no public way
     sys.stdout.flush()
     sys.stderr.flush()
+    run_finalizers()
+    for stream in (sys.stdout, sys.stderr):
+        with suppress(ValueError):  # the script replaced it with a file, which is closed now
+            stream.flush()
     os._exit(0)
 
 

@@ -1,6 +1,7 @@
 """What a script prints, as progress of its task: people see it wherever they watch the round."""
 
 import json
+import re
 import time
 import warnings
 from pathlib import Path
@@ -14,6 +15,15 @@ _LONGEST = 500
 _MOST_WARNINGS = 5
 _COUNT_S = 1.0
 _LIBRARIES = "site-packages"
+_TERMINAL_CODES = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]|\x08")
+_PROGRESS_BARS = (
+    # tqdm, up to the bracket that closes its timings: `9/9 [00:01<00:00, 8.1it/s, v_num=0]`
+    re.compile(r".*\[[\d:]+(?:<[\d:?]+)?, +[\d.?]+ ?\w*/\w+(?:[^\[\]]|\[[^\[\]]*\])*\]"),
+    # Keras, up to its metrics: `7/7 ━━━━━ 0s 2ms/step - loss: 0.31`
+    re.compile(r" *\d+/\d+ (?:━+|\[[=>.]+\] -) .*?(?:/step(?: - |$)|$)"),
+    # Rich, which Lightning prefers where it is installed
+    re.compile(r".*[━╸╺]{5} +\d+(?:/[\d?]+|%).*"),
+)
 
 
 class Printing:
@@ -102,12 +112,14 @@ class Printing:
         return getattr(self._file, name)
 
     def _tell(self, line: str) -> None:
-        # A bar that redraws itself leaves its last state.
-        said = line.rstrip().rpartition("\r")[2]
+        # A line that redraws itself leaves its last state.
+        said = _TERMINAL_CODES.sub("", line).rstrip().rpartition("\r")[2]
+        found = _object_in(said)
+        if found is None:
+            said = _without_progress_bar(said)
         if not said:
             return
         self.last = said
-        found = _object_in(said)
         if found is None:
             self._send({PRINTED: said[:_LONGEST]})
         else:
@@ -157,6 +169,14 @@ class Complaints:
     def __getattr__(self, name: str) -> Any:
         """Leave all else to the file."""
         return getattr(self._file, name)
+
+
+def _without_progress_bar(line: str) -> str:
+    """Return the text that follows a progress bar, or the whole line if it has none."""
+    for pattern in _PROGRESS_BARS:
+        if bar := pattern.match(line[:_LONGEST]):
+            return line[bar.end() :].strip()
+    return line
 
 
 def _object_in(line: str) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ from roost.train.errors import Misused, NotAModel
 from roost.train.files import Array, Tensors
 from roost.train.measured import is_measured
 from roost.train.model import Model
-from roost.train.unchanged import Faults
+from roost.train.unchanged import RESUMED, Faults
 
 #: What an optimizer remembers, in the state of Flax's examples.
 _NOT_OF_THE_MODEL = {"opt_state"}
@@ -68,11 +68,11 @@ class PytreeModel(Model):
         """Return those that have the names which libraries give to what they measure."""
         return {name for name in self.tensors() if is_measured(name)}
 
-    def faults(self, idle: list[str], *, is_whole: bool) -> Faults:  # noqa: ARG002 - as others
+    def faults(self, idle: list[str], *, is_whole: bool) -> Faults:
         """The script may have trained others of the same names."""
         return idle, (
             "`w -= step` changes an array of the model, while `w = w - step` makes another one, "
-            "which is not handed in"
+            "which is not handed in" + (f". {RESUMED}" if is_whole else "")
         )
 
 

@@ -8,9 +8,15 @@ from roost.train.files import Array, Tensors
 _SHOWN = 3
 #: Names of parameters, and why training may have left them as they were.
 Faults = tuple[list[str], str]
+#: A cause of an unchanged model that applies to every library.
+RESUMED = (
+    "If the script resumed from its own checkpoint and had nothing left to train, remove that: "
+    "the round supplies the parameters"
+)
 #: Why a model may be as it was although its script trained.
 ANOTHER = (
-    "train the very object that the round was given. `fl.round(Net())` and `fit(Net())` make two"
+    "train the model passed to the round, in every round. "
+    f"{RESUMED}. Otherwise look for a second model: `fl.round(Net())` and `fit(Net())` create two"
 )
 
 
