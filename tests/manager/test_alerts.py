@@ -3,16 +3,19 @@
 import os
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from roost.chassis.core import Connected, Started
 from roost.manager.adapters.alerts import TRIED_S, Alerts, in_words
 from roost.manager.core.effects import Alert
 from roost.manager.core.handle import ManagerCore
+from structlog.testing import CapturingLogger
 
 from .world import EPOCH, World
 
@@ -204,3 +207,68 @@ def test_an_alert_outlives_the_process_but_not_for_ever() -> None:
 
     Alerts("echo no mail >&2; exit 3", None, lambda: now[0], pause).send(AWAY)
     assert pauses == [5.0, 10.0, 20.0]
+
+
+class Webhook(BaseHTTPRequestHandler):
+    """Answers a POST to `/NNN` with that status, and any GET with 200."""
+
+    authorizations: list[str | None]
+
+    def do_POST(self) -> None:
+        """Record the credentials."""
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.authorizations.append(self.headers["Authorization"])
+        self.send_response(int(self.path[1:]))
+        self.send_header("Location", "/hunter")
+        self.end_headers()
+
+    def do_GET(self) -> None:
+        """Accept a followed redirect."""
+        self.send_response(200)
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        """Keep the test output clean."""
+
+
+@pytest.fixture
+def webhook() -> Iterator[tuple[str, list[str | None]]]:
+    """Return the webhook's host and port, and the Authorization headers it receives."""
+    handler = type("Handler", (Webhook,), {"authorizations": []})
+    with HTTPServer(("127.0.0.1", 0), handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield f"127.0.0.1:{server.server_port}", handler.authorizations
+        server.shutdown()
+        thread.join()
+
+
+def post_once(url: str) -> dict[str, Any]:
+    """Make one delivery attempt and return its log entry."""
+    log = CapturingLogger()
+    with patch("roost.manager.adapters.alerts.get_logger", lambda: log), suppress(InterruptedError):
+        Alerts(None, url, lambda: 0.0, lambda _s: True).send(AWAY)
+    (call,) = log.calls
+    entry = {"event": call.args[0], **call.kwargs}
+    assert "hunter" not in str(entry)
+    return entry
+
+
+@pytest.mark.parametrize(
+    ("credentials", "encoded"), [("me:hunter", "bWU6aHVudGVy"), ("me:a%2Fb", "bWU6YS9i")]
+)
+def test_credentials_in_the_url_are_sent_as_basic_auth(webhook, credentials, encoded):
+    place, authorizations = webhook
+    assert post_once(f"http://{credentials}@{place}/204")["event"] == "alert.sent"
+    assert authorizations == [f"Basic {encoded}"]
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 308, 401])
+def test_only_a_2xx_response_counts_as_sent(webhook, status):
+    entry = post_once(f"http://{webhook[0]}/{status}")
+    assert entry["event"] == "alert.unsent"
+    assert str(status) in entry["why"]
+
+
+def test_malformed_url_is_logged_without_its_password():
+    assert "%2F" in post_once("http://127.0.0.1:hunter/x@127.0.0.1/")["why"]

@@ -1,8 +1,8 @@
 """Brings alerts to a person: by a command of theirs, or to a web address."""
 
 import os
+import ssl
 import subprocess
-import urllib.request
 from collections.abc import Callable
 from datetime import datetime
 from typing import Final
@@ -97,10 +97,38 @@ def _run(command: str, text: str) -> None:
 
 
 def _post(url: str, text: str) -> None:
-    headers = {"Content-Type": "text/plain; charset=utf-8"}
-    request = urllib.request.Request(url, text.encode(), headers)  # noqa: S310 - see the settings
-    with urllib.request.urlopen(request, timeout=_TIMEOUT_S):  # noqa: S310
-        pass
+    """POST the text, with any credentials in the URL as basic authentication.
+
+    Redirects are not followed: they often lead to a login page, which would count as success.
+
+    Raises:
+        OSError: Unless the response is 2xx. The message omits the URL's credentials and path.
+    """
+    import httpx  # noqa: PLC0415 - most managers never need it in memory
+
+    try:
+        response = httpx.post(
+            url,
+            content=text.encode(),
+            headers={"Content-Type": "text/plain; charset=utf-8"},
+            timeout=_TIMEOUT_S,
+            verify=ssl.create_default_context(),  # The system's CAs, including private ones.
+        )
+    except httpx.InvalidURL:
+        raise OSError(
+            "the alert URL is invalid; in a password, write / as %2F, ? as %3F and # as %23"
+        ) from None
+    except (httpx.HTTPError, ImportError) as error:  # ImportError: a SOCKS proxy is configured.
+        raise OSError(f"{type(error).__name__}: {error}") from None
+    status = f"HTTP {response.status_code} {response.reason_phrase}"
+    if response.next_request is not None:
+        target = response.next_request.url
+        raise OSError(
+            f"{status}: the alert URL redirects to {target.scheme}://{target.netloc.decode()}/...; "
+            "use the final URL instead (`curl -i -X POST URL` shows it as Location)"
+        )
+    if not response.is_success:
+        raise OSError(status)
 
 
 def _why(error: Exception) -> str:
