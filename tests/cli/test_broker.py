@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -54,7 +55,7 @@ def test_mac_without_a_broker_is_referred_to_homebrew(
 ) -> None:
     """The embedded broker is absent where it has no wheel, so pip would not help."""
     monkeypatch.setattr("roost.cli.broker.choice.embedded_version", lambda: None)
-    monkeypatch.setattr("sys.platform", "darwin")
+    monkeypatch.setattr("roost.site.mosquitto.sys", SimpleNamespace(platform="darwin"))
     with pytest.raises(NoBroker, match="brew install mosquitto"):
         plan_broker("auto", free_port(), state, find=lambda: None)
 

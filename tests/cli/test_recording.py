@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import os
-import shutil
-import subprocess
-import threading
-import time
+import sqlite3
+import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
 
 import pytest
 from roost.chassis.received import Received
@@ -27,13 +25,13 @@ from roost.protocol.task.topics import STATE
 from roost.wire.message import Message
 
 from tests.ports import free_port
+from tests.postgresql import PASSWORD, Server, running_postgresql
 from tests.versions import version
 
 from .conftest import Roost
 
 NOW = datetime(2026, 12, 24, 3, tzinfo=UTC)
 LATER = datetime(2026, 12, 25, 3, tzinfo=UTC)
-PROGRAMS = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
 
 
 def received(topic: str, message: Message) -> Received:
@@ -59,37 +57,21 @@ FELT = received("proplets/p/telemetry", Telemetry(load=0.5))
 
 
 @pytest.fixture(scope="module")
-def postgresql(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """A real server, which does not run as root."""
-    if not PROGRAMS:
-        pytest.skip("SKIPPED LOUDLY: PostgreSQL is not installed (Debian: postgresql)")
-    pytest.importorskip("pg8000")
-    programs, port = PROGRAMS[-1].parent, free_port()
-    folder = Path(f"/tmp/roost-postgresql-{port}")  # the user has no way into pytest's
-    folder.mkdir()
-    user: dict[str, Any] = {"user": "nobody"} if os.geteuid() == 0 else {}
-    if user:
-        shutil.chown(folder, "nobody")
-    quiet: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL, **user}
-    data = folder / "data"
-    subprocess.run(
-        [programs / "initdb", "-D", data, "-U", "roost", "-A", "trust"], check=True, **quiet
-    )
-    where = ["-c", "listen_addresses=127.0.0.1", "-p", str(port), "-k", str(folder)]
-    with subprocess.Popen(
-        [programs / "postgres", "-D", data, *where], stderr=subprocess.DEVNULL, **quiet
-    ) as server:
-        try:
-            ready = [programs / "pg_isready", "-h", "127.0.0.1", "-p", str(port), "-t", "60"]
-            deadline, pause = time.monotonic() + 60, threading.Event()
-            while subprocess.run(ready, check=False, **quiet).returncode:  # also while it starts up
-                assert time.monotonic() < deadline
-                pause.wait(0.1)
-            yield f"postgresql://roost@127.0.0.1:{port}/postgres"
-        finally:
-            server.terminate()
-            server.wait(60)
-            shutil.rmtree(folder)
+def server() -> Iterator[Server]:
+    with running_postgresql() as server:
+        yield server
+
+
+@pytest.fixture(params=["psycopg", "pg8000"])
+def driver(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> str:
+    """Select a driver, and hide the developer's own PostgreSQL configuration."""
+    pytest.importorskip(request.param)
+    if request.param == "pg8000":
+        monkeypatch.setitem(sys.modules, "psycopg", None)
+    for name in [name for name in os.environ if name.startswith("PG")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    return request.param
 
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.system)])
@@ -97,8 +79,7 @@ def place(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     """A database of each kind."""
     if request.param == "sqlite":
         return str(tmp_path / "site.db")
-    found: str = request.getfixturevalue("postgresql")
-    return found
+    return request.getfixturevalue("server").new_database()
 
 
 def test_each_thing_is_one_row(place: str) -> None:
@@ -124,17 +105,155 @@ def test_each_thing_is_one_row(place: str) -> None:
 
 
 def test_what_is_no_database_is_named(tmp_path: Path) -> None:
-    """And what would be one; a password is not repeated."""
+    """And what would be one."""
     with pytest.raises(UsageProblem, match="name a file for SQLite"), opened("mysql://x/y"):
         pass
     (tmp_path / "text").write_text("no database" * 100)
     with pytest.raises(CliError, match="not a database"), opened(str(tmp_path / "text")):
         pass
-    pytest.importorskip("pg8000")
-    with pytest.raises(CliError) as caught, opened("postgresql://me:secret@127.0.0.1:1/x"):
+
+
+@pytest.mark.parametrize(
+    ("url", "expected"),
+    [
+        ("postgresql://me:hunter@{place}/x", "{place}/x: .*refused"),
+        ("postgresql://me:hunter@hunter@{place}/x", "{place}/x: .*refused"),
+        ("postgresql://me@{place}/x?password=hunter", "{place}/x: .*refused"),
+        ("postgresql://me:hunter/hunter#hunter@{place}/x", "%2F"),
+        ("postgresql://me:hunter/a?hunter=b@{place}/x", "%2F"),
+        ("postgresql://me:hunter@{place}/x?sslmode=required", "sslmode.*required"),
+        ("postgresql://me:hunter@{place}/x?sslmode=verify-ca&sslrootcert=gone", "{place}/x"),
+        ("postgresql://me:hunter@127.0.0.1:port/x", "invalid PostgreSQL URL"),
+        ("postgresql:/me:hunter@{place}/x", "invalid PostgreSQL URL"),
+        ("postgresql+psycopg2://me:hunter@{place}/x", "psycopg2.*postgresql://"),
+        ("mysql://{place}/x?password=hunter", "mysql"),
+        ("host=127.0.0.1 password=hunter", "postgresql://"),
+    ],
+)
+def test_errors_never_contain_the_password(url, expected, driver, roost):
+    place = f"127.0.0.1:{free_port()}"
+    with pytest.raises(CliError, match=expected.format(place=place)) as caught:  # noqa: SIM117
+        with opened(url.format(place=place)):
+            pass
+    assert "hunter" not in str(caught.value)
+
+
+def uses_tls(url: str) -> bool:
+    with opened(url) as database, closing(database._connection.cursor()) as cursor:
+        cursor.execute("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+        return cursor.fetchone()[0]
+
+
+@pytest.mark.system
+def test_each_sslmode_has_its_libpq_meaning(server, driver, monkeypatch):
+    """The server's certificate is self-signed and valid for `localhost` only."""
+    by_address = server.new_database()
+    by_name = by_address.replace("127.0.0.1", "localhost")
+    trusted = f"sslrootcert={server.certificate}"
+    assert uses_tls(f"{by_address}?sslmode=require")
+    assert uses_tls(by_address)
+    assert not uses_tls(f"{by_address}?sslmode=disable")
+    assert not uses_tls(f"{by_address}?sslmode=allow")
+    assert uses_tls(f"{by_address}?sslmode=verify-ca&{trusted}")
+    assert uses_tls(f"{by_name}?sslmode=verify-full&{trusted}")
+    for url in (
+        f"{by_address}?sslmode=verify-full&{trusted}",
+        f"{by_name}?sslmode=verify-full",
+        f"{by_name}?sslmode=require&sslrootcert={server.other_certificate}",
+    ):
+        with pytest.raises(CliError, match="certificate"):
+            uses_tls(url)
+    monkeypatch.setenv("SSL_CERT_FILE", str(server.certificate))
+    assert uses_tls(f"{by_name}?sslmode=verify-full"), "the system's CAs are the default"
+    monkeypatch.setenv("PGSSLMODE", "disable")
+    assert not uses_tls(by_address)
+
+
+@pytest.mark.system
+def test_password_can_come_from_the_environment(server, driver, monkeypatch, tmp_path):
+    url = server.new_database().replace(f":{PASSWORD}@", "@")
+    with pytest.raises(CliError, match="password"):
+        uses_tls(url)
+    if driver == "psycopg":
+        (tmp_path / ".pgpass").touch(0o600)
+        (tmp_path / ".pgpass").write_text(f"*:*:*:*:{PASSWORD}\n")
+        assert uses_tls(url)
+    monkeypatch.setenv("PGPASSWORD", PASSWORD)
+    assert uses_tls(url)
+    assert uses_tls(url.replace("postgres@", "")), "the user defaults to postgres"
+    assert not uses_tls(f"postgresql:///postgres?host={server.folder}&port={server.port}")
+
+
+@pytest.mark.system
+def test_existing_tables_need_no_create_privilege(server, driver):
+    """Each missing privilege is reported with a GRANT statement that resolves it."""
+    admin, role = server.new_database(), f"Recorder-{driver}"
+    server.execute(admin, f"CREATE ROLE \"{role}\" LOGIN PASSWORD '{PASSWORD}'")
+    server.execute(admin, "REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+    url = admin.replace("//postgres:", f"//{role}:")
+
+    def suggested_grant() -> str:
+        with pytest.raises(CliError) as caught, opened(url):
+            pass
+        return str(caught.value).split("`")[1]
+
+    create = suggested_grant()
+    assert create == f'GRANT USAGE, CREATE ON SCHEMA public TO "{role}"'
+    with opened(admin):
         pass
-    assert "127.0.0.1:1/x" in str(caught.value)
-    assert "secret" not in str(caught.value)
+    server.execute(admin, suggested_grant())
+    with opened(url) as database:
+        database.write(rows_of(TASK, NOW))
+    server.execute(admin, "DROP TABLE telemetry")
+    server.execute(admin, create)
+    with opened(url) as database:
+        database.write(rows_of(FELT, NOW))
+
+
+def test_long_read_does_not_block_writes_to_sqlite(tmp_path):
+    file = str(tmp_path / "site.db")
+    with opened(file) as database, closing(sqlite3.connect(file)) as reader:
+        reader.execute("BEGIN")
+        reader.execute("SELECT * FROM tasks").fetchall()
+        database._connection.execute("PRAGMA busy_timeout=0")
+        database.write(rows_of(TASK, NOW))
+
+
+@pytest.mark.parametrize("telemetry", [0, 300])
+def test_recorder_reconnects_before_any_telemetry_arrived(place, telemetry, roost, monkeypatch):
+    """The database connection breaks while the recorder waits for its first message."""
+    connections = []
+
+    @contextmanager
+    def tracked(*args):
+        with opened(*args) as database:
+            connections.append(database._connection)
+            yield database
+
+    def gather(_wire, *, once):
+        if len(connections) == 1:
+            cursor = connections[0].cursor()
+            if place.startswith("postgresql"):
+                with suppress(Exception):
+                    cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+            else:
+                cursor.execute("PRAGMA query_only=ON")
+        return batches.pop(0)
+
+    batches = [[TASK], [TASK], []]
+    wire = SimpleNamespace(subscribe=lambda *_: None, catch_up=lambda: None)
+    monkeypatch.setattr("roost.cli.options.Call.wire", lambda _call: nullcontext(wire))
+    monkeypatch.setattr("roost.cli.commands.record.opened", tracked)
+    monkeypatch.setattr("roost.cli.commands.record._gathered", gather)
+    monkeypatch.setattr("roost.cli.commands.record._AGAIN_S", 0)
+    if place.startswith("postgresql"):
+        place = place.replace(f":{PASSWORD}@", "@") + f"?password={PASSWORD}"
+    answer = roost("record", place, "--telemetry", telemetry)
+    assert answer.code == 0, answer.err
+    assert PASSWORD not in answer.out + answer.err
+    with opened(place) as database, closing(database._connection.cursor()) as cursor:
+        cursor.execute("SELECT task_id FROM tasks")
+        assert [tuple(row) for row in cursor.fetchall()] == [("t",)]
 
 
 @pytest.mark.system

@@ -46,19 +46,21 @@ def record(call: Call, database: str, telemetry_s: int, *, once: bool) -> None:
         felt[who] = now
         return True
 
+    has_connected = False
     while True:
         try:
-            with call.wire() as wire, opened(database) as found:
+            with call.wire() as wire, opened(database, call.out.note) as found:
                 wire.subscribe(*TOPICS)
                 wire.catch_up()
-                call.out.note(f"recording to {database.rpartition('@')[2]}")
+                has_connected = True
+                call.out.note(f"recording to {found.name}")
                 while messages := _gathered(wire, once=once):
                     now = datetime.now(UTC)
                     found.write(
                         row for each in messages for row in rows_of(each, now) if wanted(row)
                     )
         except (CliError, NoBroker) as problem:
-            if once or not felt:  # it never worked: the user has to hear of that
+            if once or not has_connected:  # Most likely a mistake in the arguments.
                 raise
             call.out.note(f"{problem}; the next attempt is in {_AGAIN_S:g} s")
             time.sleep(_AGAIN_S)

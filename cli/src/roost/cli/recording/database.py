@@ -2,37 +2,35 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
-import ssl
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import parse_qs, unquote, urlsplit
 
 from roost.cli.errors import CliError, UsageProblem
+from roost.cli.recording.postgresql import connect, describe_error, describe_server, load_driver
+from roost.cli.recording.postgresql_url import EXAMPLE, parse_url
 from roost.cli.recording.rows import TABLES, Row, Table
 
-_POSTGRESQL: Final = ("postgresql://", "postgres://")
 _HEARD: Final = "heard_at"
+_KEYWORD_STRING: Final = re.compile(r"(^|\s)(host|dbname|user|password|service)\s*=")
+_PRIVILEGES: Final = ("SELECT", "INSERT", "UPDATE")
 
 
 class Database:
-    """A database with the tables that `rows.TABLES` names; they are made where they are missing."""
+    """An open database with the tables in `rows.TABLES`.
 
-    def __init__(self, connection: Any, mark: str) -> None:
-        """Make the tables.
+    Attributes:
+        name: Identifies the database in messages; contains no credentials.
+    """
 
-        Args:
-            connection: as PEP 249 has it.
-            mark: what stands for a value in its statements.
-        """
+    def __init__(self, connection: Any, mark: str, name: str) -> None:
+        """Wrap a DB-API connection whose parameter placeholder is `mark`."""
         self._connection, self._mark = connection, mark
-        cursor = connection.cursor()
-        for name, table in TABLES.items():
-            cursor.execute(_creation(name, table))
-        connection.commit()
+        self.name = name
 
     def write(self, rows: Iterable[Row]) -> None:
         """Write rows in one transaction; one that is there already gets what is new in it."""
@@ -71,62 +69,94 @@ def _insertion(name: str, table: Table, mark: str) -> str:
 
 
 @contextmanager
-def opened(place: str) -> Iterator[Database]:
-    """Open a database.
+def opened(place: str, warn: Callable[[str], None] = lambda _: None) -> Iterator[Database]:
+    """Open a database and create the missing tables. Errors never contain the password.
 
     Args:
-        place: a file for SQLite, or a URL `postgresql://user:password@host/name`.
+        place: A file for SQLite, or a PostgreSQL URL.
+        warn: Receives warnings about the connection settings.
 
     Raises:
-        UsageProblem: it is neither, or what PostgreSQL needs is not installed.
-        CliError: it cannot be opened, or was lost.
+        UsageProblem: If `place` is neither, or no PostgreSQL driver is installed.
+        CliError: If the database cannot be opened or written.
     """
-    if place.startswith(_POSTGRESQL):
-        with _postgresql(place) as database:
-            yield database
-        return
-    if "://" in place:
-        raise UsageProblem(
-            f"{place}: name a file for SQLite, or postgresql://user:password@host/name"
-        )
-    try:
-        connection = sqlite3.connect(Path(place).expanduser())
-        try:
-            yield Database(connection, "?")
-        finally:
-            connection.close()
-    except sqlite3.Error as problem:
-        raise CliError(f"{place}: {problem}") from problem
+    if place.startswith(("postgresql:", "postgres:")):
+        opening = _postgresql(place, warn)
+    elif "://" in place or _KEYWORD_STRING.search(place):
+        scheme = re.match(r"[\w+.:-]+://", place)
+        kind = f"{scheme[0]} URLs" if scheme else "connection strings"
+        raise UsageProblem(f"{kind} are not supported: name a file for SQLite, or {EXAMPLE}")
+    else:
+        opening = _sqlite(place)
+    with opening as database:
+        yield database
 
 
 @contextmanager
-def _postgresql(url: str) -> Iterator[Database]:
+def _sqlite(file: str) -> Iterator[Database]:
     try:
-        import pg8000.dbapi as postgresql  # noqa: PLC0415 - optional
-    except ModuleNotFoundError:
-        raise UsageProblem("PostgreSQL needs one more package: pip install pg8000") from None
-    parts = urlsplit(url)
-    wants_tls = parse_qs(parts.query).get("sslmode", [""])[0] not in ("", "disable", "prefer")
-    shown = f"{parts.hostname}:{parts.port or 5432}{parts.path}"
+        with closing(sqlite3.connect(Path(file).expanduser())) as connection:
+            connection.execute("PRAGMA fullfsync=ON")
+            try:
+                connection.execute("PRAGMA journal_mode=WAL")  # Readers no longer block writes.
+                connection.execute("BEGIN IMMEDIATE")  # Fails now if the file is read-only.
+                connection.rollback()
+            except sqlite3.OperationalError as error:
+                if error.sqlite_errorcode != sqlite3.SQLITE_BUSY:
+                    raise  # A lock is temporary; the next connection switches to WAL.
+            for name, table in TABLES.items():
+                connection.execute(_creation(name, table))
+            yield Database(connection, "?", file)
+    except sqlite3.Error as error:
+        raise CliError(f"{file}: {error}") from error
+
+
+@contextmanager
+def _postgresql(url: str, warn: Callable[[str], None]) -> Iterator[Database]:
+    parameters = parse_url(url)
+    driver, name = load_driver(), f"PostgreSQL at {describe_server(parameters)}"
     try:
-        connection = postgresql.connect(
-            user=unquote(parts.username or "postgres"),
-            password=unquote(parts.password) if parts.password else None,
-            host=parts.hostname or "localhost",
-            port=parts.port or 5432,
-            database=unquote(parts.path.lstrip("/")) or None,
-            ssl_context=ssl.create_default_context() if wants_tls else None,
-            application_name="roost",
-        )
+        connection = connect(driver, parameters, warn)
         try:
-            yield Database(connection, "%s")
+            _prepare_postgresql(connection.cursor(), name)
+            connection.commit()
+            yield Database(connection, "%s", name)
         finally:
-            connection.close()
-    except (postgresql.Error, OSError) as problem:
-        raise CliError(f"PostgreSQL at {shown}: {_said(problem)}") from problem
+            with suppress(driver.Error, OSError):  # Do not hide the error that broke it.
+                connection.close()
+    except (driver.Error, OSError, UnicodeError) as error:
+        raise CliError(f"{name}: {describe_error(error)}") from error
 
 
-def _said(problem: Exception) -> object:
-    """What the server said, of all that pg8000 tells."""
-    told = problem.args[0] if problem.args else problem
-    return told.get("M", told) if isinstance(told, dict) else told
+def _prepare_postgresql(cursor: Any, database_name: str) -> None:
+    """Create the missing tables, and check that the user may write to the existing ones.
+
+    `CREATE TABLE IF NOT EXISTS` needs the CREATE privilege even if the table exists.
+
+    Raises:
+        CliError: If a privilege is missing; the message names the GRANT statement.
+    """
+
+    def select(expression: str, *values: str) -> Any:
+        cursor.execute(f"SELECT {expression}", values)
+        return cursor.fetchone()[0]
+
+    def denied(action: str, privileges: str) -> CliError:
+        user = select("quote_ident(current_user)")
+        return CliError(
+            f"{database_name}: {user} has no permission to {action}. "
+            f"As an administrator, run `GRANT {privileges} TO {user}` in that database"
+        )
+
+    missing = [name for name in TABLES if select("to_regclass(%s::text) IS NULL", name)]
+    if missing and not select("has_schema_privilege(current_schema(), 'CREATE')"):
+        schema = select("quote_ident(coalesce(current_schema(), 'public'))")
+        raise denied(f"create {', '.join(missing)}", f"USAGE, CREATE ON SCHEMA {schema}")
+    for name in missing:
+        cursor.execute(_creation(name, TABLES[name]))
+    check = "has_any_column_privilege(%s::text, %s::text)"
+    unwritable = ", ".join(
+        name for name in TABLES if not all(select(check, name, kind) for kind in _PRIVILEGES)
+    )
+    if unwritable:
+        raise denied(f"write to {unwritable}", f"{', '.join(_PRIVILEGES)} ON {unwritable}")

@@ -1,0 +1,75 @@
+"""Maps the common libpq parameters to pg8000, for installations that lack psycopg."""
+
+import ssl
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from types import ModuleType
+from typing import Any, Final
+
+INSTALL_PSYCOPG: Final = 'pip install "psycopg[binary]"'
+
+_SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
+_SUPPORTED: Final = frozenset(
+    {"host", "port", "dbname", "user", "password", "application_name", "sslmode", "sslrootcert",
+     "sslcert", "sslkey"}
+)  # fmt: skip
+
+
+def connect(driver: ModuleType, settings: Mapping[str, str], warn: Callable[[str], None]) -> Any:
+    """Open a DB-API connection, and warn about the settings that pg8000 cannot apply."""
+    mode = settings.get("sslmode", "prefer")
+    host, port = settings.get("host", ""), settings.get("port", "5432")
+    if mode not in _SSL_MODES:
+        raise driver.InterfaceError(f"sslmode must be one of {', '.join(_SSL_MODES)}, got {mode!r}")
+    if "service" in settings or "," in host or not port.isdecimal():
+        raise driver.InterfaceError(f"pg8000 needs one host and a numeric port: {INSTALL_PSYCOPG}")
+    if ignored := sorted(settings.keys() - _SUPPORTED):
+        warn(f"pg8000 ignores {', '.join(ignored)}; for full libpq support: {INSTALL_PSYCOPG}")
+    unix_socket = f"{host}/.s.PGSQL.{port}" if host.startswith("/") else None
+
+    def attempt(tls: ssl.SSLContext | bool | None) -> Any:
+        try:
+            return driver.connect(
+                user=settings["user"],
+                password=settings.get("password", ""),  # None would crash its authentication.
+                host=host,
+                port=int(port),
+                unix_sock=unix_socket,
+                database=settings.get("dbname"),
+                ssl_context=tls,
+                application_name=settings.get("application_name", "roost"),
+            )
+        except driver.DatabaseError:
+            if "password" not in settings:
+                warn(f"no password was given: set PGPASSWORD, or for ~/.pgpass: {INSTALL_PSYCOPG}")
+            raise
+
+    if unix_socket or mode == "disable":
+        return attempt(tls=False)
+    if mode not in ("allow", "prefer"):
+        return attempt(_tls_context(mode, settings))
+    # With None, pg8000 uses TLS without verification if the server offers it.
+    preferred = _tls_context(mode, settings) if "sslcert" in settings else None
+    if mode == "allow":
+        with suppress(driver.DatabaseError):
+            return attempt(tls=False)
+    return attempt(preferred)
+
+
+def _tls_context(mode: str, settings: Mapping[str, str]) -> ssl.SSLContext:
+    """Build a context that verifies the certificate chain whenever a CA file is set, as libpq."""
+    context, root = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), settings.get("sslrootcert")
+    context.check_hostname = mode == "verify-full"
+    try:
+        if root is None:
+            context.verify_mode = ssl.CERT_NONE
+        elif root == "system":
+            context.load_default_certs()
+        else:
+            context.load_verify_locations(root)
+        if "sslcert" in settings:
+            context.load_cert_chain(settings["sslcert"], settings.get("sslkey"))
+    except OSError as error:
+        files = [settings[key] for key in ("sslrootcert", "sslcert", "sslkey") if key in settings]
+        raise OSError(f"cannot load {' or '.join(files)}: {error}") from None
+    return context
