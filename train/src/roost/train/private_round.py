@@ -6,6 +6,7 @@ import json
 import secrets
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,7 @@ from roost.train.files import Array
 from roost.train.model import Model
 from roost.train.models import as_model, is_module
 from roost.train.participation import Measure, Participation
+from roost.train.printing import WARNINGS
 from roost.train.privacy import LINE, NAME, Privacy, not_private, write_cost
 from roost.train.private_steps import OTHERWISE, Steps, check_possible, rows_of
 from roost.train.pytorch import TorchModel
@@ -89,7 +91,7 @@ class PrivateParticipation(Participation):
             write_cost(self._task.outputs, self.privacy)
             self._steps = Steps(
                 self.privacy, self._samples, given.model, given.optimizer, given.loss_reduction,
-                self._tell,
+                self._tell, partial(write_cost, self._task.outputs, None),
             )  # fmt: skip
         if given.model is not self._steps.module or given.optimizer is not self._steps.optimizer:
             raise Misused("a private round has one model and one optimizer: make them once in it")
@@ -103,6 +105,7 @@ class PrivateParticipation(Participation):
         """
         if self._steps is None:
             raise Misused(not_private("the script took no batch from `fl.private`"))
+        self._steps.check_verified()
         self._steps.check_unchanged()
         if not _has(self._steps.module, self.travelling()):
             raise Misused(OTHERWISE)
@@ -118,7 +121,9 @@ class PrivateParticipation(Participation):
         """Say nothing, and note nothing for the next round."""
 
     def _tell(self, done: int) -> None:
-        SILENCE.report({"event": "step_finished", "step": done, "steps": self.privacy.steps})
+        event = {"event": "step_finished", "step": done, "steps": self.privacy.steps}
+        warning = self._steps and self._steps.warning
+        SILENCE.report({**event, WARNINGS: [warning]} if warning else event)
 
 
 def _has(module: Any, tensors: Mapping[str, Array]) -> bool:

@@ -11,13 +11,26 @@ import importlib.util
 import itertools
 import math
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from functools import partial
+from typing import Any, NoReturn
 
 from roost.train.errors import Misused
-from roost.train.privacy import LINE, Privacy, normal
+from roost.train.privacy import Privacy, normal
+from roost.train.probe_rows import ProbeRows
+from roost.train.probe_steps import ProbeSteps
+from roost.train.row_independence import RowIndependence
+from roost.train.sample_gradients import ONE_BATCH, SampleGradients
 
 _BY_OPACUS = ("LSTM", "GRU", "RNN", "MultiheadAttention")
+_MIN_PROBE_ROWS, _MAX_PROBE_ROWS = 6, 12
+_MAX_CHECKS = 3
+"""A script may fetch a batch without training on it, which leaves a check unfinished."""
+_UNCHECKED = (
+    "cannot verify that each row's gradient is independent of the other rows, because the script "
+    "skipped or failed on the batches that test this: take one step for every batch of "
+    "`fl.private`, whatever its size"
+)
 OTHERWISE = (
     "the model was changed by something else than the steps of `fl.private`, which would tell of "
     "the data without noise: train with that optimizer alone, and load no checkpoint in the block"
@@ -40,6 +53,14 @@ def check_possible(module: Any) -> None:
             instead = f"nn.{kind}(…, track_running_stats=False)"
         elif kind in _BY_OPACUS and any(each.requires_grad for each in part.parameters()):
             instead = f"opacus.layers.DP{kind}"
+        elif any(p.requires_grad for p in part.parameters(recurse=False)) and (
+            buffers := dict(part.named_buffers())
+        ):
+            raise Misused(
+                f"layer {name or kind!r} has both trainable parameters and the buffer "
+                f"{next(iter(buffers))!r}, which Opacus does not support: move the parameters into "
+                "a submodule without buffers, or store the buffer as a plain tensor attribute"
+            )
         else:
             continue
         raise Misused(
@@ -60,6 +81,7 @@ class Steps:
         optimizer: The script's.
         loss_reduction: Whether its loss is the ``mean`` or the ``sum`` over a batch.
         stepped: Hears how many steps are done.
+        rejected: Called if the script fails a check before its first step.
 
     Raises:
         Misused: the optimizer is not for this model.
@@ -73,10 +95,13 @@ class Steps:
         optimizer: Any,
         loss_reduction: str,
         stepped: Callable[[int], None],
+        rejected: Callable[[], None],
     ) -> None:
+        if loss_reduction not in ("mean", "sum"):
+            raise Misused(f'loss_reduction must be "mean" or "sum", got {loss_reduction!r}')
         self.module, self.optimizer, self.done = module, optimizer, 0
         self._torch = sys.modules["torch"]
-        self._privacy, self._stepped = privacy, stepped
+        self._privacy, self._stepped, self._rejected = privacy, stepped, rejected
         self._divisor = privacy.rate * max(rows, privacy.count_noise)
         opacus = importlib.import_module("opacus")
         self._clipping = opacus.optimizers.DPOptimizer(
@@ -87,7 +112,12 @@ class Steps:
         for part in module.modules():
             if getattr(part, "inplace", False) is True:
                 part.inplace = False  # the same numbers, and hooks cannot follow the other way
-        self._by_row = opacus.GradSampleModule(module, loss_reduction=loss_reduction)
+        self._gradients = SampleGradients(module, loss_reduction, self._fail)
+        self._probes = ProbeSteps(module, optimizer, self._gradients, self._fail)
+        self._independence: RowIndependence | None = None
+        self._checking: Generator[Any, None, None] | None = None
+        self._checks = 0
+        self._failure: str | None = None
         self._hooks = (
             optimizer.register_step_pre_hook(self._before),
             optimizer.register_step_post_hook(self._after),
@@ -95,29 +125,42 @@ class Steps:
         self._drawn: Sequence[int] | None = None
         self._known = self._copy()
 
+    @property
+    def warning(self) -> str | None:
+        """What the checks could not establish; None if nothing."""
+        return self._independence.warning if self._independence else None
+
     def batches(self, loader: Any, rows: Sequence[int]) -> Iterator[Any]:
         """Yield a batch for each step that is left; after the last, one that changes nothing."""
+        # Not `yield from`: the check must survive a script that drops this iterator after a batch.
+        for probe in self._probe_batches(loader, rows):  # noqa: UP028
+            yield probe
+        self._checking = None
         left = max(1, self._privacy.steps - self.done)
         ours, theirs = itertools.tee(self._privacy.draw(len(rows)) for _ in range(left))
         # A row stands in for none: the script, and its schedule, go the same way in each case.
         chosen = ([rows[each] for each in drawn or [0]] for drawn in theirs)
-        made = self._torch.utils.data.DataLoader(
-            loader.dataset,
-            batch_sampler=chosen,
-            collate_fn=loader.collate_fn,
-            num_workers=loader.num_workers,
-            pin_memory=loader.pin_memory,
-            worker_init_fn=loader.worker_init_fn,
-        )
-        for batch, drawn in zip(made, ours, strict=True):
+        for batch, drawn in zip(self._load(loader, chosen, loader.collate_fn), ours, strict=True):
             if any(each.grad_sample is not None for each in self._clipping.params):
                 raise Misused(
                     "a private round takes one step for each batch: call `optimizer.step()` after "
                     "each `backward()`, and gather no gradients"
                 )
+            self._gradients.begin_step(self._clipping.params)
             self._drawn = drawn
             yield batch
         self._drawn = None
+
+    def check_verified(self) -> None:
+        """Make sure that the script passed every check, even if it caught an error.
+
+        Raises:
+            Misused: If it did not.
+        """
+        if self._failure is not None:
+            raise Misused(self._failure)
+        if self._independence is None or not self._independence.is_checked:
+            raise Misused(_UNCHECKED)
 
     def check_unchanged(self) -> None:
         """Make sure that the model is as the last step left it.
@@ -131,31 +174,70 @@ class Steps:
 
     def end(self) -> None:
         """Take the hooks away."""
+        self._probes.exit_if_forked()
+        if self._checking is not None:
+            self._checking.close()
         for hook in self._hooks:
             hook.remove()
-        self._by_row.to_standard_module()
+        self._gradients.remove()
+
+    def _probe_batches(self, loader: Any, rows: Sequence[int]) -> Iterable[Any]:
+        """Return the batches that remain to check that rows are independent."""
+        batch_size = math.ceil(self._privacy.rate * len(rows))
+        if self._independence is None:
+            count = min(max(batch_size, _MIN_PROBE_ROWS), _MAX_PROBE_ROWS)
+            selected = ProbeRows(partial(self._load, loader), loader.collate_fn, rows, count)
+            self._independence = RowIndependence(
+                selected, self._probes, self._gradients, self._fail
+            )
+        is_open = not self._independence.is_checked and self._checks < _MAX_CHECKS
+        if is_open and self._checking is None:
+            self._checks += 1
+            self._checking = self._independence.check(batch_size)
+        return self._checking or ()
+
+    def _load(self, loader: Any, batches: Iterable[Sequence[int]], collate: Any) -> Any:
+        return self._torch.utils.data.DataLoader(
+            loader.dataset,
+            batch_sampler=batches,
+            collate_fn=collate,
+            num_workers=loader.num_workers,
+            pin_memory=loader.pin_memory,
+            worker_init_fn=loader.worker_init_fn,
+        )
+
+    def _fail(self, message: str) -> NoReturn:
+        self._probes.exit_if_forked(message)
+        self._failure = self._failure or message
+        if self.done == 0:
+            self._rejected()
+        raise Misused(message)
 
     def _before(self, _optimizer: Any, args: tuple[Any, ...], named: dict[str, Any]) -> None:
         """Put gradients with noise in the place of the script's."""
         drawn, self._drawn = self._drawn, None
+        if self._failure is not None:
+            raise Misused(self._failure)
         if any((*args[1:], *named.values())):
-            raise Misused("a private step takes no closure: call `backward()`, then `step()`")
+            self._fail("a private step takes no closure: call `backward()`, then `step()`")
+        rows = self._probes.rows or (None if drawn is None else len(drawn) or 1)
+        if rows is None:
+            self._fail(ONE_BATCH)
         parameters = self._clipping.params
-        found = [each.grad_sample for each in parameters if each.grad_sample is not None]
-        if drawn is None or not all(self._is_by_row(each, len(drawn) or 1) for each in found):
-            raise Misused(
-                "a private step is one `backward()` of one batch, its rows in the first dimension, "
-                f"from the loader that `{LINE}` returns"
-            )
-        self.check_unchanged()
+        self._gradients.check_shapes(parameters, rows)
+        self._gradients.check_complete(parameters, rows)
         for group in self.optimizer.param_groups:
             for each in group["params"]:
                 each.grad = None
-        if self.done < self._privacy.steps:
-            self._add_up(parameters, len(drawn))
-            self.done += 1
-            self._stepped(self.done)
-        self._by_row.set_grad_sample_to_none()
+        if self._probes.rows:
+            self._probes.finish(parameters)
+        else:
+            self.check_unchanged()
+            if drawn is not None and self.done < self._privacy.steps:
+                self._add_up(parameters, len(drawn))
+                self.done += 1
+                self._stepped(self.done)
+        self._gradients.clear()
 
     def _add_up(self, parameters: list[Any], rows: int) -> None:
         for each in parameters:
@@ -173,7 +255,8 @@ class Steps:
             each.summed_grad = None
 
     def _after(self, *_step: Any) -> None:
-        self._known = self._copy()
+        if self._checking is None:  # a probe's parameters are temporary
+            self._known = self._copy()
 
     def _check_parameters(self) -> None:
         own = {id(each) for each in self.module.parameters()}
@@ -182,9 +265,6 @@ class Steps:
                 raise Misused("the optimizer of a private round may train nothing but its model")
             if each.dtype not in (self._torch.float32, self._torch.float64):
                 raise Misused(f"{each.dtype} rounds too much for a private step: train in float32")
-
-    def _is_by_row(self, gradients: Any, rows: int) -> bool:
-        return isinstance(gradients, self._torch.Tensor) and len(gradients) == rows
 
     def _is_same(self, now: Any, before: Any) -> bool:
         return now.shape == before.shape and bool(
