@@ -6,6 +6,7 @@ import os
 import re
 import shlex
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -190,7 +191,7 @@ def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
     """After an update its owner allows the present one by the command that doctor prints."""
     monkeypatch.setenv("ROOST_MDNS", "off")
     url = make_broker().url
-    released, *_ = released_guests()
+    *_, released = released_guests()
     at = ["--state", state.root]
     allow = ["data", "allow", *at, "--proplet", "p1", "--mount", "fruit"]
     assert roost(*allow, "--image", released, "--topic", "out/+/p1").code == 0
@@ -200,7 +201,7 @@ def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
         return [each["found"] for each in told if each["what"] == "data of p1"]
 
     [said] = found()
-    cure = "roost data allow --proplet p1 --mount fruit --topic out/+/p1"
+    cure = "roost data allow --proplet p1 --mount fruit --renew"
     assert f"`{cure}`" in said
     assert roost(*shlex.split(cure)[1:], *at).code == 0
     assert found() == []
@@ -208,6 +209,23 @@ def test_doctor_names_data_that_only_an_earlier_training_guest_may_read(
         False,
         True,
     ]
+
+
+@pytest.mark.parametrize(
+    "terms", [("--topic", "a/#", "--reports"), ("--sum-of", 5, "--numbers", 7), ("--epsilon", 2)]
+)
+def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
+    """A new guest gets no more than the earlier one, and nothing of other programs' terms."""
+    allow = ["data", "allow", "--state", state.root, "--proplet", "p1", "--mount", "fruit"]
+    assert roost(*allow, "--image", "program:other", "--topic", "other/#").code == 0
+    refused = roost(*allow, "--renew")
+    assert (refused.code, "nothing to renew" in refused.err) == (2, True)
+    assert roost(*allow, "--image", released_guests()[-1], *terms).code == 0
+    assert roost(*allow, "--renew", *terms).code == 2
+    assert "may now" in roost(*allow, "--renew", "--image", f"sha256:{A}").out
+    assert "could already" in roost(*allow, "--renew", "--image", f"sha256:{A}").out
+    _, earlier, renewed = read_grants("m", place.read_bytes())
+    assert renewed == replace(earlier, images=frozenset({A}))
 
 
 def test_an_owner_reads_what_left(roost: Roost, state: StateDir) -> None:

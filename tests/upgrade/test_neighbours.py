@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import time
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from roost.client_wasm import guest_digest, released_guests
 
 from tests.ports import free_port
 from tests.uv import uv
@@ -112,3 +114,40 @@ def test_devices_of_all_releases_learn_in_one_round(
         told = roost(mine, "round", "start", "--participants", participants, "-k", 4, "--json", *at)
         assert told.returncode == 0, told.stdout + told.stderr
         assert json.loads(told.stdout.splitlines()[-1])["outcome"] == "completed"
+
+
+def test_guarded_data_is_trained_on_after_the_server_was_upgraded(releases, tmp_path):
+    """Each owner allowed the guest of another release (RELEASE-008)."""
+    port, today = free_port(), {**releases[TODAY], "ROOST_MDNS": "off"}
+    at = ["--state", tmp_path / "state"]
+    folders = {
+        "proplet-1": tmp_path / "state/proplets/proplet-1/data",
+        "aaa6c3a": tmp_path / "aaa6c3a/data",
+    }
+    for folder, guest in zip(folders.values(), ("980de94c756b", "db9afb645da0"), strict=True):
+        data(folder)
+        [file] = [path for path in released_guests() if guest in path.name]
+        rule = ["--file", folder / "mounts.toml", "--mount", "train", "--topic", "fl/#"]
+        assert roost(today, "data", "allow", *rule, "--image", file, *at).returncode == 0
+    settings = {
+        "ROOST_BROKER": f"mqtt://127.0.0.1:{port}",
+        "ROOST_PROPLET_ID": "aaa6c3a",
+        "ROOST_STATE_DIR": str(tmp_path / "aaa6c3a/state"),
+        "ROOST_DATA_DIR": str(folders["aaa6c3a"]),
+    }
+    with (
+        running(
+            today, tmp_path / "up.log", "roost.cli", "up", *at, "--proplets", 1, "--port", port
+        ),
+        running({**releases["aaa6c3a"], **settings}, tmp_path / "old.log", "roost.proplet"),
+    ):
+        await_online(today, set(folders), *at)
+        made = roost(today, "model", "init", "--arch", "mlp", "--layers", "2,2", *at)
+        assert made.returncode == 0, made.stderr
+        told = roost(today, "experiment", "start", "--rounds", 2, *at)
+        assert told.returncode == 0, told.stdout + told.stderr
+        refused = roost(today, "round", "start", "--update-type", "I8", *at)
+        assert refused.returncode == 2, refused.stdout + refused.stderr
+        [command] = re.findall(r"`roost (data allow [^`]+)`", refused.stderr)
+        assert roost(today, *command.split(), *at).returncode == 0
+        assert "sha256:" + guest_digest() in (folders["proplet-1"] / "mounts.toml").read_text()

@@ -87,6 +87,33 @@ def left_behind(file: Path) -> Iterator[Grant]:
             yield grant
 
 
+def renew(file: Path, mount: str, images: list[str]) -> bool:
+    """Allow images to read a mount on the same terms as the training guests that already may.
+
+    Returns:
+        Whether an entry was added.
+
+    Raises:
+        UsageProblem: If no training guest may read the mount, or the file has errors.
+    """
+    guests = {guest_digest(), *map(file_sha256, released_guests())}
+    grants = [grant for grant in read(file) if grant.mount == mount and grant.images & guests]
+    if not grants:
+        raise UsageProblem(
+            f"{file} lets no training guest read {mount!r}, so there is nothing to renew; leave "
+            "out --renew and specify the terms, such as --topic"
+        )
+    # The strictest entry goes first, because a running proplet applies each one immediately.
+    added = [
+        add(
+            file, mount, images, list(grant.topics), reports=grant.reports, sum_of=grant.sum_of,
+            numbers=grant.numbers,
+        )
+        for grant in sorted(grants, key=lambda grant: (-(grant.sum_of or 0), not grant.numbers))
+    ]  # fmt: skip
+    return any(added)
+
+
 def add(
     file: Path,
     mount: str,

@@ -9,6 +9,7 @@ from roost.client.connection import Wire, all_kept, image_reference
 from roost.client.errors import UsageProblem
 from roost.client.first_version import make_programs_model
 from roost.client.guest_models import refuse_scripts_model
+from roost.client.guests import is_training_guest, with_allowed_guests
 from roost.client.ids import SITE, require_id
 from roost.client.private_orders import check_epsilon, with_noise
 from roost.client.retained import model_index, online_proplets
@@ -64,11 +65,15 @@ def complete(
     chosen = with_labels(wire, given)
     make_programs_model(wire, chosen)
     filled = fill_policy(wire, chosen)
+    if "task_wasm_image" not in given:
+        filled = with_allowed_guests(filled, all_kept(wire, PRESENCE, Presence), tell)
     guest_trains = given.get("task_wasm_image", usual_image()) == usual_image()
     if not model_is_checked and guest_trains:
         refuse_scripts_model(wire, copied_from(str(filled["model_uri"])))
     filled = with_epsilon(wire, with_work(wire, filled), tell)
-    return as_rule(filled, given, usual_image()) if is_many else filled
+    image = str(filled["task_wasm_image"])
+    guest = image if is_training_guest(image) else usual_image()
+    return as_rule(filled, given, guest) if is_many else filled
 
 
 def with_work(wire: Wire, filled: Fields) -> Fields:

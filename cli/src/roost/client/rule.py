@@ -78,7 +78,7 @@ def as_rule(filled: dict[str, Any], given: Mapping[str, Any], guest: str) -> dic
     Args:
         filled: with those who fit now, and k for them.
         given: as `keeping_rule` returned it.
-        guest: the image of Roost's training guest.
+        guest: the images of Roost's training guest, as the order would list them.
     """
     if not has_rule(given):
         return filled
@@ -101,4 +101,4 @@ def _data(order: Mapping[str, Any], guest: str) -> object:
     if PROGRAM_SCHEME + SITE in images:
         return None
     named = hyperparams.get("dataset") if isinstance(hyperparams, Mapping) else None
-    return named or ("train" if images == [guest] else None)
+    return named or ("train" if images == guest.split(" ") else None)

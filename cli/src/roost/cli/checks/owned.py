@@ -156,10 +156,13 @@ def private_data(call: Call) -> Iterator[Finding]:
         yield from mounts(proplet, call.state.proplet(proplet) / "data")
         what = f"data of {proplet}"
         try:
-            for grant in mount_rules.left_behind(call.state.mount_rules(proplet)):
-                topics = "".join(f" --topic {shlex.quote(each)}" for each in grant.topics)
-                cure = f"roost data allow --proplet {proplet} --mount {grant.mount}{topics}"
-                found = f"an earlier training guest may read {grant.mount!r}, today's may not"
-                yield Finding(what, WARNING, f"{found}: `{cure}` allows it")
+            grants = mount_rules.left_behind(call.state.mount_rules(proplet))
+            for mount in dict.fromkeys(grant.mount for grant in grants):
+                cure = f"roost data allow --proplet {proplet} --mount {mount} --renew"
+                found = (
+                    f"only an earlier training guest may read {mount!r}, so rounds there use it "
+                    "and lack newer features"
+                )
+                yield Finding(what, WARNING, f"{found}: `{cure}` allows the current one")
         except UsageProblem as problem:
             yield Finding(what, PROBLEM, str(problem))

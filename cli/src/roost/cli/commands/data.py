@@ -143,6 +143,12 @@ def _place(call: Call, proplet: str | None, file: Path | None) -> Path:
     show_default=f"as it is, or {_USUAL_DELTA:g}",
     help="With --epsilon: the chance that the bound fails. Choose less than 1 / rows.",
 )
+@click.option(
+    "--renew",
+    is_flag=True,
+    help="Copy the topics and limits of the training guests that may already read the data, for "
+    "example after an upgrade.",
+)
 @_file_option
 @local
 def allow(  # noqa: PLR0913, PLR0917 - one for each option
@@ -158,6 +164,7 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
     delta: float | None,
     *,
     reports: bool,
+    renew: bool,
 ) -> None:
     """Allow programs to read a mount, and to write their results to the given topics.
 
@@ -166,6 +173,9 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
     require_id("mount", mount)
     place = _place(call, proplet, file)
     digests = [mount_rules.digest_of(each) for each in images or (f"sha256:{guest_digest()}",)]
+    if renew:
+        _renew(call, place, mount, digests, (topics, reports, sum_of, numbers, epsilon, delta))
+        return
     before = mount_rules.read(place)
     limit = _limit(limits_of(before).get(mount), epsilon, delta)
     if limit is not None and (reports or ANY in digests):
@@ -204,6 +214,24 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
             "that, by `roost program allow`"
         )
     _note_gaps(call, proplet, place, mount)
+
+
+def _renew(
+    call: Call, place: Path, mount: str, digests: list[str], terms: Sequence[object]
+) -> None:
+    if any(terms):
+        raise UsageProblem("--renew copies the existing terms; combine it only with --image")
+    is_new = mount_rules.renew(place, mount, digests)
+    warning = local_proplets.unread_rules_warning(call.state, place)
+    call.out.result(
+        {"mount": mount, "images": digests, "file": str(place), "new": is_new,
+         "in_force": warning is None},
+        f"{'not in force: ' if warning else ''}{', '.join(digests)} "
+        f"{'may now' if is_new else 'could already'} read {mount!r} on the same terms as the "
+        f"earlier training guest ({place})",
+    )  # fmt: skip
+    if warning:
+        call.out.note(warning)
 
 
 def _note_gaps(call: Call, proplet: str | None, place: Path, mount: str) -> None:

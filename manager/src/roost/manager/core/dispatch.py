@@ -21,7 +21,7 @@ from roost.manager.core import (
 from roost.manager.core.capacity import FELT_EVERY_S
 from roost.manager.core.changes import Changes
 from roost.manager.core.events import LifeSign, PresenceArrived, ReportArrived
-from roost.manager.core.images import look_again, may_move, reaches, why_waiting
+from roost.manager.core.images import choose_image, look_again, may_move, reaches, why_waiting
 from roost.manager.core.proplet import Link, Proplet, quiet_since
 from roost.manager.core.states import KNOWN, LINK, ORDER, PROPLET, TASK, THE, WHY
 from roost.manager.core.task import (
@@ -113,7 +113,7 @@ def _give(changes: Changes, task: Task, target: Proplet, at: float) -> Task:
     why = why_refused(changes, task.request, target, at)
     if why is not None:
         return changes.advance(task, ImageMissing(at, FailureReason.IMAGE_REFUSED, why))
-    image = target.pick(task.request.images) if target.reachable(at) else None
+    image = choose_image(task, target) if target.reachable(at) else None
     if image is None or may_move(image) or not reaches(changes, image, target.id, at):
         return task
     return start_orders.give(changes, task, Assigned(at, target.id, image, changes.counted_from))

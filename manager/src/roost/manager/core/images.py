@@ -12,11 +12,14 @@ from typing import Final
 from roost.chassis.effects import note
 from roost.manager.core.changes import Changes
 from roost.manager.core.effects import OfferImage, ResolveImage, WithdrawImage
+from roost.manager.core.guest_fallback import untried_guests
+from roost.manager.core.proplet import Proplet
 from roost.manager.core.states import OFFERED, RESOLVING, OfferedImage, Resolving
 from roost.manager.core.task import Task
 from roost.protocol.task.presence import ImageSource
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 OFFER_KEPT_S: Final = 3600.0
 # After that it is looked at again before it is used: it may have been signed meanwhile.
@@ -100,10 +103,26 @@ def why_waiting(changes: Changes, task: Task) -> str | None:
     return None
 
 
+def choose_image(task: Task, proplet: Proplet) -> str | None:
+    """Return the image for a task's next attempt, or None if the proplet can run none."""
+    first = proplet.pick(task.request.images)
+    if first is None or first.startswith(PROGRAM_SCHEME):
+        return first
+    guests = untried_guests(task) or [first]
+    return next((guest for guest in guests if not _is_forbidden(task, proplet, guest)), guests[0])
+
+
+def _is_forbidden(task: Task, proplet: Proplet, image: str) -> bool:
+    card = proplet.presence
+    return card is not None and any(
+        card.may_read(mount.removesuffix("?"), image) is False for mount in task.request.mounts
+    )
+
+
 def may_run(changes: Changes, task: Task, image: str) -> bool:
     """Tell whether a queued task may come to run this one of its images, as far as is known."""
     pinned = changes.proplet(task.request.proplet or "")
-    return pinned is None or pinned.pick(task.request.images) in (None, image)
+    return pinned is None or choose_image(task, pinned) in (None, image)
 
 
 def wants_offer(changes: Changes, task: Task, image: str) -> bool:

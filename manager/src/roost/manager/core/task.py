@@ -150,6 +150,8 @@ class Task:
         service: How its program does, if it stays up.
         ends: When that began to end again and again, and when it did last.
         update: How its last update stands.
+        refused_images: Guests that the policy of its pinned proplet refused before they started.
+        first_refusal: The message of the first such refusal.
     """
 
     request: TaskRequest
@@ -182,6 +184,8 @@ class Task:
     update: UpdateStatus | None = None
     preparing: bool = False
     counted_from: int = 0
+    refused_images: tuple[str, ...] = ()
+    first_refusal: str | None = None
 
     @property
     def number(self) -> int:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
+from roost.manager.core.guest_fallback import may_try_another_guest
 from roost.manager.core.task import Reported, Task
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import FailedAttempt
@@ -20,6 +21,8 @@ _TOLD_CHARS: Final = 200
 def may_retry(task: Task, event: Reported) -> bool:
     """Tell whether this failure is followed by another attempt, before the task's deadline."""
     report = event.report
+    if may_try_another_guest(task, event):
+        return True
     if report.status is not ReportStatus.FAILED or len(task.failures) >= task.request.retries:
         return False
     reason = report.reason or FailureReason.INTERNAL
@@ -31,8 +34,24 @@ def _pause_s(task: Task) -> float:
     return backoff(len(task.failures) + 1, *RETRY_BACKOFF_S)
 
 
+def _with_next_guest(task: Task, event: Reported) -> Task:
+    """Queue the task again immediately; that does not count as a retry."""
+    assert task.image is not None
+    return replace(
+        task,
+        refused_images=(*task.refused_images, task.image),
+        first_refusal=task.first_refusal or event.report.message,
+        again_at=event.at,
+        message=f"{event.proplet} does not let that guest read its data; trying the next one",
+        accepted=False,
+        missing_at=None,
+    )
+
+
 def retried(task: Task, event: Reported) -> Task:
     """Return the task after a failure that is followed by another attempt."""
+    if may_try_another_guest(task, event):
+        return _with_next_guest(task, event)
     report, pause_s = event.report, _pause_s(task)
     reason = report.reason or FailureReason.INTERNAL
     said = None if report.message is None else report.message[:_TOLD_CHARS]

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.manager.core import task_group
+from roost.manager.core.guest_fallback import is_refused_before_start
 from roost.manager.core.task import (
     TRANSITIONS,
     Assigned,
@@ -198,10 +199,11 @@ def _reported(task: Task, event: Reported) -> Task:
         return changed
     failed = report.status is ReportStatus.FAILED
     reason = (report.reason or FailureReason.INTERNAL).value if failed else None
+    first_refusal = task.first_refusal if is_refused_before_start(task, event) else None
     return replace(
         changed,
         reason=reason,
-        message=report.message,
+        message=first_refusal or report.message,
         exit_code=report.exit_code,
         stderr_tail=report.stderr_tail,
         stdout_tail=report.stdout_tail,
@@ -222,7 +224,7 @@ def _lease_kept(task: Task, event: LeaseKept) -> Task:
 
 def _times_lost(task: Task) -> int:
     """Return how often it is lost with this time: attempts that failed are no loss."""
-    return task.attempt - len(task.failures)
+    return task.attempt - len(task.failures) - len(task.refused_images)
 
 
 def _lost(task: Task, event: Lost) -> Task:
@@ -267,6 +269,8 @@ def _replaced(task: Task, event: Replaced) -> Task:
         missing_at=None,
         message=None,
         failures=(),
+        refused_images=(),
+        first_refusal=None,
         service=None,
     )
 

@@ -1,0 +1,87 @@
+"""Requests list the training guests that owners allowed before an upgrade (RELEASE-008)."""
+
+import pytest
+from roost.client.errors import UsageProblem
+from roost.client.guests import ABILITIES, earlier_guests, table_images, with_allowed_guests
+from roost.client.orders import usual_image
+from roost.client_wasm import guest_digest, released_guests
+from roost.protocol.task.presence import Presence, PresenceStatus, reader_name
+
+*_, SECOND, FIRST = EARLIER = list(earlier_guests())
+REQUEST = {
+    "task_wasm_image": usual_image(),
+    "model_uri": "fl/models/m_v0",
+    "participants": ["a", "b"],
+    "k_of_n": 2,
+}
+
+
+def card(name, *allowed, **fields):
+    policy = {"guarded": ("train",), "readers": {"train": {reader_name(i): 0 for i in allowed}}}
+    known = {"status": PresenceStatus.ONLINE, "release": "0.3", "mounts": ("train",)}
+    return Presence(
+        proplet_id=name, boot_id="b", **{**known, **(policy if allowed else {}), **fields}
+    )
+
+
+def images(other, **request):
+    completed = with_allowed_guests({**REQUEST, **request}, [card("a"), other])
+    return completed["task_wasm_image"].split(" ")
+
+
+def test_the_abilities_of_every_released_guest_are_declared():
+    """Otherwise data that only this guest may read would be locked out."""
+    for path in released_guests():
+        abilities, code = ABILITIES[path.stem.removeprefix("fl-client-")], path.read_bytes()
+        assert all(name.encode() in code for name in abilities.hyperparams)
+    assert SECOND in table_images().split(" ")
+    assert FIRST not in table_images().split(" ")
+
+
+@pytest.mark.parametrize("other", [card("b"), card("b", usual_image(), SECOND)])
+def test_nothing_is_added_if_every_device_allows_the_current_guest(other):
+    assert images(other) == [usual_image()]
+
+
+@pytest.mark.parametrize(
+    ("other", "fields"),
+    [
+        (card("b", SECOND), {}),
+        (card("b", guarded=("train",)), {}),
+        (card("b", release=None), {}),
+        (card("b", status=PresenceStatus.OFFLINE), {}),
+        (card("c", FIRST), {}),
+        (card("c", SECOND), {"participants": ["a"], "reserve": ["c"]}),
+        (card("b"), {"cron": "0 2 * * *"}),
+    ],
+)
+def test_earlier_guests_follow_the_current_one_if_a_device_might_need_them(other, fields):
+    assert images(other, **fields) == [usual_image(), *EARLIER]
+
+
+@pytest.mark.parametrize(
+    ("allowed", "fields", "feature"),
+    [
+        (SECOND, {"update_type": "sum"}, "secure aggregation"),
+        (SECOND, {"epsilon": 3}, "differential privacy"),
+        (SECOND, {"work_s": 10}, "--work"),
+        (SECOND, {"hyperparams": {"checkpoint_s": 1}}, "the hyperparameter checkpoint_s"),
+        (FIRST, {"update_type": "topk:0.1"}, "compression"),
+        (FIRST, {"test_on": "b", "participants": ["a"], "k_of_n": 1}, "evaluation"),
+    ],
+)
+def test_a_missing_feature_is_rejected_with_the_owners_command(allowed, fields, feature):
+    """RELEASE-009. A guest that would ignore or fail on the feature is never listed."""
+    with pytest.raises(UsageProblem, match=f"does not support {feature}") as rejected:
+        images(card("b", allowed), **fields)
+    command = f"roost data allow --proplet b --mount train --renew --image sha256:{guest_digest()}"
+    assert command in str(rejected.value)
+    assert allowed not in images(card("b", guarded=("train",)), **fields)
+
+
+def test_a_device_that_the_quorum_can_spare_is_only_a_warning():
+    warnings = []
+    request = {**REQUEST, "k_of_n": 1, "work_s": 10}
+    with_allowed_guests(request, [card("a"), card("b", SECOND)], warnings.append)
+    assert len(warnings) == 1
+    assert warnings[0].startswith("warning: b lets only an earlier training guest")
