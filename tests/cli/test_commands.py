@@ -317,7 +317,7 @@ def test_workloads_are_listed_and_reloaded(running: Running, roost: Roost) -> No
 def test_a_broken_binding_is_found_without_a_manager(roost: Roost, tmp_path: Path) -> None:
     """By file and line; the checkout's own bindings are fine."""
     found = {row["file"]: row for row in roost("workload", "check", "--json").json}
-    own = find_workloads(None) / "sensor-summary.toml"
+    own = Path(find_workloads(None).paths[-1]) / "sensor-summary.toml"
     assert found[own.name] == {
         "file": own.name,
         "launches": ["sensors/summarise", "sensors/readings"],

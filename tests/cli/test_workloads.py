@@ -1,26 +1,115 @@
 """Which folder of workload bindings a command takes, and how packaged ones are kept up to date."""
 
+import json
+import shutil
 from pathlib import Path
 
 import pytest
 from roost.cli import workloads
 from roost.cli.app import main
+from roost.cli.checks import services
 from roost.cli.errors import UsageProblem
 from roost.cli.state import StateDir
-from roost.cli.workloads import find_workloads, update_copies
+from roost.cli.workloads import find_workloads, startup_warnings, update_copies
+from roost.client.finding import Instance
+from roost.protocol.task.workloads import BindingState, WorkloadsState
+
+BUILT_IN = Path(__file__).parents[2] / "workloads"
+LEARNING = "federated-learning.toml"
+OWN = '[[forward]]\nfrom = "gaps/+/found"\nto = "all/gaps"\n'
 
 
-def test_the_folder_here_comes_before_the_one_of_the_clone(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """And one that was named must exist."""
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """`./workloads` with one binding, in a directory outside the clone."""
     monkeypatch.chdir(tmp_path)
-    assert find_workloads(None).name == "workloads"
-    assert find_workloads(None).parent != tmp_path
     (tmp_path / "workloads").mkdir()
-    assert find_workloads(None) == tmp_path / "workloads"
-    with pytest.raises(UsageProblem, match="--workloads"):
+    (tmp_path / "workloads/gaps.toml").write_text(OWN)
+    return tmp_path / "workloads"
+
+
+def check(capsys: pytest.CaptureFixture[str]) -> tuple[set[str], str]:
+    """Return the files that `roost workload check` lists, and its notes."""
+    assert main(["workload", "check", "--json"]) == 0
+    out, err = capsys.readouterr()
+    return {json.loads(line)["file"] for line in out.splitlines()}, err
+
+
+def test_own_bindings_are_added_to_the_built_in_ones(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Both folders are printed (BIND-004)."""
+    files, notes = check(capsys)
+    assert files == {"gaps.toml", *(path.name for path in BUILT_IN.glob("*.toml"))}
+    assert f"{folder}, added to the built-in ones in {BUILT_IN}" in notes
+
+
+def test_the_environment_names_the_folder(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The option takes precedence, and a named folder must exist."""
+    monkeypatch.setenv("ROOST_WORKLOADS", str(folder.rename("mine")))
+    assert {"gaps.toml", LEARNING} <= check(capsys)[0]
+    with pytest.raises(UsageProblem, match="nowhere: name one with --workloads"):
         find_workloads("nowhere")
+
+
+def test_a_renamed_copy_displaces_the_built_in_file(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Loading both would make the manager reject the whole set (BIND-004)."""
+    shutil.copy(BUILT_IN / LEARNING, folder / "fl.toml")
+    files, notes = check(capsys)
+    assert {"fl.toml", "word-count.toml"} <= files
+    assert LEARNING not in files
+    assert f"the built-in {LEARNING} is not loaded: " in notes
+    assert "no binding handles" not in notes
+
+
+def test_an_empty_file_disables_the_built_in_file_of_its_name(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`check` and `up` warn that no round can run (BIND-004)."""
+    assert startup_warnings(find_workloads(None)) == []
+    [warning] = startup_warnings(find_workloads(None, builtin=False))
+    assert warning.startswith("no binding handles fl/rounds/start")
+    (folder / LEARNING).touch()
+    assert warning in check(capsys)[1]
+
+
+def test_the_doctor_warns_if_no_binding_starts_rounds() -> None:
+    """A wildcard that matches the topic counts."""
+    [finding] = services._workloads(WorkloadsState())
+    assert finding.found.startswith("no binding handles fl/rounds/start")
+    binding = BindingState(file="a.toml", sha256="a" * 64, launches=("fl/rounds/+",))
+    assert not list(services._workloads(WorkloadsState(bindings=(binding,))))
+
+
+def test_check_reads_the_folder_of_the_running_instance(
+    folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It names the files in `./workloads` that this instance does not read."""
+    state, other = StateDir.at(".roost"), folder.with_name("other")
+    state.root.mkdir()
+    other.mkdir()
+    (other / "other.toml").touch()
+    paths = list(find_workloads(str(other)).paths)
+    state.write_instance(Instance(7, "mqtt://127.0.0.1:1", "embedded", 1, 0, workloads=paths))
+    assert "gaps.toml" in check(capsys)[0]
+    monkeypatch.setattr(StateDir, "running_pid", lambda _state: 7)
+    files, notes = check(capsys)
+    assert {"other.toml", LEARNING} <= files
+    assert f"not loaded from {folder}: gaps.toml. Move the files to {other}" in notes
+
+
+def test_broker_permissions_cover_both_folders(folder: Path) -> None:
+    """A folder that is named for a separately started manager is the only one."""
+    setup = ["broker", "setup", "--listen", "192.0.2.7", "--state"]
+    assert main([*setup, "layered"]) == main([*setup, "alone", "--workloads", str(folder)]) == 0
+    layered, alone = (Path(name, "broker/acl").read_text() for name in ("layered", "alone"))
+    assert all("all/gaps" in acl for acl in (layered, alone))
+    assert "words/count" in layered
+    assert "words/count" not in alone
 
 
 def test_an_installed_package_copies_its_own_into_the_state_folder(
@@ -33,9 +122,9 @@ def test_an_installed_package_copies_its_own_into_the_state_folder(
     (packaged / "a.toml").write_text("# a")
     monkeypatch.setattr(workloads, "_CLONE", tmp_path / "no-clone")
     monkeypatch.setattr(workloads, "_PACKAGED", packaged)
-    assert find_workloads(None) == packaged
+    assert find_workloads(None).builtin == packaged
     state = StateDir.at(".roost")
-    assert find_workloads(None, state) == tmp_path / ".roost" / "workloads"
+    assert find_workloads(None, state).builtin == tmp_path / ".roost" / "workloads"
     assert (state.workloads / "a.toml").read_text() == "# a"
 
 

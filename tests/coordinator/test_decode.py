@@ -29,7 +29,7 @@ from roost.coordinator.core.facts import Card
 from roost.protocol.round.messages import Adopt
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.task.state import Launch, TaskState, TaskStatus
-from roost.protocol.task.workloads import RefusedLaunch, WorkloadsState
+from roost.protocol.task.workloads import BindingState, RefusedLaunch, WorkloadsState
 from roost.wire.refusal import Refused
 
 from .bench import Bench, said
@@ -302,6 +302,9 @@ def test_the_starts_that_the_manager_refused(bench: Bench) -> None:
     state = WorkloadsState(refused_launches=tuple(listed))
     events = [said(bench, "workloads/state", payload) for payload in (state.encode(), b"")]
     assert [each.reasons for each in events] == [{"a" * 64: "why a"}, {}]
+    binding = BindingState(file="a.toml", sha256="a" * 64, launches=("fl/rounds/start",))
+    events.append(said(bench, "workloads/state", WorkloadsState(bindings=(binding,)).encode()))
+    assert [event.unbound for event in events] == [True, False, False]
 
 
 def test_telemetry_is_news_only_if_it_changes_who_can_be_invited(bench: Bench) -> None:

@@ -490,6 +490,19 @@ def test_a_start_that_the_manager_refuses_ends_its_round_at_once(preparing: bool
     assert world.outcome().message == f"{REFUSED}. {NOT_LAUNCHED.cure}"
 
 
+@pytest.mark.parametrize("unbound", [True, False])
+def test_a_round_without_tasks_reports_a_missing_binding(unbound: bool) -> None:
+    """The manager's latest state counts."""
+    world = World()
+    world.happen(StartsRefused(world.now, {}, unbound=not unbound))
+    world.open(k=1)
+    world.happen(StartsRefused(world.now, {}, unbound=unbound))
+    world.pass_time(3600.0)
+    verdict = world.outcome().verdicts["a"]
+    assert ("no binding handles fl/rounds/start" in verdict) is unbound
+    assert ("is the manager running?" in verdict) is not unbound
+
+
 def test_a_start_of_which_a_task_is_known_was_launched() -> None:
     """Whatever the manager said of the same bytes later (ROUND-024)."""
     world = World()

@@ -11,7 +11,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from roost.cli.local import find_workloads
 from roost.site.mosquitto import find_mosquitto, mosquitto_config
 
 from tests.faults.failpoint import serve
@@ -19,7 +18,7 @@ from tests.faults.forks import Fork
 from tests.ports import free_port, wait_open
 
 DEADLINE_S = 60.0
-WORKLOADS = find_workloads(str(Path(__file__).parents[2] / "workloads"))
+WORKLOADS = Path(__file__).parents[2] / "workloads"
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")
 SERVICES = ("manager", "model-server", "coordinator", *PROPLETS)
 

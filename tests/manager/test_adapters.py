@@ -19,6 +19,7 @@ from roost.manager.adapters.launches import LaunchSubscriptions
 from roost.manager.adapters.wall_clock import WallClock
 from roost.manager.adapters.wiring import build
 from roost.manager.adapters.workloads import WorkloadsFolder
+from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import Bindings, load
 from roost.manager.core.effects import ApplyBindings, ReadBindings, ReadClock
 from roost.manager.core.events import (
@@ -90,9 +91,11 @@ class Applied:
 def test_the_folder_is_read_again(tmp_path: Path) -> None:
     """The latest good bindings are applied, whatever the folder holds now (BIND-001)."""
     launches, forwards = Applied(), Applied("not authorized")
-    folder = WorkloadsFolder(tmp_path, Bindings(), launches, forwards, lambda: AT)
+    folder = WorkloadsFolder(BindingLayers(tmp_path), Bindings(), launches, forwards, lambda: AT)
     (tmp_path / "a.toml").write_text(EACH_BINDING)
-    assert folder.read(ReadBindings("r1")) == (BindingsRead(AT, load(tmp_path), "r1"),)
+    assert folder.read(ReadBindings("r1")) == (
+        BindingsRead(AT, load(tmp_path), "r1", (str(tmp_path),)),
+    )
     (tmp_path / "a.toml").write_text("x = 1")
     why = "a.toml:1: unknown key 'x'; known: launch, forward, schedule, service"
     assert folder.read(ReadBindings("r2")) == (BindingsRefused(AT, why, "r2"),)
@@ -126,7 +129,7 @@ def test_composition(tmp_path: Path) -> None:
     assert set(wiring.orders) <= set(wiring.subscriptions)
     (beside,) = wiring.background
     beside.start()
-    assert posted == [BindingsRead(AT, bindings)]
+    assert posted == [BindingsRead(AT, bindings, None, (str(tmp_path),))]
     forwarder: Any = beside
     assert forwarder._forwarder._plan.sources == ("jobs/+/results/+",)
     forwarder._forwarder._dropped("name", "why")

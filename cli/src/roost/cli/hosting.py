@@ -13,6 +13,7 @@ from roost.cli.planning import Wishes, plan_site
 from roost.cli.ports import holder_of
 from roost.client.errors import RoostError
 from roost.client.finding import is_open
+from roost.manager.binding_layers import BindingLayers
 from roost.site.acl import BRIDGE, SERVICES
 from roost.site.folder import BrokerFolder
 from roost.site.mosquitto import install_command, release_of
@@ -83,18 +84,19 @@ def broker_of_team(root: Path) -> BrokerPlan:
     return BrokerPlan("external", site.people_url, site.hosts[0], site.people_port, (), about)
 
 
-def host_team(root: Path, workloads: Path, proplets: Mapping[str, Path]) -> Hosted:
+def host_team(root: Path, workloads: BindingLayers, proplets: Mapping[str, Path]) -> Hosted:
     """Let the services and local proplets of a team connect, with rights for these bindings.
 
     Args:
         root: The team's folder within the broker's.
-        workloads: Folder of its workload bindings.
+        workloads: Folders of its workload bindings.
         proplets: Those of this machine, with the folders of their state.
     """
     folder = BrokerFolder(root)
     team = folder.team()
     assert team is not None  # commands refuse one that is not there
-    folder.setup_team(replace(team, workloads=str(workloads)))
+    builtin = str(workloads.builtin or "")
+    folder.setup_team(replace(team, workloads=str(workloads.folder), builtin_workloads=builtin))
     url = folder.site().url
     about = f"devices of other machines: {url}; `roost proplet invite --team {team.name}` adds one"
     return Hosted(url, about, _credentials(folder, proplets, datetime.now(UTC)), [])

@@ -28,9 +28,10 @@ from roost.cli.state import StateDir
 from roost.cli.supervisor import Supervisor
 from roost.cli.upstream.settings import Upstream
 from roost.cli.welcome import first_steps, phones_text, unadopted_lines
-from roost.cli.workloads import find_workloads
+from roost.cli.workloads import describe, find_workloads, startup_warnings
 from roost.client.connection import broker_settings
 from roost.client.finding import Instance
+from roost.manager.binding_layers import BindingLayers
 from roost.proplet.adapters.sum_keys import SumKeys
 from roost.proplet.cgroup import processors
 from roost.protocol.task.topics import SUM_SERVER
@@ -52,7 +53,7 @@ class LocalRoost:
         proplets: their ids.
         port: loopback port of a broker of our own.
         broker: `auto`, `embedded`, `mosquitto` or a URL.
-        workloads: folder of workload bindings.
+        workloads: folders of workload bindings.
         listen: `ADDRESS[:PORT]` where devices of other machines reach the broker; None: nowhere.
         hosts: what they call this machine.
         phones: whether to run the bridge for phones, too.
@@ -69,7 +70,7 @@ class LocalRoost:
     proplets: tuple[str, ...]
     port: int
     broker: str
-    workloads: Path
+    workloads: BindingLayers
     listen: str | None = None
     hosts: tuple[str, ...] = ()
     phones: bool = False
@@ -90,6 +91,7 @@ class LocalRoost:
         port: int | None = None,
         broker: str = "auto",
         workloads: str | None = None,
+        no_builtin_workloads: bool = False,
         **others: Any,
     ) -> LocalRoost:
         """Fill in options that were not given from the state folder's last instance, else defaults.
@@ -99,7 +101,8 @@ class LocalRoost:
             proplets: how many.
             port: loopback port of a broker of our own.
             broker: `auto`, `embedded`, `mosquitto` or a URL.
-            workloads: folder of workload bindings.
+            workloads: folder of the user's workload bindings.
+            no_builtin_workloads: whether to leave out the built-in bindings.
             **others: further attributes, as they are.
 
         Raises:
@@ -112,7 +115,7 @@ class LocalRoost:
         if port is None:
             port = last.port if last and last.kind != "external" else DEFAULT_PORT
         names = tuple(f"proplet-{n}" for n in range(1, number + 1))
-        found = find_workloads(workloads, state)
+        found = find_workloads(workloads, state, builtin=not no_builtin_workloads)
         return cls(state, names, port, broker, found, **others)
 
     def run(self, out: Output) -> int:
@@ -145,6 +148,7 @@ class LocalRoost:
                     len(self.proplets),
                     ports,
                     None if door is None else door.url,
+                    list(self.workloads.paths),
                 )
             )
             out.result({"event": "starting", "broker": plan.url, "kind": plan.kind}, plan.about)
@@ -152,6 +156,10 @@ class LocalRoost:
                 out.result({"event": "listening", "url": hosted.url}, hosted.about)
             elif plan.kind != "external" and (closed := why_closed(self.state.broker)) is not None:
                 out.note(closed)
+            paths = self.workloads.paths
+            out.result({"event": "workloads", "folders": paths}, describe(paths))
+            for warning in startup_warnings(self.workloads):
+                out.note(warning)
             beside = list(hosted.programs) if hosted is not None else []
             if (found := upstream.program(plan.url)) is not None:
                 beside.append(found[0])
@@ -181,7 +189,8 @@ class LocalRoost:
             hosts=self.hosts,
             loopback_port=plan.port,
             prefix=broker_settings().topic_prefix,
-            workloads=self.workloads,
+            workloads=self.workloads.folder,
+            builtin_workloads=str(self.workloads.builtin or ""),
         )
         return host(wishes, plan, self.state.broker, states)
 
@@ -244,7 +253,7 @@ def programs(
     state: StateDir,
     plan: BrokerPlan,
     proplets: Sequence[str],
-    workloads: Path,
+    workloads: BindingLayers,
     credentials: Mapping[str, Mapping[str, str]] = _NO_SETTINGS,
     bridge: Mapping[str, str] | None = None,
     door: Door | None = None,
@@ -255,7 +264,7 @@ def programs(
         state: the folder for everything that is written.
         plan: the broker.
         proplets: ids of the proplets.
-        workloads: folder of workload bindings.
+        workloads: folders of workload bindings.
         credentials: settings with user name and password, by service, where the broker wants them.
         bridge: settings of the bridge for phones, if there shall be one.
         door: where browsers reach the dashboard, if there shall be one.
@@ -284,12 +293,14 @@ def programs(
     return [*found, Program("readiness", argv, {**make.common, **awaited}, reports=True)]
 
 
-def _common(state: StateDir, plan: BrokerPlan, workloads: Path) -> dict[str, str]:
+def _common(state: StateDir, plan: BrokerPlan, workloads: BindingLayers) -> dict[str, str]:
     """What is set for all."""
     common = {
         "ROOST_BROKER": plan.url,
         "ROOST_LOG_FORMAT": "console",
-        "ROOST_WORKLOADS": str(workloads),
+        "ROOST_WORKLOADS": str(workloads.folder),
+        # The same folder twice means no built-in bindings, whatever the environment has.
+        "ROOST_BUILTIN_WORKLOADS": str(workloads.builtin or workloads.folder),
         "ROOST_BLOBS_DIR": os.environ.get("ROOST_BLOBS_DIR") or str(state.blobs),
     }
     if plan.kind == "external" and (user := os.environ.get("ROOST_USERNAME")):

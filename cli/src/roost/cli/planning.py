@@ -30,6 +30,7 @@ class Wishes:
         loopback_port: For this machine, without passwords; 0: no such listener.
         prefix: Topic prefix.
         workloads: Folder of workload bindings; a folder that is new needs it.
+        builtin_workloads: Folder of the bindings that `workloads` is added to; empty for none.
         run_as: The user that mosquitto becomes when root starts it.
     """
 
@@ -39,6 +40,7 @@ class Wishes:
     prefix: str | None = None
     workloads: Path | None = None
     run_as: str | None = None
+    builtin_workloads: str | None = None
 
 
 def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
@@ -64,6 +66,9 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
         loopback = before.loopback_port or 0 if before else _LOOPBACK_PORT
     workloads = wishes.workloads or (Path(before.workloads) if before else None)
     assert workloads is not None, "a new folder needs bindings to take rights from"
+    builtin = wishes.builtin_workloads
+    if builtin is None:
+        builtin = before.builtin_workloads if before else ""
     chosen = tuple(map(parse_host, wishes.hosts))
     hosts = chosen or (kept and present_hosts(kept)) or own_addresses(listen)
     given = before.given_certificate if before else False
@@ -77,6 +82,7 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
         hosts=hosts,
         prefix=prefix if not prefix or prefix.endswith("/") else prefix + "/",
         workloads=str(workloads),
+        builtin_workloads=builtin,
         run_as=wishes.run_as or default_user(folder.paths.root),
         given_certificate=given,
         chosen_hosts=bool(wishes.hosts) or (kept is not None and kept.chosen_hosts),

@@ -1,17 +1,24 @@
-"""Where the workload bindings are that a command works with.
+"""The folders of workload bindings that a command works with.
 
-In a clone of Roost they are in its folder `workloads`. Where Roost was installed as a package, the
-state folder has copies of those that it brings, and people can add their own there.
+The user's bindings, in `./workloads` by default, are added to the built-in ones. In a clone those
+are in its `workloads` folder. An installed package keeps copies of them in the state folder.
 """
 
 import hashlib
 import json
+import os
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from roost.chassis.files import write_whole
 from roost.cli.errors import UsageProblem
 from roost.cli.state import StateDir
+from roost.manager.binding_layers import BindingLayers
+from roost.manager.bindings import BindingsInvalid
+from roost.protocol.round.topics import ROUND_START
+from roost.wire.topic import matches
 
+DEFAULT_FOLDER = Path("workloads")
 #: What the package brings; in a clone there is no such folder.
 _PACKAGED = Path(__file__).with_name("workloads")
 _CLONE = Path(__file__).resolve().parents[4] / "workloads"
@@ -20,25 +27,88 @@ _COPIED = ".copied.json"
 
 
 def find_workloads(
-    given: str | None, state: StateDir | None = None, how: str = "with --workloads"
-) -> Path:
-    """Return the folder of workload bindings.
+    given: str | None,
+    state: StateDir | None = None,
+    *,
+    builtin: bool = True,
+    how: str = "with --workloads",
+) -> BindingLayers:
+    """Return the folders of workload bindings for a Roost that starts now.
 
     Args:
-        given: the one that the person named, if any.
-        state: gets copies of the packaged bindings if there is no other folder.
-        how: how a person names one, for the error message.
+        given: The user's folder; None means ROOST_WORKLOADS, else `./workloads`, which may be
+            created later.
+        state: Receives copies of the packaged bindings; None reads them from the package.
+        builtin: Whether to include the built-in bindings.
+        how: How the user names a folder, for the error message.
 
     Raises:
-        UsageProblem: there is no such folder.
+        UsageProblem: If the given folder does not exist, or there is no folder at all.
     """
-    places = [Path(given)] if given else [Path("workloads"), _CLONE]
-    for place in places:
-        if place.is_dir():
-            return place.absolute()
-    if not given and _PACKAGED.is_dir():
+    given = given or os.environ.get("ROOST_WORKLOADS")
+    base = _builtin_folder(state) if builtin else None
+    if given or base is None:
+        return BindingLayers(require_folder(given or DEFAULT_FOLDER, how), base)
+    return BindingLayers(DEFAULT_FOLDER.absolute(), base)
+
+
+def require_folder(folder: str | Path, how: str = "with --workloads") -> Path:
+    """Return the absolute path of a folder of bindings.
+
+    Raises:
+        UsageProblem: If it does not exist. The message says `how` to name another one.
+    """
+    path = Path(folder).absolute()
+    if not path.is_dir():
+        raise UsageProblem(f"no folder of workload bindings at {path}: name one {how}")
+    return path
+
+
+def _builtin_folder(state: StateDir | None) -> Path | None:
+    if _PACKAGED.is_dir():
         return _PACKAGED if state is None else update_copies(_PACKAGED, state.workloads)
-    raise UsageProblem(f"no folder of workload bindings at {places[0].absolute()}: name one {how}")
+    return _CLONE if _CLONE.is_dir() else None
+
+
+def running_workloads(state: StateDir) -> BindingLayers | None:
+    """Return the folders that the state folder's `roost up` reads; None if none is running."""
+    instance = state.read_instance()
+    if instance is None or not instance.workloads or state.running_pid() is None:
+        return None
+    return BindingLayers(*map(Path, instance.workloads))
+
+
+def describe(folders: Sequence[str]) -> str:
+    """Return the line that names the user's folder and the built-in one, if there is one."""
+    builtin = "".join(f", added to the built-in ones in {folder}" for folder in folders[1:])
+    return f"workload bindings: {folders[0]}{builtin}"
+
+
+def startup_warnings(layers: BindingLayers) -> list[str]:
+    """Return what `roost up` warns about; the manager itself reports invalid files."""
+    try:
+        bindings, conflicts = layers.resolve()
+    except BindingsInvalid:
+        return []
+    topics = [rule.topic for rule in bindings.launches]
+    return [*conflict_warnings(conflicts), *filter(None, [rounds_warning(topics)])]
+
+
+def conflict_warnings(conflicts: dict[str, str]) -> list[str]:
+    """Return a line for each built-in file that is left out because of a user's file."""
+    return [f"the built-in {file} is not loaded: {why}" for file, why in conflicts.items()]
+
+
+def rounds_warning(launch_topics: Collection[str]) -> str | None:
+    """Return a warning if none of the launch topics matches the start of a round."""
+    if any(matches(topic, ROUND_START.template) for topic in launch_topics):
+        return None
+    source = _builtin_folder(None) or DEFAULT_FOLDER
+    return (
+        f"no binding handles {ROUND_START.template}, so federated rounds cannot run. To enable "
+        f"them, copy federated-learning.toml from {source} into the manager's folder of bindings "
+        "and run `roost workload reload`"
+    )
 
 
 def update_copies(packaged: Path, folder: Path) -> Path:

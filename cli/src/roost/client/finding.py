@@ -30,6 +30,7 @@ class Instance:
         proplets: how many proplets it runs.
         phone_ports: ports of the bridge for phones, now or before, by setting: phones look there.
         dashboard: where browsers see it, as `http://host:port`; None: nowhere.
+        workloads: the folders of its workload bindings, the user's before the built-in one.
     """
 
     pid: int
@@ -39,6 +40,7 @@ class Instance:
     proplets: int
     phone_ports: dict[str, int] = field(default_factory=dict)
     dashboard: str | None = None
+    workloads: list[str] = field(default_factory=list)
 
     @classmethod
     def read(cls, folder: Path) -> Instance | None:

@@ -18,7 +18,8 @@ from datetime import datetime
 from pathlib import Path
 
 from roost.client.errors import RoostError, UsageProblem
-from roost.manager.bindings import BindingsInvalid, load
+from roost.manager.binding_layers import BindingLayers
+from roost.manager.bindings import BindingsInvalid
 from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, mosquitto_acl
 from roost.site.configuration import secured_config
 from roost.site.files import give, locked, private_folder, setting_in, write_private
@@ -69,7 +70,14 @@ class BrokerFolder:
                 "see `roost broker setup --help`"
             ) from None
         team = self.team()
-        return site if team is None else replace(site, prefix=team.prefix, workloads=team.workloads)
+        if team is None:
+            return site
+        return replace(
+            site,
+            prefix=team.prefix,
+            workloads=team.workloads,
+            builtin_workloads=team.builtin_workloads,
+        )
 
     def team(self) -> Team | None:
         """Whose folder this is; None: the site's own.
@@ -145,7 +153,7 @@ class BrokerFolder:
         Raises:
             UsageProblem: the workload bindings cannot be read.
         """
-        _topics_in(team.workloads)
+        _topics_in(team.workloads, team.builtin_workloads)
         private_folder(self.paths.invites)
         write_private(self.paths.team, team.dump())
         with self.changing() as store:
@@ -384,12 +392,12 @@ def workload_topics(site: Site) -> WorkloadTopics:
     Raises:
         UsageProblem: the bindings cannot be read.
     """
-    return _topics_in(site.workloads)
+    return _topics_in(site.workloads, site.builtin_workloads)
 
 
-def _topics_in(folder: str) -> WorkloadTopics:
+def _topics_in(folder: str, builtin: str) -> WorkloadTopics:
     try:
-        return topics_of(load(Path(folder)))
+        return topics_of(BindingLayers(Path(folder), Path(builtin) if builtin else None).load())
     except BindingsInvalid as problem:
         raise UsageProblem(
             f"rights follow from the workload bindings, and those are refused:\n{problem}"

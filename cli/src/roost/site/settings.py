@@ -40,6 +40,7 @@ class Site:
         name: The site's name: in its certificate, and told on the local network, so that boards
             find it wherever it is; empty: it has none.
         chosen_hosts: Whether somebody named the hosts, by ``--host``: then they stay.
+        builtin_workloads: Folder of the bindings that `workloads` is added to; empty if none.
     """
 
     listen: str
@@ -54,6 +55,7 @@ class Site:
     given_certificate: bool = False
     name: str = ""
     chosen_hosts: bool = False
+    builtin_workloads: str = ""
 
     @property
     def names(self) -> tuple[str, ...]:

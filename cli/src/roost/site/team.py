@@ -29,16 +29,18 @@ class Team:
         tag: Random, and part of its user names. Those are the client ids of its services and
             boards, and an operator of any team who knew one could end that connection.
         workloads: Folder of its workload bindings.
+        builtin_workloads: Folder of the bindings that `workloads` is added to; empty if none.
     """
 
     name: str
     tag: str
     workloads: str
+    builtin_workloads: str = ""
 
     @classmethod
-    def new(cls, name: str, workloads: str) -> Team:
+    def new(cls, name: str, workloads: str, builtin_workloads: str = "") -> Team:
         """Make one whose user names nobody can guess."""
-        return cls(require_name(name), secrets.token_hex(_TAG_BYTES), workloads)
+        return cls(require_name(name), secrets.token_hex(_TAG_BYTES), workloads, builtin_workloads)
 
     @property
     def prefix(self) -> str:

@@ -7,7 +7,7 @@ from roost.chassis.quick_imports import quick_imports
 with quick_imports():
     from roost.chassis.service import EXIT_USAGE, load_settings, serve
     from roost.manager.adapters.wiring import build
-    from roost.manager.bindings import BindingsInvalid, load
+    from roost.manager.bindings import BindingsInvalid
     from roost.manager.settings import ManagerSettings
 
 
@@ -15,7 +15,7 @@ def main() -> int:
     """Run the manager until SIGTERM; return the exit code."""
     settings = load_settings(ManagerSettings)
     try:
-        bindings = load(settings.workloads)
+        bindings = settings.binding_layers.load()
     except BindingsInvalid as error:
         sys.stderr.write(f"The workload bindings are refused:\n{error}\n")
         return EXIT_USAGE

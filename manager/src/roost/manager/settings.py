@@ -5,6 +5,7 @@ from pathlib import Path
 from pydantic import Field, SecretStr
 from roost.chassis.settings import ServiceSettings
 from roost.images.settings import RegistrySettings
+from roost.manager.binding_layers import BindingLayers
 from roost.manager.core.changes import MAX_TASKS
 
 
@@ -16,6 +17,11 @@ class ManagerSettings(RegistrySettings, ServiceSettings):
     )
     workloads: Path = Field(
         default=Path("workloads"), description="folder of the workload bindings (*.toml)"
+    )
+    builtin_workloads: Path | None = Field(
+        default=None,
+        description="folder of built-in bindings that those of ROOST_WORKLOADS are added to; "
+        "`roost up` sets it",
     )
     max_tasks: int = Field(
         default=MAX_TASKS, ge=1, description="tasks that may be open at once; more are refused"
@@ -40,3 +46,8 @@ class ManagerSettings(RegistrySettings, ServiceSettings):
     forwarder_password: SecretStr | None = Field(
         default=None, description="its password; absent: the same password"
     )
+
+    @property
+    def binding_layers(self) -> BindingLayers:
+        """The folders that bindings are read from."""
+        return BindingLayers(self.workloads, self.builtin_workloads)

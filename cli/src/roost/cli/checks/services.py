@@ -17,6 +17,7 @@ from roost.cli.errors import CliError, NoBroker, UsageProblem
 from roost.cli.options import Call
 from roost.cli.ports import Holder, holder_of
 from roost.cli.state import SERVICES, StateDir, holder
+from roost.cli.workloads import rounds_warning
 from roost.client.connection import Wire, broker_settings, read
 from roost.client.errors import RoostError
 from roost.client.read_model import Kind
@@ -149,6 +150,8 @@ def _workloads(state: WorkloadsState) -> Iterator[Finding]:
     if state.refused:
         yield Finding("workloads", PROBLEM, state.refused)
     topics = {topic for binding in state.bindings for topic in binding.launches}
+    if warning := rounds_warning(topics):
+        yield Finding("workloads", WARNING, warning)
     if ROUND_START.template in topics and ROUND_EVALUATE.template not in topics:
         yield Finding(
             "workloads",

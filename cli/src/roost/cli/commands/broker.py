@@ -9,7 +9,7 @@ from roost.cli.credentials import hand_out
 from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call, broker_folder, broker_hosts, local
 from roost.cli.planning import Wishes, plan_site
-from roost.cli.workloads import find_workloads
+from roost.cli.workloads import find_workloads, require_folder
 from roost.client.words import counted
 from roost.site import nearby
 from roost.site.files import locked
@@ -57,7 +57,7 @@ def group() -> None:
 @click.option(
     "--workloads",
     metavar="DIR",
-    show_default="as before, else ./workloads, else Roost's own",
+    show_default="as before, else ./workloads and the built-in ones",
     help="Folder with the workload bindings, from which rights follow.",
 )
 @click.option(
@@ -93,9 +93,12 @@ def setup(
     Clients on this machine need neither.
     """
     broker = _folder(call, folder)
-    is_new = workloads is not None or not broker.exists
-    found = find_workloads(workloads, call.state) if is_new else None
-    wishes = Wishes(loopback_port=loopback, workloads=found, **said)  # type: ignore[arg-type]
+    wishes = Wishes(loopback_port=loopback, **said)  # type: ignore[arg-type]
+    if workloads is not None:  # a manager that `roost up` did not start reads only this folder
+        wishes = replace(wishes, workloads=require_folder(workloads))
+    elif not broker.exists:
+        found = find_workloads(None, call.state)
+        wishes = replace(wishes, workloads=found.folder, builtin_workloads=str(found.builtin or ""))
     site = plan_site(wishes, broker)
     if cert is not None or key is not None or ca is not None:
         if cert is None or key is None or ca is None:

@@ -28,7 +28,8 @@ def add(call: Call, name: str) -> None:
     site, state = _folder(call), _site(call).team(require_name(name))
     site.site()  # else nothing is made
     was_there = state.root.exists()
-    team = Team.new(name, str(find_workloads(None, state)))
+    layers = find_workloads(None, state)
+    team = Team.new(name, str(layers.folder), str(layers.builtin or ""))
     settings = teams.add(site, team).paths.settings("people", OPERATOR)
     state.root.mkdir(parents=True, exist_ok=True)
     at = f"--team {name}{_site(call).option}"

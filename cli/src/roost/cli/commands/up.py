@@ -34,8 +34,13 @@ from roost.cli.options import Call, broker_hosts, local, slow_option
 @click.option(
     "--workloads",
     metavar="DIR",
-    show_default="./workloads if it exists, else Roost's own",
-    help="Folder with the workload bindings.",
+    show_default="ROOST_WORKLOADS, else ./workloads",
+    help="Folder with your workload bindings, which are added to the built-in ones.",
+)
+@click.option(
+    "--no-builtin-workloads",
+    is_flag=True,
+    help="Load only your workload bindings. Federated learning then needs a copy of its binding.",
 )
 @click.option(
     "--listen",

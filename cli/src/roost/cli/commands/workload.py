@@ -1,17 +1,27 @@
 """`roost workload`: check, reload and list the manager's workload bindings."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TypedDict
 
 import click
+from roost.chassis.blobs import file_sha256
 from roost.cli.errors import CliError
 from roost.cli.options import Call, local, remote
 from roost.cli.views import Row
-from roost.cli.workloads import find_workloads
+from roost.cli.workloads import (
+    DEFAULT_FOLDER,
+    conflict_warnings,
+    describe,
+    find_workloads,
+    require_folder,
+    rounds_warning,
+    running_workloads,
+)
 from roost.client.connection import await_state, kept
 from roost.client.ids import fresh_id
-from roost.manager.bindings import BindingsInvalid, binding_files, load
+from roost.manager.binding_layers import BindingLayers
+from roost.manager.bindings import BindingsInvalid, binding_files
 from roost.protocol.task.calendar import step_warnings
 from roost.protocol.task.topics import WORKLOADS_RELOAD, WORKLOADS_STATE
 from roost.protocol.task.workloads import ReloadWorkloads, WorkloadsState
@@ -41,10 +51,16 @@ def group() -> None:
 @click.argument("folder", required=False)
 @local
 def check(call: Call, folder: str | None) -> int:
-    """Check the binding files in FOLDER, as the manager does when it reads them."""
-    place = find_workloads(folder, call.state, "as FOLDER")
+    """Check binding files as the manager does when it reads them.
+
+    Without FOLDER, check the folders that the running `roost up` reads, or that it would read if
+    started here. With FOLDER, check only that folder.
+    """
+    layers = _layers(call, folder)
+    place = layers.folder
+    call.out.note(describe(layers.paths))
     try:
-        bindings = load(place)
+        bindings, conflicts = layers.resolve()
     except BindingsInvalid as invalid:
         problems = [{"file": p.file, "line": p.line, "problem": p.text} for p in invalid.problems]
         call.out.result({"folder": str(place), "problems": problems}, str(invalid))
@@ -66,7 +82,33 @@ def check(call: Call, folder: str | None) -> int:
             for warning in step_warnings(rule.schedule.cron):
                 call.out.note(f"warning: {binding.file}: schedule '{rule.name}': {warning}")
     _note_skipped(call, place)
+    for warning in conflict_warnings(conflicts):
+        call.out.note(warning)
+    if folder is None:
+        _warn(call, layers.paths, rows)
     return 0
+
+
+def _layers(call: Call, folder: str | None) -> BindingLayers:
+    if folder is not None:
+        return BindingLayers(require_folder(folder, "as FOLDER"))
+    state = call.state if call.state.root.exists() else None
+    return running_workloads(call.state) or find_workloads(None, state, how="as FOLDER")
+
+
+def _warn(call: Call, folders: Sequence[str], rows: Sequence[Binding]) -> None:
+    """Warn about files in `./workloads` that are not among `rows`, and if no round can run."""
+    here = DEFAULT_FOLDER.absolute()
+    if folders and here.resolve() not in {Path(folder).resolve() for folder in folders}:
+        loaded = {row["sha256"] for row in rows}
+        files = [path for path in binding_files(here) if path.is_file()]
+        if ignored := [path.name for path in files if file_sha256(path) not in loaded]:
+            call.out.note(
+                f"not loaded from {here}: {', '.join(ignored)}. Move the files to {folders[0]} on "
+                "the manager's machine"
+            )
+    if warning := rounds_warning([topic for row in rows for topic in row["launches"]]):
+        call.out.note(warning)
 
 
 def _note_skipped(call: Call, folder: Path) -> None:
@@ -89,6 +131,7 @@ def list_(call: Call) -> None:
         raise CliError(
             "no manager has published its bindings yet; `roost doctor` shows whether one is running"
         )
+    _show_folders(call, state)
     _show(call, _rows(state), empty=_NONE)
     if state.refused:
         call.out.note(f"the last reload was refused: {state.refused}")
@@ -118,6 +161,7 @@ def reload(call: Call) -> int:
             call.timeout_s,
             "no manager answered; `roost doctor` shows whether one is running",
         )
+    _show_folders(call, state)
     if state.refused:
         raise CliError(
             f"the manager refused the new bindings and keeps the old ones: {state.refused}"
@@ -126,7 +170,13 @@ def reload(call: Call) -> int:
     if broker.exists:
         broker.follow_workloads()
     _show(call, _rows(state), empty=_NONE)
+    _warn(call, state.folders, _rows(state))
     return 0
+
+
+def _show_folders(call: Call, state: WorkloadsState) -> None:
+    if state.folders:  # older managers do not report them
+        call.out.note(describe(state.folders))
 
 
 def _rows(state: WorkloadsState) -> list[Binding]:

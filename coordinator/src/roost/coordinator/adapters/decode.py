@@ -67,6 +67,7 @@ from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.json import read_object
 from roost.wire.refusal import MALFORMED, RETAINED_ORDER, Refused
+from roost.wire.topic import matches
 
 # The index comes before orders, so that a start after a connect finds it.
 SUBSCRIPTIONS: Final = (
@@ -290,9 +291,16 @@ def _index(received: Received, at: float) -> IndexRead | None:
 def _starts_refused(received: Received, at: float) -> StartsRefused:
     """Take in which starts the manager refused; of other launches nothing is known here."""
     payload = received.payload
-    listed = WorkloadsState.decode(payload).refused_launches if payload else ()
-    own = [each for each in listed if each.topic in _STARTS]
-    return StartsRefused(at, {each.sha256: each.reason for each in own[-MAX_REFUSED_LAUNCHES:]})
+    if not payload:
+        return StartsRefused(at, {})
+    state = WorkloadsState.decode(payload)
+    own = [each for each in state.refused_launches if each.topic in _STARTS]
+    topics = (topic for binding in state.bindings for topic in binding.launches)
+    return StartsRefused(
+        at,
+        {each.sha256: each.reason for each in own[-MAX_REFUSED_LAUNCHES:]},
+        unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
+    )
 
 
 def _task_state(received: Received, at: float, task_id: str) -> TaskChanged | None:

@@ -265,6 +265,8 @@ class StartsRefused(Event):
 
     Attributes:
         reasons: What it said of each start, by the SHA-256 of its bytes.
+        unbound: Whether none of its bindings handles the start of a round.
     """
 
     reasons: Mapping[str, str]
+    unbound: bool = False

@@ -92,6 +92,7 @@ from roost.coordinator.core.summed_updates import SUMMED, Summed
 from roost.coordinator.core.tensor_shapes import Shapes
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, LATE, UNKNOWN_ROUND
+from roost.protocol.round.topics import ROUND_START
 from roost.wire.refusal import SET_ASIDE
 
 STRAY_S: Final = 10.0
@@ -138,6 +139,7 @@ class CoordinatorCore:
             "seen",
             "shown",
             "refused",
+            "unbound",
             "proplet_count",
             "fetching",
             "read",
@@ -220,6 +222,7 @@ def _power_changed(changes: Changes, event: PowerChanged) -> None:
 
 
 def _starts_refused(changes: Changes, event: StartsRefused) -> None:
+    changes.put("unbound", ROUND_START.template, event.unbound or None)
     known: Mapping[str, RefusedStart] = changes.all("refused")
     for sha256 in [each for each in known if each not in event.reasons]:
         changes.put("refused", sha256, None)

@@ -21,7 +21,7 @@ from roost.protocol.round.messages import (
     Work,
 )
 from roost.protocol.round.refusals import UNKNOWN_PARTICIPANT
-from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
+from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskStatus
 from roost.wire.json import NotJson, read_json
@@ -301,6 +301,8 @@ def _absence(context: RoundContext, who: str, *, in_full: bool) -> str:
         culprit = context.round.reason == UNKNOWN_PARTICIPANT.name and not context.saw(who)
         return UNKNOWN_PARTICIPANT.name if culprit else NOT_ASKED
     away = "it is offline, " if context.is_offline(who) else ""
+    if context.task(who) is None and context.changes.get("unbound", ROUND_START.template):
+        return f"{MISSING}: {away}no binding handles {ROUND_START.template}; run `roost doctor`"
     return f"{MISSING}: {away}{_task(context.task(who), in_full=in_full)}"
 
 

@@ -36,11 +36,14 @@ _FORWARDS_KEPT_S: Final = 7 * 86_400
 class _Beside(Background):
     """Hands the bindings to the core, and runs the forwarder beside it."""
 
-    def __init__(self, context: Context, bindings: Bindings, forwarder: Forwarder) -> None:
+    def __init__(
+        self, context: Context, bindings: Bindings, folders: tuple[str, ...], forwarder: Forwarder
+    ) -> None:
         self._context, self._bindings, self._forwarder = context, bindings, forwarder
+        self._folders = folders
 
     def start(self) -> None:
-        self._context.post(BindingsRead(self._context.clock(), self._bindings))
+        self._context.post(BindingsRead(self._context.clock(), self._bindings, None, self._folders))
         self._forwarder.start()
 
     def stop(self) -> None:
@@ -96,7 +99,7 @@ def build(context: Context, settings: ManagerSettings, bindings: Bindings) -> Wi
     forwarder.apply([(rule.source, rule.to) for rule in bindings.forwards])
     topics = [rule.topic for rule in bindings.launches]
     launches = LaunchSubscriptions(context.session, context.take_orders, topics)
-    folder = WorkloadsFolder(settings.workloads, bindings, launches, forwarder, context.clock)
+    folder = WorkloadsFolder(settings.binding_layers, bindings, launches, forwarder, context.clock)
     images = Images(
         settings.state_dir / "images",
         Registry(settings.registry_access, settings.max_image_bytes),
@@ -128,5 +131,5 @@ def build(context: Context, settings: ManagerSettings, bindings: Bindings) -> Wi
             ReadClock: WallClock(context.clock).read,
             Alert: alerts.send,
         },
-        background=(_Beside(context, bindings, forwarder),),
+        background=(_Beside(context, bindings, settings.binding_layers.paths, forwarder),),
     )

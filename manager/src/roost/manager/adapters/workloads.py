@@ -1,9 +1,9 @@
 """Performs the reading and the applying of workload bindings."""
 
 from collections.abc import Callable
-from pathlib import Path
 
-from roost.manager.bindings import Bindings, BindingsInvalid, load
+from roost.manager.binding_layers import BindingLayers
+from roost.manager.bindings import Bindings, BindingsInvalid
 from roost.manager.core.effects import ApplyBindings, ReadBindings
 from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused
 from roost.manager.ports import Forwards, LaunchTopics
@@ -14,23 +14,23 @@ class WorkloadsFolder:
 
     def __init__(
         self,
-        folder: Path,
+        layers: BindingLayers,
         bindings: Bindings,
         launches: LaunchTopics,
         forwards: Forwards,
         clock: Callable[[], float],
     ) -> None:
         """Begin with the bindings that the process started with."""
-        self._folder, self._latest = folder, bindings
+        self._layers, self._latest = layers, bindings
         self._launches, self._forwards, self._clock = launches, forwards, clock
 
     def read(self, effect: ReadBindings) -> tuple[BindingsRead | BindingsRefused]:
-        """Read the folder again."""
+        """Read the folders again."""
         try:
-            self._latest = load(self._folder)
+            self._latest = self._layers.load()
         except BindingsInvalid as error:
             return (BindingsRefused(self._clock(), str(error), effect.reload_id),)
-        return (BindingsRead(self._clock(), self._latest, effect.reload_id),)
+        return (BindingsRead(self._clock(), self._latest, effect.reload_id, self._layers.paths),)
 
     def apply(self, effect: ApplyBindings) -> tuple[BindingsApplied]:
         """Subscribe to what the bindings read last name, and to no more.

@@ -77,6 +77,7 @@ class BindingsRead:
     at: float
     bindings: Bindings
     reload_id: str | None = None
+    folders: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

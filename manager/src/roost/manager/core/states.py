@@ -115,6 +115,7 @@ class Workloads:
         last_refusal: The last of them.
         refused_launches: The last launching messages that bindings refused.
         published_at: When this was last published.
+        folders: The folders that the files were read from.
     """
 
     bindings: tuple[BindingState, ...] = ()
@@ -126,6 +127,7 @@ class Workloads:
     last_refusal: str | None = None
     refused_launches: tuple[RefusedLaunch, ...] = ()
     published_at: float = 0.0
+    folders: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

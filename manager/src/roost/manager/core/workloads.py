@@ -89,6 +89,7 @@ def publish(changes: Changes, at: float) -> None:
     changes.put(WORKLOADS, THE, state)
     message = WorkloadsState(
         bindings=state.bindings,
+        folders=state.folders,
         refused=state.refused,
         reload_id=state.reload_id,
         refusals=dict(state.refusals),
@@ -110,6 +111,7 @@ def on_read(changes: Changes, event: BindingsRead) -> None:
         replace(
             before,
             bindings=tuple(map(_shown, bindings.files)),
+            folders=event.folders,
             launches=launches,
             forwards=sources,
             refused=None,

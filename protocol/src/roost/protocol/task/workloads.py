@@ -35,6 +35,9 @@ class WorkloadsState(Message):
     """Retained list of the bindings in force."""
 
     bindings: tuple[BindingState, ...] = ()
+    folders: tuple[str, ...] = Field(
+        default=(), description="folders that the manager read, the user's before the built-in one"
+    )
     refused: str | None = Field(
         default=None, description="why the last reload was refused (file and line); the old stay"
     )

@@ -1,0 +1,68 @@
+"""A folder of workload bindings layered over the built-in ones."""
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from roost.manager.bindings import Binding, Bindings, BindingsInvalid, load
+from roost.manager.core.binding_rules import check as check_rules
+
+
+@dataclass(frozen=True, slots=True)
+class BindingLayers:
+    """The folders that bindings are read from.
+
+    Attributes:
+        folder: The user's bindings. It may be missing if there are built-in ones.
+        builtin: The bindings that the user's are added to; None if there are none.
+    """
+
+    folder: Path
+    builtin: Path | None = None
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The absolute paths of the folders, the user's first."""
+        folders = filter(None, (self.folder, self.builtin))
+        return tuple(dict.fromkeys(str(folder.absolute()) for folder in folders))
+
+    def load(self) -> Bindings:
+        """Read both folders and return the bindings in force.
+
+        Raises:
+            BindingsInvalid: If a folder has an invalid file.
+        """
+        return self.resolve()[0]
+
+    def resolve(self) -> tuple[Bindings, dict[str, str]]:
+        """Return the bindings in force, and the conflict of each built-in file that is left out.
+
+        A user's file replaces the built-in file of the same name. A built-in file that cannot be
+        combined with the user's files, such as with a renamed copy of it, is left out.
+
+        Raises:
+            BindingsInvalid: If a folder has an invalid file.
+        """
+        if self.builtin is None or len(self.paths) == 1:
+            return load(self.folder), {}
+        files = list(load(self.folder).files) if self.folder.exists() else []
+        replaced = {binding.file for binding in files}
+        conflicts = {}
+        for binding in _load_builtin(self.builtin):
+            if binding.file in replaced:
+                continue
+            try:
+                check_rules([binding, *files])
+            except BindingsInvalid as error:
+                conflicts[binding.file] = str(error.problems[0])
+            else:
+                files.append(binding)
+        return Bindings(tuple(sorted(files, key=lambda binding: binding.file))), conflicts
+
+
+def _load_builtin(folder: Path) -> tuple[Binding, ...]:
+    """Read the built-in files, and report problems with the full path of the file."""
+    try:
+        return load(folder).files
+    except BindingsInvalid as error:
+        problems = (replace(problem, file=str(folder / problem.file)) for problem in error.problems)
+        raise BindingsInvalid(problems) from error
