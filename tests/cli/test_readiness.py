@@ -5,11 +5,13 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import IO, Any
 
@@ -82,3 +84,26 @@ def test_models_that_are_unknown_are_told_however_late(broker: BrokerPlan, tmp_p
         {"event": "unadopted", "models": ["global_model"]},
         {"event": "unadopted", "models": ["global_model", "toy"]},
     ]
+
+
+@pytest.mark.parametrize("silent", [False, True], ids=["port closed", "connection dropped"])
+def test_it_waits_for_a_broker_that_is_not_ready(tmp_path: Path, silent: bool) -> None:
+    """A container may start before the broker accepts clients."""
+    with socket.socket() as port:
+        port.bind(("127.0.0.1", 0))
+        if silent:
+            port.listen()
+        url = f"mqtt{'s' * silent}://127.0.0.1:{port.getsockname()[1]}"
+        env = {**os.environ, "ROOST_BROKER": url, IMAGES: str(tmp_path), PROPLETS: ""}
+        env["ROOST_LOG_FORMAT"] = "json"
+        argv = [sys.executable, "-m", "roost.cli.readiness"]
+        with subprocess.Popen(argv, env=env, stderr=subprocess.PIPE, text=True) as process:
+            try:
+                if silent:
+                    port.accept()[0].close()
+                    port.close()
+                events = (json.loads(line)["event"] for line in process.stderr)
+                retries = (event for event in events if event == "broker.unreachable")
+                assert len(list(islice(retries, 2))) == 2
+            finally:
+                process.kill()

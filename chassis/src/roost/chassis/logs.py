@@ -5,6 +5,7 @@ The level may change while the process runs (``set_level``); loggers that exist 
 
 import contextlib
 import logging
+import os
 import sys
 from pathlib import Path
 from typing import Any, Final
@@ -60,6 +61,11 @@ def _leveled() -> Any:
         return log
 
     return type("Leveled", (base,), {name: guarded(name, LEVELS[name]) for name in LEVELS})
+
+
+def format_in_environment() -> str:
+    """Return ROOST_LOG_FORMAT for a process without service settings; `console` by default."""
+    return "json" if os.environ.get("ROOST_LOG_FORMAT") == "json" else "console"
 
 
 def configure(service: str, level: str, log_format: str) -> None:

@@ -12,12 +12,33 @@ AUTO = "auto"
 SITE_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9.-]{0,62}$"
 
 
+def split_broker_url(url: str) -> tuple[str, str, int]:
+    """Return the scheme, host and port of `mqtt://host[:port]` or `mqtts://host[:port]`.
+
+    Raises:
+        ValueError: If the URL is malformed. The message does not repeat it.
+    """
+    try:
+        parts = urlsplit(url)
+        host, port = parts.hostname or "", parts.port
+        host.encode("idna")  # as the resolver does
+    except ValueError:
+        pass
+    else:
+        # A "#", "?" or "/" in a password ends the address early, so the user would be the host.
+        is_whole = url.count("@") == parts.netloc.count("@")
+        if parts.scheme in _SCHEMES and host and host.isprintable() and is_whole:
+            return parts.scheme, host, port or _SCHEMES[parts.scheme]
+    if "@" in url:
+        raise ValueError(
+            "write it as mqtt://host:port, and set ROOST_USERNAME and ROOST_PASSWORD to log in"
+        )
+    raise ValueError("write it as mqtt://host:port, or mqtts://host:port with TLS, or auto")
+
+
 def _check_broker(url: str) -> str:
-    if url == AUTO:
-        return url
-    parts = urlsplit(url)
-    if parts.scheme not in _SCHEMES or not parts.hostname:
-        raise ValueError("write it as mqtt://host:port, or mqtts://host:port with TLS, or auto")
+    if url != AUTO:
+        split_broker_url(url)
     return url
 
 

@@ -297,7 +297,6 @@ def _common(state: StateDir, plan: BrokerPlan, workloads: BindingLayers) -> dict
     """What is set for all."""
     common = {
         "ROOST_BROKER": plan.url,
-        "ROOST_LOG_FORMAT": "console",
         "ROOST_WORKLOADS": str(workloads.folder),
         # The same folder twice means no built-in bindings, whatever the environment has.
         "ROOST_BUILTIN_WORKLOADS": str(workloads.builtin or workloads.folder),

@@ -1,10 +1,12 @@
 """What supervised processes print: coloured on the console by service, and kept in files."""
 
+import json
 import re
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TextIO
 
+from roost.chassis.logs import format_in_environment
 from roost.cli.output import PALETTE, paint, wants_colour
 from roost.client.table import harmless
 
@@ -76,9 +78,11 @@ class LogSink:
             again_s: seconds until it is started again.
         """
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
-        self._to_file(
-            name, f"{now} [warning  ] {ENDED} code={code} in_a_row={in_a_row} again_s={again_s}"
-        )
+        line = f"{now} [warning  ] {ENDED} code={code} in_a_row={in_a_row} again_s={again_s}"
+        if format_in_environment() == "json":
+            fields = {"code": code, "in_a_row": in_a_row, "again_s": again_s}
+            line = json.dumps({**fields, "event": ENDED, "level": "warning", "timestamp": now})
+        self._to_file(name, line)
 
     def close(self) -> None:
         """Close the files."""

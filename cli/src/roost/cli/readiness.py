@@ -8,6 +8,7 @@ on which it starts no round, which on a busy machine may be later.
 
 import os
 import queue
+import sys
 import time
 from itertools import count
 from pathlib import Path
@@ -15,10 +16,10 @@ from pathlib import Path
 from roost.chassis.quick_imports import quick_imports
 
 with quick_imports():
-    from roost.chassis.logs import configure, get_logger
+    from roost.chassis.logs import configure, format_in_environment, get_logger
     from roost.chassis.ports import Token
     from roost.chassis.received import Received
-    from roost.cli.errors import CliError
+    from roost.cli.errors import CliError, NoBroker, UsageProblem
     from roost.cli.processes import Patience
     from roost.cli.report import report
     from roost.cli.state import RELEASES
@@ -30,6 +31,7 @@ with quick_imports():
     from roost.protocol.round.topics import COORDINATOR_STATE
     from roost.site.phones import bridge_card, invite_phone, phones_state
     from roost.site.services import always_started
+    from roost.wire.backoff import backoff
 
 #: Environment: the folder of images, and the proplets to wait for, separated by commas.
 IMAGES = "ROOST_DESK_IMAGES"
@@ -40,18 +42,32 @@ PHONE = "ROOST_DESK_PHONE"
 SITE = "ROOST_DESK_SITE"
 _READY_WAIT_S = 60.0
 _INVITED_MINUTES = 60.0
+#: The first and the longest pause between attempts to connect.
+_RETRY_S = (0.2, 5.0)
 _SETTLE_S = 2.0
 _LOOK_EVERY_S = 0.2
 _SERVICES = {each.state.template: each.name for each in always_started() if each.state is not None}
 
 
 def main() -> None:
-    """Offer the images for as long as the process lives."""
+    """Offer the images for as long as the process lives; wait for the broker if it is away."""
+    configure("readiness", "info", format_in_environment())
+    for tries in count(1):
+        try:
+            _serve()
+        except NoBroker as problem:
+            get_logger().warning("broker.unreachable", why=str(problem))
+            time.sleep(backoff(tries, *_RETRY_S))
+        except UsageProblem as problem:
+            print(f"error: {problem}", file=sys.stderr)
+            sys.exit(problem.exit_code)
+
+
+def _serve() -> None:
     folder = Path(os.environ[IMAGES])
     expected = [name for name in os.environ[PROPLETS].split(",") if name]
     news: queue.SimpleQueue[Received | None] = queue.SimpleQueue()
     with Wire.connect(os.environ["ROOST_BROKER"]) as wire:
-        configure("readiness", "info", "console")
         wire.session.on_connected = lambda _generation: news.put(None)
         _offer_all(wire, folder)
         found = _ready(wire, expected)

@@ -23,7 +23,7 @@ from typing import Any
 from pydantic import ValidationError
 from roost.chassis.addresses import MOST
 from roost.chassis.authority import ADDRESSES_PATH, CARD_PATH
-from roost.chassis.logs import configure, get_logger
+from roost.chassis.logs import configure, format_in_environment, get_logger
 from roost.chassis.settings import BrokerSettings
 from roost.client.errors import RoostError
 from roost.site.folder import BrokerFolder
@@ -219,7 +219,7 @@ def serve(folder: BrokerFolder) -> None:
     """Serve a broker's folder until a signal ends the process; tell the local network of it."""
     from roost.chassis.discovery import Advertiser  # noqa: PLC0415 - a large library
 
-    configure("join", "info", "console")
+    configure("join", "info", format_in_environment())
     folder = BrokerFolder(folder.paths.shared)  # one port for the site and its teams
     server = JoinServer(folder, _now)
     server.log.info("join.listening", at=folder.site().join_address)

@@ -114,6 +114,12 @@ def complaint(problem: Any) -> str:
     return _IN_WORDS.get(pattern, message.removeprefix("Value error, "))
 
 
+def hide_credentials(text: str) -> str:
+    """Mask the user name and password of a URL, even if it is malformed."""
+    scheme, separator, rest = text.partition("://")
+    return f"{scheme}{separator}***@{rest.rpartition('@')[2]}" if "@" in rest else text
+
+
 def _describe_one(problem: Any) -> str:
     place = ".".join(str(part) for part in problem["loc"])
     message = complaint(problem)
@@ -122,7 +128,7 @@ def _describe_one(problem: Any) -> str:
         return f"field '{place}' is missing"
     if not place:
         return message
-    value = repr(problem.get("input"))
+    value = hide_credentials(repr(problem.get("input")))
     if len(value) > _SHOWN_VALUE:
         value = value[:_SHOWN_VALUE] + "…"
     return f"field '{place}': {message}, got {value}"

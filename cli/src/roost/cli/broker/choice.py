@@ -8,8 +8,8 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from urllib.parse import urlsplit
 
+from roost.chassis.settings import split_broker_url
 from roost.cli.broker.embedded import LACKS, embedded_config, embedded_version
 from roost.cli.errors import NoBroker, UsageProblem
 from roost.cli.ports import holder_of
@@ -23,8 +23,8 @@ from roost.site.mosquitto import (
     mosquitto_version,
     release_of,
 )
+from roost.wire.message import hide_credentials
 
-_DEFAULT_PORTS = {"mqtt": 1883, "mqtts": 8883}
 #: As long as a supervisor gives it.
 _ENDS_WITHIN_S = 60.0
 _LOOK_S = 0.02
@@ -62,17 +62,14 @@ def parse_url(text: str) -> tuple[str, str, int]:
     Raises:
         UsageProblem: it is not such a URL.
     """
-    parts = urlsplit(text)
     try:
-        port = parts.port
-    except ValueError:
-        port = -1
-    if parts.scheme not in _DEFAULT_PORTS or not parts.hostname or port == -1:
+        return split_broker_url(text)
+    except ValueError as error:
         raise UsageProblem(
-            f"broker {text!r} is not auto, embedded, mosquitto, mqtt://HOST[:PORT] or "
-            "mqtts://HOST[:PORT]"
-        )
-    return parts.scheme, parts.hostname, port or _DEFAULT_PORTS[parts.scheme]
+            f"broker {hide_credentials(text)!r} is not auto, embedded, mosquitto, "
+            "mqtt://HOST[:PORT] or mqtts://HOST[:PORT]"
+            + ("; set ROOST_USERNAME and ROOST_PASSWORD to log in" if "@" in text else "")
+        ) from error
 
 
 def plan_broker(

@@ -123,7 +123,7 @@ def _read_json(line: str) -> Said | None:
         found = json.loads(line)
         at, event = datetime.fromisoformat(found.pop("timestamp")), str(found.pop("event"))
         level = str(found.pop("level", "info"))
-        fields = {name: str(value) for name, value in found.items() if value}
+        fields = {name: str(value) for name, value in found.items() if value not in (None, "")}
         return Said(at, event, _why(fields), level, fields)
     except (ValueError, KeyError, TypeError, AttributeError):
         return None

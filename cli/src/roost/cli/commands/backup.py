@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import click
 from roost.chassis.errors import StateNewer
-from roost.chassis.logs import configure, get_logger
+from roost.chassis.logs import configure, format_in_environment, get_logger
 from roost.chassis.version import roost_version
 from roost.cli import success
 from roost.cli.errors import CliError, UsageProblem
@@ -72,7 +72,7 @@ def backup(
     if every is None:
         _add(call, file, keep, with_data=with_data)
         return
-    configure("backup", "info", "console")
+    configure("backup", "info", format_in_environment())
     with suppress(OSError):  # the first backup tells of it
         file.mkdir(parents=True, exist_ok=True)
     get_logger().info(series.PLANNED, folder=str(file.absolute()))

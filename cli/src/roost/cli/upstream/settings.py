@@ -111,7 +111,7 @@ class Upstream:
         name, there = settings["ROOST_PROPLET_ID"], settings["ROOST_BROKER"]
         about = f"this site is {name} to the Roost at {there}: `{SITE}` runs its rounds there"
         argv = (sys.executable, "-m", "roost.proplet")
-        mine = {"ROOST_LOG_FORMAT": "console", "ROOST_GUESTS": "false", **settings}
+        mine = {"ROOST_GUESTS": "false", **settings}
         return Program("upstream", argv, mine), about
 
     def _allow(self, file: Path, broker: str) -> None:

@@ -1,0 +1,35 @@
+"""A malformed broker URL is a one-line error that does not show a password."""
+
+import pytest
+from roost.chassis.service import load_settings
+from roost.chassis.settings import ServiceSettings
+from roost.cli.app import main
+
+URLS = [
+    "mqtt://user:secret#1@127.0.0.1:1883",
+    "mqtt://localhost:1/secret@127.0.0.1",
+    "mqtt://127.0.0.1:port",
+    "mqtt://127.0.0.1:70000",
+    "mqtt://[::1",
+    "mqtt://a..localhost",
+]
+
+
+@pytest.mark.parametrize("url", URLS)
+@pytest.mark.parametrize("command", ["task list", "up", "work --node pc --dir pc"])
+def test_a_command_rejects_it(url, command, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert main([*command.split(), "--broker", url]) == 2
+    [line] = capsys.readouterr().err.splitlines()
+    assert line.startswith("error: ")
+    assert "secret" not in line
+
+
+@pytest.mark.parametrize("url", URLS)
+def test_a_service_rejects_it(url, monkeypatch, capsys):
+    monkeypatch.setenv("ROOST_BROKER", url)
+    with pytest.raises(SystemExit, match="2"):
+        load_settings(ServiceSettings)
+    [line] = capsys.readouterr().err.splitlines()
+    assert line.startswith("ROOST_BROKER: ")
+    assert "secret" not in line
