@@ -6,6 +6,7 @@ One more fault is one more row of `SITE` or `BOARD`.
 from __future__ import annotations
 
 import errno
+import itertools
 import json
 import os
 import signal
@@ -21,6 +22,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -369,7 +371,35 @@ def stopped_manager(site: Site) -> None:
     freeze(site.state.service("manager"), site.kept)
 
 
+def failing_participants(site: Site) -> None:
+    """Three participants fail twice: a known one, an unknown one, and one more than a day ago."""
+    why = "exit_code: cannot open /data/train/x.npy"
+    for name in ("barn", "long-ago"):
+        board(name)(site)
+    for n in (1, 2):
+        finished(site, f"barn:000{n}", "barn", barn=why, misspelled=why)
+        old = RoundComplete(
+            round_id=f"old:{n}", outcome=RoundStatus.COMPLETED, verdicts={"long-ago": why}
+        )
+        site.tell((ROUND_COMPLETE.format(round_id=old.round_id), old), expiry_s=KEPT_S - 90_000)
+    for n in range(3):
+        more: dict[str, Any] = {"image": "program:of-revoked", "proplet": "revoked"}
+        task(f"revoked-{n}", TaskStatus.FAILED, reason="exit_code", since=EARLIER, **more)(site)
+
+
+def lossy_link(site: Site) -> None:
+    """One device retransmits half of its packets, another one hardly any."""
+    for name, loss in (("orchard", 0.5), ("wired", 0.02)):
+        board(name)(site)
+        site.tell((TELEMETRY.format(proplet_id=name), Telemetry(packet_loss=loss)))
+
+
 SITE = {
+    "a device loses packets": Fault(lossy_link, "proplet orchard", "50%", "`ping", None),
+    "a device has lost its data": Fault(
+        board("emptied", lost={"mount train": MOMENT}),
+        "proplet emptied", "is without its mount train", "roost data import",
+    ),
     "the manager is stopped": Fault(
         stopped_manager, "manager", "is stopped", "kill -CONT"
     ),
@@ -570,10 +600,7 @@ SITE = {
         "proplet barrow", "r-1:barrow never began", "roost task cancel wedged",
     ),
     "a participant gives no updates": Fault(
-        lambda site: [
-            finished(site, f"barn:000{n}", "barn", barn="exit_code: cannot open /data/train/x.npy")
-            for n in (1, 2)
-        ],
+        failing_participants,
         "proplet barn", "no update to the last 2 rounds", "`lsblk`", None
     ),
     "an experiment could not go on": Fault(
@@ -685,11 +712,26 @@ def test_a_roost_that_was_ended(kind: str, tmp_path: Path, roost: Roost) -> None
         "working",
         "tidied",
         "just-back",
+        "misspelled",
+        "long-ago",
+        "revoked",
+        "wired",
     ],
 )
 def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]]) -> None:
     """Regression: the run that failed was named for a week."""
     assert not [each for each in site if name in each["what"]]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("what", "level"),
+    [("service camera", "problem"), ("proplet emptied", "problem"),
+     ("proplet orchard", "warning"), ("proplet typo", "warning")],
+)  # fmt: skip
+def test_crash_loops_and_lost_data_are_problems(what, level, site):
+    """Only a problem sets the exit code."""
+    assert [each["level"] for each in site if each["what"] == what] == [level]
 
 
 @pytest.mark.system
@@ -1116,6 +1158,88 @@ def test_a_board_that_is_well(joined: Joined, roost: Roost) -> None:
     assert doctor.code == 0, doctor
     assert found["proplet attic"]["found"] == f"runs with pid {os.getpid()}"
     assert found["broker"]["level"] == "ok"
+
+
+def findings(roost: Roost) -> str:
+    return "\n".join(each["found"] for each in roost("doctor", "--json").json)
+
+
+def advertise(board: Joined, url: str) -> None:
+    """Simulate an mDNS advertisement of the device's broker."""
+    board.patch.setenv("ROOST_MDNS", "127.0.0.1")
+    board.patch.setattr("roost.cli.checks.way.locate", lambda _settings: url)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("error", [TimeoutError("timed out"), OSError(errno.EHOSTUNREACH, "gone")])
+def test_advertised_broker_that_accepts_no_connection_is_unreachable(error, joined, roost):
+    """A firewall may pass mDNS and drop the broker's port."""
+    advertise(joined, joined.hub.site.url)
+    joined.patch.setattr(socket, "create_connection", Mock(side_effect=error))
+    report = findings(roost)
+    assert "cannot reach its broker" in report
+    assert "MTU" not in report
+    assert "revoke" not in report
+
+
+@pytest.mark.system
+def test_login_is_tested_at_the_address_that_answers(joined, roost):
+    """The server moved while the proplet was stopped."""
+    advertise(joined, joined.hub.site.url)
+    joined.set(broker=f"mqtts://127.0.0.1:{free_port()}")
+    levels = {each["what"]: each["level"] for each in roost("doctor", "--json").json}
+    assert levels.get("broker") == "ok"
+
+
+@pytest.mark.system
+def test_local_error_during_login_is_not_reported_as_revocation(joined, roost):
+    error = OSError(errno.EROFS, os.strerror(errno.EROFS))
+    joined.patch.setattr("roost.chassis.client.Client.connect", Mock(side_effect=error))
+    report = findings(roost)
+    assert "cannot finish logging in" in report
+    assert "revoke" not in report
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("dropped", [(0, 1), (1, 0)])
+def test_packet_loss_is_not_blamed_on_a_firewall_or_the_mtu(dropped, joined, roost):
+    """Every other connection attempt times out."""
+    connect, drops = socket.create_connection, itertools.cycle(dropped)
+
+    def lossy(*args, **options):
+        if next(drops):
+            raise TimeoutError("timed out")
+        return connect(*args, **options)
+
+    joined.patch.setattr(socket, "create_connection", lossy)
+    joined.kept.callback(os.close, lock_state(joined.state))
+    doctor = roost("doctor", "--json")
+    check(doctor.json, Fault(id, WHAT, "loses packets", "`ping", None))
+    assert doctor.code == 0, doctor.out
+
+
+def deleted_mount(board: Joined) -> None:
+    """The proplet noticed that one of two mounts is gone."""
+    (board.board.root / "data" / "kept").mkdir()
+    board.say("[info     ] mounts.found mounts=kept,train", "[info     ] mounts.found mounts=kept")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("seed", "expected"),
+    [
+        (ending_service, "ended 3 times"),
+        (lambda board: (board.board.root / "data").rmdir(), "data, is not there"),
+        (deleted_mount, "has lost its mount train"),
+    ],
+)
+def test_device_exits_with_1_on_a_crash_loop_or_lost_data(seed, expected, joined, roost):
+    seed(joined)
+    joined.kept.callback(os.close, lock_state(joined.state))
+    doctor = roost("doctor", "--json")
+    (problem,) = [each["found"] for each in doctor.json if each["level"] == "problem"]
+    assert expected in problem
+    assert doctor.code == 1
 
 
 @pytest.mark.system

@@ -31,6 +31,7 @@ from roost.chassis.errors import TrustUnusable
 from roost.chassis.incoming import AckOrder
 from roost.chassis.logs import get_logger
 from roost.chassis.outgoing import Outgoing
+from roost.chassis.packet_loss import Segments, count_segments
 from roost.chassis.packets import received_from
 from roost.chassis.ports import Done, Token
 from roost.chassis.session_base import SessionBase
@@ -156,6 +157,11 @@ class Session(SessionBase):
         except OSError:  # it has just ended
             return None
         return None if found is None else (str(found[0]), int(found[1]))
+
+    def segments(self) -> Segments | None:
+        """Return the connection's TCP counters; None if there are none."""
+        sock = self._client.socket() if self.connected else None
+        return count_segments(sock) if isinstance(sock, socket.socket) else None
 
     def wait_subscribed(self, timeout_s: float) -> bool:
         """Wait until the broker has answered all changes of subscriptions; False: not in time.

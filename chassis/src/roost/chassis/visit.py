@@ -10,12 +10,22 @@ from roost.chassis.packets import publish_properties
 from roost.chassis.settings import BrokerSettings
 
 _WITHIN_S: Final = 10.0
+_BAD_CREDENTIALS: Final = (0x86, 0x87)
+"""MQTT's reason codes "Bad user name or password" and "Not authorized"."""
+
+
+class LoginRejected(str):
+    """A broker's reason for rejecting the credentials, as opposed to any other failure."""
+
+    __slots__ = ()
 
 
 def visit(
     settings: BrokerSettings, client_id: str, messages: Sequence[Publish] = (), session_s: int = 0
 ) -> str | None:
     """Connect, publish, and go; return what is wrong, or None.
+
+    The result is a `LoginRejected` if the broker rejected the credentials.
 
     Args:
         settings: Where, and as whom.
@@ -32,7 +42,10 @@ def visit(
     client = make_client(settings, client_id, username=settings.username, reconnects=False)
 
     def on_connect(_c: object, _u: object, _f: object, reason: object, _p: object) -> None:
-        answers.put(str(reason) if getattr(reason, "is_failure", True) else None)
+        if getattr(reason, "value", None) in _BAD_CREDENTIALS:
+            answers.put(LoginRejected(reason))
+        else:
+            answers.put(str(reason) if getattr(reason, "is_failure", True) else None)
 
     client.on_connect = on_connect
     client.on_publish = lambda _c, _u, mid, _r, _p: acks.put(mid)

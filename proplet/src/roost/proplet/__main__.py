@@ -21,6 +21,7 @@ with quick_imports():
     from roost.chassis.clock import boot_id as device_boot_id
     from roost.chassis.logs import LAST, get_logger, keep_last
     from roost.chassis.offers import Offers
+    from roost.chassis.packet_loss import LossMeter
     from roost.chassis.service import Context, Every, Wiring, load_settings, serve
     from roost.chassis.transport import MqttTransport
     from roost.chassis.version import roost_version
@@ -179,6 +180,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         clock=context.clock,
         post=will.post,
         rests=partial(rests, settings),
+        packet_loss=LossMeter(context.session.segments).sample,
     )
     orders = subscriptions(settings.proplet_id)
     return Wiring(

@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from roost.chassis.logs import LAST
 from roost.cli import success
 from roost.cli.checks import logged, room, tasks, words
-from roost.cli.checks.finding import WARNING, Finding, changed_at, fault, ok
+from roost.cli.checks.finding import PROBLEM, WARNING, Finding, changed_at, fault, ok
 from roost.cli.checks.process import stopped
 from roost.cli.checks.signs import SET_CLOCK
 from roost.cli.checks.words import Said
@@ -38,6 +38,7 @@ _CLIENT = re.compile(r" client_id=([\w-]+)")
 _LONG_AGO = timedelta(hours=1)
 _MOMENT = timedelta(seconds=30)
 _JUST_NOW = timedelta(minutes=15)
+_CRASH_LOOP = 3
 
 
 @dataclass(frozen=True)
@@ -138,7 +139,9 @@ def disk(here: Here) -> Iterator[Finding]:
 def data_folder(here: Here) -> Iterator[Finding]:
     """Whether the folder is there in which its settings say that its data is."""
     usual = here.board.root / "data"
-    if here.data != usual and not here.data.is_dir():
+    if here.data.is_dir():
+        yield from _lost_mounts(here, datetime.now(UTC))
+    elif here.data != usual:
         yield fault(
             here.what,
             "finds neither data nor programs",
@@ -147,6 +150,37 @@ def data_folder(here: Here) -> Iterator[Finding]:
             since=changed_at(here.board.settings),
             why=f"its ROOST_DATA_DIR, {here.data}, is not there",
         )
+    elif "ROOST_DATA_DIR" in here.settings:
+        yield fault(
+            here.what,
+            "has lost its data folder",
+            f"Restore it from a backup, or create it with `mkdir {shlex.quote(str(usual))}` and "
+            "import its data and allow its programs again",
+            since=changed_at(usual),
+            why=f"its ROOST_DATA_DIR, {usual}, is not there",
+        )
+
+
+def _lost_mounts(here: Here, now: datetime) -> Iterator[Finding]:
+    """Report the mounts that disappeared within the last hour, according to the proplet's log."""
+    last_seen: dict[str, datetime] = {}
+    current: list[str] = []
+    for entry in here.said:
+        if entry.event == "mounts.found":
+            before = [*current, *entry.fields.get("before", "").split(",")]
+            last_seen.update(dict.fromkeys(before, entry.at))
+            current = entry.fields.get("mounts", "").split(",")
+    last_seen.update(dict.fromkeys(current, changed_at(here.data)))
+    for name, since in sorted(last_seen.items()):
+        if name and now - since < _LONG_AGO and not (here.data / name).is_dir():
+            yield fault(
+                here.what,
+                f"has lost its mount {name}",
+                "Mount its disk (`lsblk`), restore it from a backup, or run `roost data import` "
+                "again. If it was removed on purpose, this report ends after an hour",
+                since=since,
+                why=f"{here.data / name} is not there",
+            )
 
 
 def clock(here: Here, now: datetime) -> Iterator[Finding]:
@@ -238,7 +272,7 @@ def last_services(here: Here, now: datetime) -> Iterator[Finding]:
                 tasks.cure(its[-1].why, f"On the broker's machine: `roost task logs {task}`"),
                 since=its[0].at,
                 why=its[-1].why,
-                level=WARNING,
+                level=PROBLEM if len(its) >= _CRASH_LOOP else WARNING,
             )
 
 

@@ -1,6 +1,6 @@
 """Models that learn nothing or became worse, and participants that give no updates."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from math import inf
@@ -107,8 +107,8 @@ def _outcomes(site: Site) -> Iterator[tuple[float, RoundComplete]]:
             yield line.ended_at, outcome
 
 
-def silent(site: Site) -> Iterator[Finding]:
-    """Participants that fail in each round, which the others complete without them."""
+def silent(site: Site, devices: Collection[str], now: float) -> Iterator[Finding]:
+    """Report known devices that keep failing their rounds, most recently within the last day."""
     failures: dict[str, list[tuple[float, str]]] = {}
     for at, outcome in _outcomes(site):
         for name, verdict in outcome.verdicts.items():
@@ -116,7 +116,11 @@ def silent(site: Site) -> Iterator[Finding]:
                 failures.pop(name, None)
             elif not verdict.startswith(_NO_FAILURE):
                 failures.setdefault(name, []).append((at, verdict))
-    often = {name: them for name, them in failures.items() if len(them) >= _OFTEN}
+    often = {
+        name: them
+        for name, them in failures.items()
+        if name in devices and len(them) >= _OFTEN and now - them[-1][0] < _RECENT_S
+    }
     for name, them in islice(often.items(), _NAMED):
         (first, _), (_, why) = them[0], them[-1]
         yield fault(

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from roost.cli.checks.finding import WARNING, Finding, fault
 from roost.cli.views import local_time
 from roost.client.moments import unix_seconds
+from roost.protocol.task.presence import matches_labels
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import SCHEDULE_RUN
@@ -50,8 +51,8 @@ def all_of(
 
 def is_for_somebody(schedule: ScheduleState, boards: Mapping[str, Mapping[str, str]]) -> bool:
     """Whether a board was ever seen that has all labels of a schedule."""
-    wanted = (schedule.selector or {}).items()
-    return not wanted or any(wanted <= labels.items() for labels in boards.values())
+    wanted = schedule.selector
+    return not wanted or any(matches_labels(wanted, labels) for labels in boards.values())
 
 
 def _other_labels(wanted: Mapping[str, str], boards: Iterable[Mapping[str, str]]) -> str:

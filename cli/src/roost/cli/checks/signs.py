@@ -5,7 +5,8 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import NamedTuple
 
-from roost.cli.checks.finding import WARNING, Finding, fault
+from roost.cli.checks import packet_loss
+from roost.cli.checks.finding import PROBLEM, WARNING, Finding, fault
 from roost.client.moments import unix_seconds
 from roost.client.read_model import Kind, Site
 from roost.client.words import about
@@ -70,6 +71,8 @@ def all_of(site: Site, explained: Collection[str], wanted: Collection[str]) -> I
     yield from islice(_silent(others, site.time), _NAMED)
     yield from islice(_clocks(boards), _NAMED)
     yield from islice(_losses(boards, wanted, site.time), _NAMED)
+    lossy = (found for board in boards for found in packet_loss.reported(board.what, board.felt))
+    yield from islice(lossy, _NAMED)
 
 
 def _online(site: Site) -> Iterator[_Board]:
@@ -142,5 +145,5 @@ def _losses(boards: Sequence[_Board], wanted: Collection[str], now: float) -> It
                     f"{_GETS_BACK[kind]}; unless that was meant",
                     since=since,
                     why=instead and f"it has {name}={instead} instead",
-                    level=WARNING,
+                    level=PROBLEM if kind == "mount" else WARNING,
                 )

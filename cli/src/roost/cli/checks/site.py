@@ -42,10 +42,12 @@ def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Findi
     yield from schedules.all_of(planned, labels, runs, told)
     in_vain = {each.schedule_id for each in planned if not schedules.is_for_somebody(each, labels)}
     launched = [each for each in launched if tasks.schedule_of(each) not in in_vain]
-    yield from tasks.all_of(launched, {each.schedule_id for each in planned}, now)
+    devices = {*site.names(Kind.PROPLET)}
+    current = [task for task in launched if not tasks.is_obsolete(task, devices, now)]
+    yield from tasks.all_of(current, {each.schedule_id for each in planned}, now)
     yield from waiting.all_of(launched, told - {*explained}, now)
     slots = {card.proplet_id: card.slots for card in cards if card.slots}
     yield from waiting.full(launched, {name: slots[name] for name in slots.keys() - told})
-    yield from rounds.silent(site)
+    yield from rounds.silent(site, devices, now)
     yield from rounds.failed(site, now)
     yield from rounds.worse(site, now)

@@ -143,6 +143,16 @@ def failing(
         )
 
 
+def is_obsolete(task: TaskState, devices: Collection[str], now: float) -> bool:
+    """Tell whether a task ended some time ago on a device that has since been revoked.
+
+    The run of a schedule stays relevant, because the schedule may fail again.
+    """
+    if not task.state.final or task.proplet is None or task.proplet in devices:
+        return False
+    return schedule_of(task) is None and not (task.since and _is_new(task, now))
+
+
 def _is_new(task: TaskState, now: float) -> bool:
     """Whether a task failed just now; a round goes on without it, and nobody may have noticed."""
     return task.state is TaskStatus.FAILED and now - unix_seconds(task.since or "") < _JUST_NOW_S
@@ -166,7 +176,6 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
                 cure(_why(task), f"`roost task logs {task.task_id}` shows what it printed"),
                 since=first,
                 why="; ".join(filter(None, (last and f"last at {local_time(last)}", task.message))),
-                level=WARNING,
             )
 
 

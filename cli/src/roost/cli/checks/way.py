@@ -15,7 +15,9 @@ from roost.chassis.locator import OFF, locate
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.sighting import NoBrokerSeen
 from roost.chassis.tls import clock_cure, tls_context
+from roost.chassis.visit import LoginRejected
 from roost.cli import success
+from roost.cli.checks import packet_loss
 from roost.cli.checks.board import Here
 from roost.cli.checks.finding import Finding, changed_at, fault, ok
 from roost.cli.checks.signs import SET_CLOCK
@@ -35,6 +37,14 @@ _EXPIRED = "has expired"
 _FIREWALL = "`sudo nft list ruleset` on the broker's machine shows its rules"
 
 
+class _AdvertisedUnreachableError(OSError):
+    """A failure to connect to a broker at the new address that it advertises."""
+
+    def __init__(self, broker: BrokerSettings, error: OSError) -> None:
+        super().__init__(error)
+        self.broker, self.error = broker, error
+
+
 def way(here: Here) -> Iterator[Finding]:
     """Go it as the board's proplet does."""
     try:
@@ -50,10 +60,18 @@ def way(here: Here) -> Iterator[Finding]:
         return
     place = _reached(settings)
     if isinstance(place, OSError):
-        yield _unreachable(here, settings, place)
+        loss = None
+        if isinstance(place, TimeoutError) and not settings.is_looked_for:
+            loss = packet_loss.probe(here.what, (settings.host, settings.port), _CONNECT_S)
+        yield loss or _unreachable(here, settings, place)
         return
-    found = _distrusted(here, settings, place) or _refused(here, settings)
-    yield found or ok("broker", success.BOARD_BROKER, place=":".join(map(str, place)))
+    if (loss := packet_loss.probe(here.what, place, _CONNECT_S)) is not None:
+        yield loss
+    is_lossy = loss is not None  # Then a timeout is no evidence of another fault.
+    found = _distrusted(here, settings, place, is_lossy=is_lossy)
+    found = found or _refused(here, settings, place, is_lossy=is_lossy)
+    if found is not None or not is_lossy:
+        yield found or ok("broker", success.BOARD_BROKER, place=":".join(map(str, place)))
 
 
 def _reached(settings: BrokerSettings) -> tuple[str, int] | OSError:
@@ -73,14 +91,22 @@ def _reached(settings: BrokerSettings) -> tuple[str, int] | OSError:
     if settings.may_move and settings.mdns != OFF:
         try:
             found = BrokerSettings(broker=locate(settings))
+            # An advertisement may pass a firewall that drops the broker's port.
+            socket.create_connection((found.host, found.port), timeout=_CONNECT_S).close()
         except NoBrokerSeen as problem:
             problems.append(OSError(str(problem)))
+        except OSError as problem:
+            if (found.host, found.port) not in home:  # The stored address is out of date.
+                return _AdvertisedUnreachableError(found, problem)
+            problems.append(problem)
         else:
             return found.host, found.port
     return problems[0] if problems else OSError("nobody tells where it is")
 
 
 def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Finding:
+    if isinstance(problem, _AdvertisedUnreachableError):
+        settings, problem = problem.broker, problem.error
     where, joining = f"{settings.host}:{settings.port}", here.settings.get("ROOST_JOIN_PORT", "")
     cause, cure = "cannot reach its broker", f"`ip address` and `ping {settings.host}` tell more"
     if isinstance(problem, socket.gaierror):
@@ -111,10 +137,13 @@ def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Find
     return fault(here.what, cause, cure, since=here.since_cut_off, why=why)
 
 
-def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) -> Finding | None:
+def _distrusted(
+    here: Here, settings: BrokerSettings, place: tuple[str, int], *, is_lossy: bool
+) -> Finding | None:
     """What is wrong with the certificate that is shown there; None: nothing."""
     if not settings.tls:
         return None
+    plain = None
     try:
         context = tls_context(settings)
         with socket.create_connection(place, timeout=_CONNECT_S) as plain:
@@ -134,19 +163,32 @@ def _distrusted(here: Here, settings: BrokerSettings, place: tuple[str, int]) ->
             why=f"the certificate of {place[0]}:{place[1]}: {problem.verify_message}",
         )
     except OSError as problem:
-        why = f"{place[0]}:{place[1]} agrees on no TLS: {problem}"
-        cure = "Is that the right port? `roost broker show` on the broker's machine tells"
-        if isinstance(problem, TimeoutError):
-            why = f"{place[0]}:{place[1]} takes a connection, and no certificate comes"
-            cure = (
-                f"If `ping -M do -s 1400 {place[0]}` is not answered, the line drops large "
-                "packets: correct the MTU on the way, or lower it here until it works, `sudo ip "
-                "link set DEVICE mtu 576`. Else the broker stands still: `roost doctor` there"
-            )
-        return fault(
-            here.what, "cannot talk to its broker", cure, since=here.since_cut_off, why=why
-        )
+        if not (is_lossy and isinstance(problem, TimeoutError)):
+            explain = _unreachable if plain is None else _handshake_failed
+            return explain(here, _at(settings, place), problem)
     return None
+
+
+def _handshake_failed(here: Here, settings: BrokerSettings, problem: OSError) -> Finding:
+    """Explain a TLS handshake that failed on an established connection."""
+    where = f"{settings.host}:{settings.port}"
+    why = f"{where} agrees on no TLS: {problem}"
+    cure = "Is that the right port? `roost broker show` on the broker's machine tells"
+    if isinstance(problem, TimeoutError):
+        why = f"{where} takes a connection, and no certificate comes"
+        cure = (
+            f"If `ping -M do -s 1400 {settings.host}` is not answered, the line drops large "
+            "packets: correct the MTU on the way, or lower it here until it works, `sudo ip "
+            "link set DEVICE mtu 576`. Else the broker stands still: `roost doctor` there"
+        )
+    return fault(here.what, "cannot talk to its broker", cure, since=here.since_cut_off, why=why)
+
+
+def _at(settings: BrokerSettings, place: tuple[str, int]) -> BrokerSettings:
+    """Return the settings for the same broker at another address."""
+    host, port = place
+    url = f"{'mqtts' if settings.tls else 'mqtt'}://{f'[{host}]' if ':' in host else host}:{port}"
+    return settings.model_copy(update={"broker": url})
 
 
 def _expired(here: Here, end: datetime | None, now: datetime) -> Finding:
@@ -169,10 +211,20 @@ def _expired(here: Here, end: datetime | None, now: datetime) -> Finding:
     )
 
 
-def _refused(here: Here, settings: BrokerSettings) -> Finding | None:
+def _refused(
+    here: Here, settings: BrokerSettings, place: tuple[str, int], *, is_lossy: bool
+) -> Finding | None:
     """Whether the broker lets the board in; not tried while its proplet may be connected."""
-    if here.pid is not None or (problem := why_refused(settings)) is None:
+    if here.pid is not None or (problem := why_refused(_at(settings, place))) is None:
         return None
+    if not isinstance(problem, LoginRejected):
+        remedy = (
+            "The broker has not rejected its password. Fix the other problems listed here, then "
+            "run `roost doctor` on the broker's machine"
+        )
+        why = f"{place[0]}:{place[1]}: {problem}"
+        failure = fault(here.what, "cannot finish logging in to its broker", remedy, why=why)
+        return None if is_lossy else failure
     cause = (
         "It was revoked or has another password by now, unless `roost doctor` on the broker's "
         "machine says that its files have lost it"

@@ -8,6 +8,7 @@ from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.experiment_invitations import LOW, MAINS, Power
 from roost.coordinator.core.facts import Card, Connection, PropletInfo
 from roost.protocol.round.messages import Choose, ExperimentStart, UpdateType
+from roost.protocol.task.presence import matches_labels
 from roost.protocol.task.runtimes import SUMS, can_run
 from roost.protocol.task.sums import LEAST
 from roost.wire.names import some
@@ -66,7 +67,7 @@ def ask(order: ExperimentStart, fleet: Fleet) -> dict[str, str | None]:
         names = tuple(
             who
             for who, info in sorted(fleet.proplets.items())
-            if who not in others and among.labels.items() <= info.card.labels.items()
+            if who not in others and matches_labels(among.labels, info.card.labels)
         )
     return {who: _inability(order, fleet, who) or _unwanted(order, fleet, who) for who in names}
 

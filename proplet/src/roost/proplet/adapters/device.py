@@ -11,7 +11,7 @@ from typing import Final
 
 from roost.proplet import cgroup
 from roost.proplet.feelings import feelings
-from roost.protocol.task.presence import Resources, Telemetry
+from roost.protocol.task.presence import Resources, Telemetry, normalize_arch
 from roost.protocol.task.release import PYTHON
 from roost.protocol.task.runtimes import WASM
 
@@ -36,7 +36,7 @@ def resources(root: Path = Path("/")) -> Resources:
     return Resources(
         cpus=cgroup.processors(root),
         memory_mb=max(1, min(memory, cgroup.memory_limit(root) or memory) // _MB),
-        arch=platform.machine(),
+        arch=normalize_arch(platform.machine()),
         gpu=_has_gpu(root) or None,
     )
 

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from roost.chassis.effects import Publish
+from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
 from roost.chassis.service import Every
 from roost.proplet.adapters.device import telemetry
@@ -30,6 +31,7 @@ class Sampler(Every):
         clock: Callable[[], float],
         post: Callable[[Any], None],
         rests: Callable[[], bool] = bool,
+        packet_loss: Callable[[], float | None] = lambda: None,
     ) -> None:
         """Put the parts together.
 
@@ -44,6 +46,7 @@ class Sampler(Every):
             clock: Seconds, as in the events.
             post: Hands an event to the core.
             rests: Whether the device begins nothing now.
+            packet_loss: Samples the fraction of packets that the connection loses.
         """
         super().__init__(period_s, "sampler", self._turn)
         self._session = session
@@ -52,7 +55,9 @@ class Sampler(Every):
         self._programs = programs
         self._clock, self._post, self._trouble = clock, post, trouble
         self._rests, self._said_rests = rests, False
+        self._packet_loss = packet_loss
         self._known: object = None
+        self._mount_names: tuple[str, ...] | None = None
 
     def start(self) -> None:
         """Begin: the core has to know the mounts before the first presence."""
@@ -64,6 +69,9 @@ class Sampler(Every):
         rules = self._mounts.rules.now()
         guarded, sums_of = tuple(sorted(rules.guarded)), tuple(rules.sums_of.items())
         found = (tuple(self._mounts.find()), guarded, sums_of, rules.readers)
+        if found[0] != self._mount_names:  # `roost doctor` detects lost data from these lines.
+            before, self._mount_names = ",".join(self._mount_names or ()), found[0]
+            get_logger().info("mounts.found", mounts=",".join(found[0]), before=before)
         if found != self._known:
             self._known = found
             self._post(MountsFound(self._clock(), *found))
@@ -76,6 +84,7 @@ class Sampler(Every):
             trouble = trouble or self._programs.now().broken
             self._said_rests = rests = self._rests()
             felt = telemetry(self._running(), trouble=trouble, rests=rests)
+            felt = felt.model_copy(update={"packet_loss": self._packet_loss()})
             when = {"clock": round(time.time(), 0), "period_s": self._period_s}
             payload, expiry_s = felt.model_copy(update=when).encode(), self._period_s * KEPT_PERIODS
             self._session.publish(

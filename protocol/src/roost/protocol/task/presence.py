@@ -32,6 +32,28 @@ IMAGE_OWNER: Final = "manager"
 """Whose blobs those are that a proplet with ``ImageSource.BROKER`` gets images from (IMAGE-020)."""
 
 
+_ARCHITECTURES: Final = {
+    "amd64": "x86_64", "x86_64": "x86_64", "arm64": "aarch64", "aarch64": "aarch64",
+}  # fmt: skip
+
+
+def normalize_arch(name: str) -> str:
+    """Return Linux's name for an architecture that Windows or Apple's systems name differently."""
+    return _ARCHITECTURES.get(name.lower(), name)
+
+
+def matches_labels(selector: Mapping[str, str], labels: Mapping[str, str]) -> bool:
+    """Tell whether `labels` satisfy `selector`; all names of one `arch` are equal (TASK-156)."""
+    return all(
+        name in labels and _canonical(name, labels[name]) == _canonical(name, value)
+        for name, value in selector.items()
+    )
+
+
+def _canonical(label: str, value: str) -> str:
+    return normalize_arch(value) if label == "arch" else value
+
+
 class Resources(Part):
     """What a proplet has."""
 
@@ -137,7 +159,7 @@ class Presence(Message):
 
     def has_labels(self, wanted: Mapping[str, str]) -> bool:
         """Tell whether it has all of these."""
-        return wanted.items() <= self.selected_by.items()
+        return matches_labels(wanted, self.selected_by)
 
     @property
     def cores(self) -> int:
@@ -257,6 +279,13 @@ class Telemetry(Message):
         gt=0,
         le=604_800,
         description="seconds until the next; this one expires after twelve",
+    )
+    packet_loss: float | None = Field(
+        default=None,
+        ge=0,
+        le=1,
+        description="fraction of its TCP segments to the broker that were retransmissions, over "
+        "the last 30 samples; absent: negligible or unknown",
     )
 
     @property

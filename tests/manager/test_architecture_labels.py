@@ -1,0 +1,30 @@
+"""The `arch` label has one name per architecture on every system (TASK-156)."""
+
+import pytest
+from roost.proplet.adapters.device import resources
+from roost.protocol.task.presence import Presence, PresenceStatus, Resources
+
+
+def device(arch: str, /, **labels: str) -> Presence:
+    hardware = Resources(cpus=1, memory_mb=1, arch=arch)
+    return Presence(
+        proplet_id="p", status=PresenceStatus.ONLINE, boot_id="b", resources=hardware, labels=labels
+    )
+
+
+@pytest.mark.parametrize(
+    "names", [("x86_64", "AMD64", "amd64"), ("aarch64", "arm64", "ARM64")], ids=lambda n: n[0]
+)
+def test_any_name_selects_devices_that_report_any_other(names, monkeypatch):
+    """Released devices and the Swift package report their system's name."""
+    for reported in names:
+        assert all(device(reported).has_labels({"arch": selector}) for selector in names)
+        assert not device(reported).has_labels({"arch": "riscv64"})
+        monkeypatch.setattr("platform.machine", lambda name=reported: name)
+        assert resources().arch == names[0]
+
+
+def test_other_labels_are_compared_exactly():
+    labelled = device("x86_64", arch="Jetson", cpu="arm64")
+    assert labelled.has_labels({"arch": "Jetson", "cpu": "arm64"})
+    assert not labelled.has_labels({"cpu": "aarch64"})
