@@ -8,6 +8,7 @@
 #include "model.h"
 #include "private.h"
 #include "random.h"
+#include "summary.h"
 #include "table.h"
 #include "text.h"
 #include "total.h"
@@ -41,6 +42,12 @@ static model *base_model(const hyperparams *h) {
     return read_model(IN_DIR "/private_model");
 }
 
+/* Whether only the sum of many devices may become readable. */
+static bool sums(void) {
+    const char *type = getenv("UPDATE_TYPE");
+    return type != NULL && strcmp(type, "sum") == 0;
+}
+
 static dataset matching_data(const model *m, const hyperparams *h) {
     hide_samples(h->is_private);
     size_t inputs = m->net.layers[0].inputs;
@@ -49,13 +56,8 @@ static dataset matching_data(const model *m, const hyperparams *h) {
         fail(EXIT_BAD_INPUT, "\"scale\" is %g, but the model scales by its schema; leave it out",
              h->scale);
     }
-    return load_table(h->dataset, m->schema, inputs, m->net.layers[m->net.depth - 1].outputs);
-}
-
-/* Whether only the sum of many devices may become readable. */
-static bool sums(void) {
-    const char *type = getenv("UPDATE_TYPE");
-    return type != NULL && strcmp(type, "sum") == 0;
+    size_t outputs = m->net.layers[m->net.depth - 1].outputs;
+    return load_table(h->dataset, m->schema, inputs, outputs, h->is_private || sums());
 }
 
 /* How the update is sent; `share` of the differences, or all where that is 0. */
@@ -120,9 +122,16 @@ static void run_evaluation(const char *samples) {
     else write_evaluation(result, h.is_private);
 }
 
-static void describe_data(void) {
+/* Each private query has its own argument, which a released guest rejects instead of answering. */
+static void report_on_table(const char *mode) {
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    copy_description(h.dataset);
+    if (strcmp(mode, "describe") == 0) write_summary(h.dataset, EXACT_STATISTICS);
+    else if (strcmp(mode, "columns") == 0) write_summary(h.dataset, NO_STATISTICS);
+    else if (strcmp(mode, "rounded-columns") == 0) write_summary(h.dataset, ROUNDED_STATISTICS);
+    else if (strcmp(mode, "moments") == 0) write_moments(h.dataset);
+    else if (strcmp(mode, "check") == 0) write_fit(h.dataset, false);
+    else if (strcmp(mode, "private-check") == 0) write_fit(h.dataset, true);
+    else fail(EXIT_BAD_INPUT, "unknown argument \"%s\": train, evaluate or describe", mode);
 }
 
 /* Where data has a budget, says what the task costs. True if no more than that is asked. */
@@ -130,9 +139,9 @@ static bool only_tells_cost(const char *mode) {
     const char *wanted = getenv("ROOST_COST");
     if (wanted == NULL) return false;
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    if (strcmp(mode, "describe") == 0) {
+    if (strcmp(mode, "train") != 0 && strcmp(mode, "evaluate") != 0) {
         fail(EXIT_BAD_INPUT, "describing a table tells its means without noise: make the model "
-                             "from a table without a budget, with the same columns");
+                             "from a public sample, with `roost model init --table FILE`");
     }
     if (!h.is_private) fail(EXIT_BAD_INPUT, "this order adds no noise: order it with --epsilon");
     write_cost(&h.dp);
@@ -149,7 +158,6 @@ int main(int argc, char **argv) {
     if (only_tells_cost(mode)) return 0;
     if (strcmp(mode, "train") == 0) run_training();
     else if (evaluates) run_evaluation(argc > 2 ? argv[2] : NULL);
-    else if (strcmp(mode, "describe") == 0) describe_data();
-    else fail(EXIT_BAD_INPUT, "unknown argument \"%s\": train, evaluate or describe", mode);
+    else report_on_table(mode);
     return 0;
 }

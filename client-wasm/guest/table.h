@@ -8,15 +8,13 @@
 
 #include "dataset.h"
 
-/* Loads /data/<name> as the network's inputs and labels. `schema` is the model's own. */
-dataset load_table(const char *name, const char *schema, size_t inputs, size_t outputs);
+/* Loads /data/<name> as the network's inputs and labels. `schema` is the model's own. A private
+ * task skips the rows of rare classes that the model lacks, and names no class in an error. */
+dataset load_table(const char *name, const char *schema, size_t inputs, size_t outputs,
+                   bool is_private);
 
 /* The names of the columns in /data/<name> in their order, at most 1,000 bytes; NULL where they have
  * none. A model without a schema knows a column by its place alone, so that must be everybody's. */
 const char *names_of_columns(const char *name);
-
-/* Writes /out/table: the names of the columns in /data/<name>, their words, and the sums that scale
- * their numbers. No row of the data is in it. */
-void copy_description(const char *name);
 
 #endif

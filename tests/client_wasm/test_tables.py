@@ -251,11 +251,11 @@ def test_a_number_out_of_range_is_named(tmp_path: Path, name: str, value: float)
 
 
 def test_a_device_tells_its_columns(tmp_path: Path) -> None:
-    """As they stand in table.json: names, words, sums; no row."""
+    """The summary gives the same schema as table.json does."""
     files = imported(tmp_path, TABLE)
     done = run(Job(None, files, argv=["describe"]))
     assert done.code == 0, done.stderr
-    assert done.files["table"] == files["train/table.json"]
+    assert agree({"p": json.loads(done.files["table"])})[0] == schema_for(files)
     plain = run(Job(None, {"train/x.npy": b""}, argv=["describe"]))
     assert plain.code == 2
     assert "import the table again" in plain.stderr

@@ -95,6 +95,16 @@ def publish_new(wire: Wire, name: str, model: Model, timeout_s: float) -> ModelV
         RoostError: the name is taken, or the model server refused the model.
         WaitedTooLong: no model server answered.
     """
+    require_unused_name(wire, name)
+    return publish_first(wire, name, model, timeout_s)
+
+
+def require_unused_name(wire: Wire, name: str) -> None:
+    """Check that no model has this name.
+
+    Raises:
+        RoostError: If one does.
+    """
     index = model_index(wire)
     there = line_of(index, name) if index else ()
     if there:
@@ -102,7 +112,6 @@ def publish_new(wire: Wire, name: str, model: Model, timeout_s: float) -> ModelV
             f"the model {name!r} already exists, its newest version is {there[-1].topic}: "
             "choose another --name"
         )
-    return publish_first(wire, name, model, timeout_s)
 
 
 def publish_next(

@@ -1,49 +1,41 @@
-"""Asking devices what columns their tables have, and making the model that learns from them."""
+"""Models for tables: building the first version, and finding the devices whose tables fit."""
 
-import json
-import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 from typing import Any
 
 from roost.client.architectures import fresh_mlp
-from roost.client.connection import Wire, read
+from roost.client.connection import Wire, all_kept
 from roost.client.errors import RoostError, UsageProblem
 from roost.client.guest_models import refuse_scripts_model
-from roost.client.ids import fresh_id
-from roost.client.models import find_version, publish_new
-from roost.client.orders import SITE_IMAGE, check_test_device, usual_image, who_trains
+from roost.client.models import find_version, publish_new, require_unused_name
+from roost.client.orders import check_test_device, usual_image, who_trains
+from roost.client.protection import PLAIN, Protection
 from roost.client.retained import model_index, online_proplets
-from roost.client.troubles import Tell
+from roost.client.sums import sum_needed
+from roost.client.table_schema import SchemaBuilder, Survey
+from roost.client.table_survey import Query, ask, check_fit
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelForm, parse_model
-from roost.protocol.round.topics import TABLE, copied_from
-from roost.protocol.task.complaint import complaint
-from roost.protocol.task.refusals import DATA_REFUSED
-from roost.protocol.task.request import TaskOutput, TaskRequest
+from roost.protocol.round.topics import copied_from
+from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
-from roost.protocol.task.state import TaskState
-from roost.protocol.task.topics import LAUNCH, STATE
-from roost.tables import Schema, TableProblem, agree, knowing_classes, misfit, schema_from_json
-from roost.wire.json import NotJson, read_json
+from roost.protocol.task.topics import PRESENCE
+from roost.tables import PublicColumns, Schema, schema_from_json
+from roost.tables.moments import device_request
+from roost.tables.public import COLUMNS_KEY
+
+__all__ = [
+    "HIDDEN",
+    "Survey",
+    "ask_columns",
+    "first_model",
+    "for_tables",
+    "model_from_sample",
+    "publish_for_tables",
+]
 
 HIDDEN = (16,)
-_FORBIDDEN = "its owner does not let it tell the columns"
-
-
-@dataclass(frozen=True)
-class Survey:
-    """How devices are asked about their tables.
-
-    Attributes:
-        wire: The connection.
-        timeout_s: How long to wait for them.
-        tell: Gets who is left out, and why.
-    """
-
-    wire: Wire
-    timeout_s: float
-    tell: Tell
 
 
 def publish_for_tables(
@@ -55,6 +47,8 @@ def publish_for_tables(
     seed: int,
     *,
     test_on: str | None = None,
+    protection: Protection = PLAIN,
+    min_category_rows: int | None = None,
 ) -> tuple[ModelVersion, list[str]]:
     """Make a model for the tables that devices have under a name, and publish its version 0.
 
@@ -66,6 +60,9 @@ def publish_for_tables(
         hidden: Neurons of each hidden layer.
         seed: Of the random weights.
         test_on: A device with a test set: of it the model knows the classes, and no number.
+        protection: The privacy protection of the request, which limits what devices send.
+        min_category_rows: Without protection, the fewest rows of a category whose name leaves a
+            device; None uses the default.
 
     Returns:
         The version, and the devices whose tables fit it.
@@ -76,7 +73,9 @@ def publish_for_tables(
     names = participants or online_proplets(survey.wire, draining=False)
     if not names:
         raise UsageProblem("no proplet is online and takes tasks: start one, or end a drain")
-    schema, fitting = _agreed_schema(survey, mount, names, test_on)
+    require_unused_name(survey.wire, name)
+    builder = SchemaBuilder(survey, name, mount, protection, min_category_rows)
+    schema, fitting = builder.build(names, test_on)
     inputs = ", ".join(each.name for each in schema.inputs)
     survey.tell(f"{name} predicts {schema.output.name} from {inputs}")
     model = first_model(schema, hidden, seed)
@@ -110,21 +109,27 @@ def for_tables(survey: Survey, mount: str, given: dict[str, Any]) -> dict[str, A
             said = refuse_scripts_model(wire, copied_from(newest))
         if "participants" in whole:
             return whole
-        fitting = _who_fits(survey, mount, name, said)
+        fitting = _who_fits(survey, mount, name, said, Protection.of(whole))
         return whole if fitting is None else {**whole, "participants": who_trains(fitting, whole)}
     test = given.get("test_on")
     check_test_device(wire, test)
     learners = given.get("participants") or who_trains(online_proplets(wire, draining=False), given)
-    fitting = publish_for_tables(survey, name, mount, learners, HIDDEN, 0, test_on=test)[1]
+    _, fitting = publish_for_tables(
+        survey, name, mount, learners, HIDDEN, 0, test_on=test, protection=Protection.of(whole)
+    )
     return {**whole, "participants": fitting}
 
 
 def _who_fits(
-    survey: Survey, mount: str, name: str, metadata: Mapping[str, Any] | None
+    survey: Survey,
+    mount: str,
+    name: str,
+    metadata: Mapping[str, Any] | None,
+    protection: Protection,
 ) -> list[str] | None:
     """Return the devices whose tables fit a model; None if nothing tells which they are.
 
-    A device whose owner lets nobody ask may learn all the same. The model's metadata is fetched,
+    Each device checks its own table and sends only the result. The model's metadata is fetched,
     unless the caller has it.
 
     Raises:
@@ -138,10 +143,11 @@ def _who_fits(
     names = online_proplets(wire, draining=False)
     if schema_text is None or not names:
         return None
-    schema = schema_from_json(schema_text)
-    tables, problems = ask_columns(wire, mount, names, survey.timeout_s)
-    why = {each: f"it {said}" for each in tables if (said := misfit(schema, tables[each]))}
-    why |= {each: said for each, said in problems.items() if not said.endswith(_FORBIDDEN)}
+    # An owner's policy turns the request into a secure sum without being asked.
+    is_private = protection.is_private or sum_needed(all_kept(wire, PRESENCE, Presence), [mount])
+    query = Query.PRIVATE_CHECK if is_private else Query.CHECK
+    request = device_request(schema_from_json(schema_text))
+    why = check_fit(wire, query, mount, names, survey.timeout_s, request)
     fitting = [each for each in names if each not in why]
     if not fitting:
         told = "; ".join(f"{each}: {said}" for each, said in why.items())
@@ -151,50 +157,12 @@ def _who_fits(
     return fitting
 
 
-def _agreed_schema(
-    survey: Survey, mount: str, participants: Sequence[str], test_on: str | None
-) -> tuple[Schema, list[str]]:
-    """Ask devices for the columns of their tables, and find what they have in common.
-
-    A model that knew the numbers of its test set would look better than it is; the classes it has
-    to know, or the test device could not measure it.
-
-    Returns:
-        The schema, and the devices whose tables fit it.
-
-    Raises:
-        RoostError: no device has such a table.
-    """
-    wire = survey.wire
-    tests = [each for each in online_proplets(wire) if each == test_on and each not in participants]
-    tables, problems = ask_columns(wire, mount, [*participants, *tests], survey.timeout_s)
-    test_set = next((tables.pop(each, None) for each in tests), None)
-    if not tables:
-        told = "; ".join(f"{name}: {why}" for name, why in problems.items())
-        raise RoostError(f"nobody told the columns of {mount!r}: {told}")
-    try:
-        schema, left_out = agree({name: tables[name] for name in sorted(tables)})
-    except TableProblem as problem:
-        raise RoostError(str(problem)) from problem
-    if test_set is not None:
-        schema = knowing_classes(schema, test_set)
-        if why := misfit(schema, test_set):
-            survey.tell(f"{test_on} cannot measure the model: it {why}")
-    for name, why in problems.items():
-        survey.tell(f"{name} is left out: {why}")
-    for name, why in left_out.items():
-        survey.tell(f"{name} is left out: it {why}")
-    if any("has no column" in why for why in left_out.values()):
-        survey.tell("to learn without a column, import it with --leave-out on the other devices")
-    return schema, [name for name in participants if name in tables and name not in left_out]
-
-
 def ask_columns(
     wire: Wire, mount: str, participants: Sequence[str], timeout_s: float
 ) -> tuple[dict[str, Mapping[str, Any]], dict[str, str]]:
     """Return what the tables of devices are, and why there is no answer from the others.
 
-    A device answers with its ``table.json``, a site with that of all its devices as one.
+    The answers hold exact statistics in the clear. A site answers for all its devices as one.
 
     Args:
         wire: The connection.
@@ -202,48 +170,14 @@ def ask_columns(
         participants: Whom to ask.
         timeout_s: How long to wait for them.
     """
-    survey = fresh_id("table")
-    topics = {TABLE.format(survey_id=survey, proplet_id=name): name for name in participants}
-    tasks = {f"{survey}-{n}": name for n, name in enumerate(participants, 1)}
-    wire.subscribe(*topics, *(STATE.format(task_id=task_id) for task_id in tasks))
-    for (topic, name), task_id in zip(topics.items(), tasks, strict=True):
-        wire.publish(LAUNCH.template, _question(task_id, name, mount, topic, timeout_s))
-    tables: dict[str, Mapping[str, Any]] = {}
-    problems: dict[str, str] = {}
-    deadline = time.monotonic() + timeout_s
-    while len(tables) + len(problems) < len(participants):
-        received = wire.next(deadline - time.monotonic())
-        if received is None:
-            break
-        if received.topic in topics:
-            name = topics[received.topic]
-            try:
-                tables[name] = read_json(wire.content(received, timeout_s))
-            except NotJson as problem:
-                problems[name] = str(problem)
-        elif (state := read(STATE, received, TaskState)) and state.state.final and state.reason:
-            said = complaint(state.stderr_tail or "").removeprefix("error: ")
-            why = said or state.message or state.reason
-            is_forbidden = state.reason == DATA_REFUSED.name
-            problems[tasks[state.task_id]] = _FORBIDDEN if is_forbidden else why
-    for name in participants:
-        if name not in tables:
-            problems.setdefault(name, f"no answer within {timeout_s:g} s")
-    return tables, problems
+    replies = ask(wire, Query.DESCRIBE, mount, participants, timeout_s)
+    return replies.answers, replies.problems
 
 
-def _question(task_id: str, proplet: str, mount: str, topic: str, timeout_s: float) -> TaskRequest:
-    """The task that publishes on a topic what a device's table is."""
-    return TaskRequest(
-        task_id=task_id,
-        proplet=proplet,
-        image=f"{SITE_IMAGE} {usual_image()}",
-        args=("describe",),
-        env={"HYPERPARAMS": json.dumps({"dataset": mount}), "TIMEOUT_S": f"{timeout_s:g}"},
-        mounts=(f"{mount}?",),
-        outputs=(TaskOutput(file="table", topic=topic),),
-        deadline_s=timeout_s,
-    )
+def model_from_sample(columns: PublicColumns, hidden: Sequence[int], seed: int) -> Model:
+    """Build an untrained model from public columns, which are stored in its metadata."""
+    model = first_model(columns.schema(), hidden, seed)
+    return replace(model, metadata={**model.metadata, COLUMNS_KEY: columns.to_json()})
 
 
 def first_model(schema: Schema, hidden: Sequence[int], seed: int) -> Model:

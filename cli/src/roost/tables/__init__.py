@@ -7,6 +7,7 @@ from roost.tables.findings import Note, OpenQuestions, Question, TableProblem
 from roost.tables.folder import Imported, import_table
 from roost.tables.label import Label, Predict
 from roost.tables.layout import SEPARATORS
+from roost.tables.public import PublicColumn, PublicColumns, read_sample
 from roost.tables.reading import LIMITS, Answers
 from roost.tables.records import encoded_record
 from roost.tables.schema import Input, Output, Schema, schema_from_json
@@ -24,6 +25,8 @@ __all__ = [
     "OpenQuestions",
     "Output",
     "Predict",
+    "PublicColumn",
+    "PublicColumns",
     "Question",
     "Schema",
     "TableProblem",
@@ -35,5 +38,6 @@ __all__ = [
     "import_table",
     "knowing_classes",
     "misfit",
+    "read_sample",
     "schema_from_json",
 ]

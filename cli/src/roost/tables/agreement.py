@@ -115,8 +115,8 @@ def _summed(columns: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     if unit := _unit(columns):
         told["unit"] = unit
     if (key := told["kind"]) in ("words", "classes"):
-        exact = {"exact": True} if any(each.get("exact") for each in columns) else {}
-        return {**told, key: _all_words(columns, key), **exact}
+        flags = {flag: True for flag in ("exact", "withheld") if any(c.get(flag) for c in columns)}
+        return {**told, key: _all_words(columns, key), **flags}
     told |= {key: sum(each[key] for each in columns) for key in ("sum", "squares", "count")}
     if any("spread" in each for each in columns):
         told["spread"] = _spread(columns)[1]
@@ -252,7 +252,7 @@ def _input(name: str, columns: Sequence[Mapping[str, Any]]) -> Input:
     if columns[0]["kind"] == "words":
         return Input(name, "words", words=_all_words(columns, "words"))
     kinds = {each["kind"] for each in columns}
-    mean, scale = _scale(columns)
+    mean, scale = mean_and_scale(columns)
     return Input(name, kinds.pop() if len(kinds) == 1 else "number", _unit(columns), mean, scale)
 
 
@@ -260,7 +260,7 @@ def _output(columns: Sequence[Mapping[str, Any]]) -> Output:
     name = columns[0]["name"]
     if columns[0]["kind"] == "classes":
         return Output(name, _all_words(columns, "classes"), _unit(columns))
-    return Output(name, (), _unit(columns), *_scale(columns))
+    return Output(name, (), _unit(columns), *mean_and_scale(columns))
 
 
 def _unit(columns: Sequence[Mapping[str, Any]]) -> str:
@@ -268,7 +268,7 @@ def _unit(columns: Sequence[Mapping[str, Any]]) -> str:
     return units.pop() if len(units) == 1 else ""
 
 
-def _scale(columns: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
+def mean_and_scale(columns: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
     """Return mean and standard deviation over all devices; 1 where all values are the same."""
     count = sum(each["count"] for each in columns)
     if not count:

@@ -2,9 +2,24 @@
 
 import json
 from dataclasses import dataclass
-from typing import Any
+from enum import StrEnum
+from typing import Any, Final
 
 from roost.tables.findings import TableProblem
+
+#: The name of a category in fewer rows than this stays on its device (``description.h``).
+MIN_CATEGORY_ROWS: Final = 5
+
+
+class Source(StrEnum):
+    """Where the categories, means and scales of a schema come from, if not from plain summaries.
+
+    Such a schema may lack classes that are rare on a device, whose rows are then skipped.
+    """
+
+    PUBLIC = "public"
+    SECURE_SUM = "secure_sum"
+    ROUNDED = "rounded"
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +73,7 @@ class Schema:
 
     inputs: tuple[Input, ...]
     output: Output
+    source: Source | None = None
 
     @property
     def sizes(self) -> tuple[int, int]:
@@ -75,6 +91,8 @@ class Schema:
         out = self.output
         output = {"name": out.name, **({"classes": out.classes} if out.classes else _scaled(out))}
         told = {"v": 1, "inputs": inputs, "output": output}
+        if self.source is not None:
+            told["source"] = self.source
         return json.dumps(told, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
 
@@ -95,6 +113,7 @@ def schema_from_json(text: str) -> Schema:
             raise TableProblem(f"the schema has version {told['v']}; this Roost knows version 1")
         inputs = [{**each, "words": tuple(each.get("words", ()))} for each in told["inputs"]]
         output = {**told["output"], "classes": tuple(told["output"].get("classes", ()))}
-        return Schema(tuple(Input(**each) for each in inputs), Output(**output))
+        source = Source(told["source"]) if "source" in told else None
+        return Schema(tuple(Input(**each) for each in inputs), Output(**output), source)
     except (ValueError, KeyError, TypeError, AttributeError) as problem:
         raise TableProblem(f"this is no schema of a table: {problem}") from problem

@@ -33,7 +33,7 @@ from roost.client.models import line_of, publish_next
 from roost.client.retained import model_index, online_proplets
 from roost.client.rounds import Policy, policy_fields
 from roost.client.site import Roost
-from roost.client.table_models import ask_columns
+from roost.client.table_survey import MIN_ROWS_VARIABLE, SCHEMA_INPUT, Query, ask, check_fit
 from roost.protocol.round.label import without_label
 from roost.protocol.round.means import SPREAD, WORST_TENTH
 from roost.protocol.round.messages import (
@@ -53,9 +53,7 @@ from roost.wire.ids import derive
 
 #: Under this name a site measures the models from above.
 _MEASURED = "from-above"
-#: A task's first argument if it is to tell the columns of tables.
-_DESCRIBE = "describe"
-#: The same if it is to measure; the second says on which samples.
+#: A task's first argument if it is to measure; the second says on which samples.
 _EVALUATE = "evaluate"
 #: In the file of a model from above: the digest that it had there.
 _CAME_AS = "came_as"
@@ -118,8 +116,9 @@ class SiteRound:
         Raises:
             RoostError: nothing was learned here; the message says why.
         """
-        if _DESCRIBE in self.task.args:
-            (self.task.outputs / "table").write_text(json.dumps(self._describe()), encoding="utf-8")
+        if {Query.DESCRIBE, Query.CHECK} & set(self.task.args):
+            reply = self._check() if Query.CHECK in self.task.args else self._describe()
+            (self.task.outputs / "table").write_text(json.dumps(reply), encoding="utf-8")
             return
         file = self.task.inputs / "model"
         if not file.exists():
@@ -170,14 +169,29 @@ class SiteRound:
 
     def _describe(self) -> dict[str, Any]:
         """Return what a ``table.json`` of all tables here would say."""
+        threshold = self._above.get(MIN_ROWS_VARIABLE, "")
+        rows = int(threshold) if threshold.isdecimal() else None
         with self.roost.wire() as wire:
             names = online_proplets(wire, draining=False)
-            tables, problems = ask_columns(wire, self._dataset, names, self._time_s)
+            replies = ask(
+                wire, Query.DESCRIBE, self._dataset, names, self._time_s, min_category_rows=rows
+            )
         try:
-            return as_one(tables)
+            return as_one(replies.answers)
         except TableProblem as problem:
-            told = "; ".join(f"{name}: {why}" for name, why in problems.items())
+            told = "; ".join(f"{name}: {why}" for name, why in replies.problems.items())
             raise RoostError(f"no device here told its columns: {told or problem}") from problem
+
+    def _check(self) -> dict[str, Any]:
+        """Let the devices here check their tables; the site fits if one of them does."""
+        schema = (self.task.inputs / SCHEMA_INPUT).read_text(encoding="utf-8")
+        with self.roost.wire() as wire:
+            names = online_proplets(wire, draining=False)
+            reasons = check_fit(wire, Query.CHECK, self._dataset, names, self._time_s, schema)
+        if len(reasons) < len(names):
+            return {"v": 1, "fits": True, "reason": ""}
+        listed = "; ".join(f"{name}: {why}" for name, why in reasons.items()) or "none is online"
+        return {"v": 1, "fits": False, "reason": f"has no device whose table fits ({listed})"}
 
     def _measure(self, model: Model) -> Evaluation:
         """Return how good a model is on what the devices here hold back, and train nothing.

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "701c8990fe104610366578c9f6c87e0348180241ebfdb78e589be62eab0f8445";
+    return "fe25bddcd06d384d8bb0283a4bf5cae682c84dd4d16be9e5e6aeaf44b64ee429";
 }

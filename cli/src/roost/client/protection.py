@@ -1,0 +1,39 @@
+"""The privacy protection that a request for rounds asks for."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final, Self
+
+from roost.protocol.round.messages import UpdateType
+from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.task.sums import LEAST, MOST
+
+
+@dataclass(frozen=True)
+class Protection:
+    """Secure aggregation, differential privacy, both or neither.
+
+    Attributes:
+        sum_of: The fewest devices in a secure sum; None without secure aggregation.
+        has_noise: Whether devices train with differential privacy.
+    """
+
+    sum_of: int | None = None
+    has_noise: bool = False
+
+    @classmethod
+    def of(cls, request: Mapping[str, Any]) -> Self:
+        """Read the fields of a round or experiment request, which may still be invalid."""
+        size, hyperparams = request.get("sum_of"), request.get("hyperparams")
+        is_summed = request.get("update_type") == UpdateType.SUM or size is not None
+        size = min(max(size, LEAST), MOST) if isinstance(size, int) else LEAST
+        has_dp_sgd = isinstance(hyperparams, Mapping) and DP_SGD in hyperparams
+        return cls(size if is_summed else None, has_dp_sgd or request.get("epsilon") is not None)
+
+    @property
+    def is_private(self) -> bool:
+        """Whether the request asks for any protection."""
+        return self.sum_of is not None or self.has_noise
+
+
+PLAIN: Final = Protection()

@@ -1,0 +1,79 @@
+"""Means and standard deviations of table columns, from a secure sum over the devices.
+
+For each numeric column the training guest contributes the count, the sum and the sum of squares.
+The last two are fixed-point numbers, split into digits that a secure sum adds exactly
+(``summary.c``).
+"""
+
+import json
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from fractions import Fraction
+from typing import Final, TypeVar
+
+from roost.tables.agreement import mean_and_scale
+from roost.tables.findings import TableProblem
+from roost.tables.schema import Input, Output, Schema
+
+_DIGITS: Final = 16
+_DIGIT_BITS: Final = 32
+_LOWEST_EXPONENT: Final = -192
+_WIDTH: Final = 1 + 2 * _DIGITS
+_Column = TypeVar("_Column", Input, Output)
+
+
+def numeric_columns(schema: Schema) -> list[str]:
+    """Return the names of the columns that a model scales, with a numeric label last."""
+    names = [column.name for column in schema.inputs if column.kind != "words"]
+    return names if schema.output.classes else [*names, schema.output.name]
+
+
+def device_request(schema: Schema, rounded: Collection[str] = ()) -> str:
+    """Return the schema as devices receive it for a fit check or a secure sum.
+
+    Args:
+        schema: The model's schema. Neither task needs the categories of its inputs.
+        rounded: The columns whose statistics each device rounds before the sum.
+    """
+    inputs = tuple(replace(column, words=()) for column in schema.inputs)
+    request = json.loads(replace(schema, inputs=inputs).to_json())
+    for column in (*request["inputs"], request["output"]):
+        if column["name"] in rounded:
+            column["rounded"] = True
+    return json.dumps(request, ensure_ascii=False, separators=(",", ":"))
+
+
+def scaled_by_total(schema: Schema, total: str) -> Schema:
+    """Return the schema with the means and scales that follow from the total of a secure sum.
+
+    Raises:
+        TableProblem: If the total is not the sum of the guest's output for this schema.
+    """
+    names = numeric_columns(schema)
+    try:
+        numbers = [int(number) for number in total.split()]
+    except ValueError:
+        numbers = []
+    if len(numbers) != len(names) * _WIDTH:
+        raise TableProblem(f"the secure sum does not hold statistics of {len(names)} columns")
+    scales = dict(zip(names, _scales(numbers), strict=True))
+    inputs = tuple(_scaled(column, scales) for column in schema.inputs)
+    return replace(schema, inputs=inputs, output=_scaled(schema.output, scales))
+
+
+def _scaled(column: _Column, scales: Mapping[str, tuple[float, float]]) -> _Column:
+    mean, scale = scales.get(column.name, (column.mean, column.scale))
+    return replace(column, mean=mean, scale=scale)
+
+
+def _scales(numbers: Sequence[int]) -> Iterator[tuple[float, float]]:
+    for start in range(0, len(numbers), _WIDTH):
+        count, *digits = numbers[start : start + _WIDTH]
+        total, squares = _decode(digits[:_DIGITS]), _decode(digits[_DIGITS:])
+        spread = max(0.0, float(squares - total * total / (count or 1)))
+        yield mean_and_scale([{"count": max(0, count), "sum": float(total), "spread": spread}])
+
+
+def _decode(digits: Sequence[int]) -> Fraction:
+    value = sum(digit << (_DIGIT_BITS * index) for index, digit in enumerate(digits))
+    return Fraction(value, 1 << -_LOWEST_EXPONENT)

@@ -1,0 +1,189 @@
+#include "description.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "alike.h"
+#include "json.h"
+#include "text.h"
+
+enum { PATH_CAPACITY = 256, KEY = 16 };
+
+static const char cure[] = "`roost data import` makes it from a table";
+
+static texts read_texts(json *j) {
+    texts t = {0};
+    size_t room = 0;
+    bool first = true;
+    json_expect(j, '[');
+    while (json_element(j, &first)) {
+        if (t.count == room) {
+            room = room == 0 ? 16 : 2 * room;
+            t.items = reallocate(t.items, room, sizeof *t.items, "the words of a column");
+        }
+        t.items[t.count++] = json_text(j);
+    }
+    return t;
+}
+
+static double *read_numbers(json *j, const texts *classes) {
+    double *numbers = allocate(classes->count, sizeof *numbers, "the classes");
+    size_t count = 0;
+    bool first = true;
+    json_expect(j, '[');
+    while (json_element(j, &first)) {
+        if (count == classes->count) json_fail(j, "more \"numbers\" than \"classes\"");
+        numbers[count++] = json_number(j);
+    }
+    if (count != classes->count) json_fail(j, "fewer \"numbers\" than \"classes\"");
+    return numbers;
+}
+
+static bool read_flag(json *j) {
+    bool is_true = json_peek(j) == 't';
+    json_skip(j);
+    return is_true;
+}
+
+static column read_column(json *j) {
+    column c = {.scale = 1, .spread = NAN};
+    bool first = true;
+    char key[KEY];
+    json_expect(j, '{');
+    while (json_member(j, &first, key, sizeof key)) {
+        if (strcmp(key, "name") == 0) c.name = json_text(j);
+        else if (strcmp(key, "kind") == 0) c.kind = json_text(j);
+        else if (strcmp(key, "unit") == 0) c.unit = json_text(j);
+        else if (strcmp(key, "words") == 0 || strcmp(key, "classes") == 0) {
+            if (c.has_words) json_fail(j, "a column's words are there twice");
+            c.words = read_texts(j);
+            c.has_words = true;
+        } else if (strcmp(key, "numbers") == 0) c.numbers = read_numbers(j, &c.words);
+        else if (strcmp(key, "mean") == 0) c.mean = json_number(j);
+        else if (strcmp(key, "scale") == 0) c.scale = json_number(j);
+        else if (strcmp(key, "count") == 0) c.count = json_number(j);
+        else if (strcmp(key, "sum") == 0) c.sum = json_number(j);
+        else if (strcmp(key, "squares") == 0) c.squares = json_number(j);
+        else if (strcmp(key, "spread") == 0) c.spread = json_number(j);
+        else if (strcmp(key, "exact") == 0) c.exact = read_flag(j);
+        else if (strcmp(key, "rounded") == 0) c.rounded = read_flag(j);
+        else json_skip(j);
+    }
+    if (c.name == NULL) json_fail(j, "a column has no \"name\"");
+    if (!(c.scale > 0) || !isfinite(c.scale) || !isfinite(c.mean)) {
+        json_fail(j, "a column's \"scale\" must be above 0");
+    }
+    return c;
+}
+
+description read_description(const char *text, size_t size, const char *name) {
+    description d = {0};
+    size_t room = 0;
+    bool first = true, inner = true;
+    char key[KEY];
+    if (!is_utf8(text)) fail(EXIT_BAD_INPUT, "%s is not UTF-8", name);
+    json j = json_open(text, size, name);
+    json_expect(&j, '{');
+    while (json_member(&j, &first, key, sizeof key)) {
+        if (strcmp(key, "v") == 0) {
+            if (json_whole(&j) != 1) json_fail(&j, "it is of a newer Roost; use its trainer");
+        } else if (strcmp(key, "output") == 0) d.output = read_column(&j);
+        else if (strcmp(key, "rows") == 0) d.rows = json_number(&j);
+        else if (strcmp(key, "source") == 0) d.source = json_text(&j);
+        else if (strcmp(key, "empty") == 0) d.empty = read_texts(&j);
+        else if (strcmp(key, "inputs") == 0) {
+            json_expect(&j, '[');
+            while (json_element(&j, &inner)) {
+                if (d.count == room) {
+                    room = room == 0 ? 16 : 2 * room;
+                    d.inputs = reallocate(d.inputs, room, sizeof *d.inputs, "the columns");
+                }
+                d.inputs[d.count++] = read_column(&j);
+            }
+        } else json_skip(&j);
+    }
+    json_finish(&j);
+    if (d.count == 0 || d.output.name == NULL) {
+        fail(EXIT_BAD_INPUT, "%s names no \"inputs\" or no \"output\"", name);
+    }
+    return d;
+}
+
+size_t find_text(const texts *t, const char *text) {
+    size_t at = 0;
+    while (at < t->count && strcmp(t->items[at], text) != 0) at++;
+    return at;
+}
+
+size_t find_word(const texts *t, const char *word) {
+    size_t exact = find_text(t, word), place = t->count, count = 0;
+    if (exact < t->count) return exact;
+    for (size_t at = 0; at < t->count; at++) {
+        if (!are_alike(t->items[at], word)) continue;
+        place = at;
+        count++;
+    }
+    if (count > 1) return t->count; /* the model tells them apart */
+    const char *other = count == 0 ? yes_or_no(word) : NULL;
+    return other == NULL ? place : find_text(t, other);
+}
+
+description read_description_file(const char *path) {
+    file_bytes file = read_file(path, cure);
+    return read_description(file.bytes, file.size, path);
+}
+
+static npy read_either(const char *name, const char *plain, const char *other) {
+    char *path = allocate(PATH_CAPACITY, 1, "a path");
+    snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, plain);
+    if (!is_file(path)) snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, other);
+    return npy_read(path, cure);
+}
+
+npy read_features(const char *name) { return read_either(name, "x.npy", "features.npy"); }
+
+npy read_label_column(const char *name) {
+    npy y = read_either(name, "y.npy", "label.npy");
+    if (y.columns != 1) {
+        fail(EXIT_BAD_INPUT, "%s must have one column; import the table again", y.path);
+    }
+    return y;
+}
+
+const column *find_input(const description *table, const char *name) {
+    for (size_t at = 0; at < table->count; at++) {
+        if (strcmp(table->inputs[at].name, name) == 0) return &table->inputs[at];
+    }
+    return NULL;
+}
+
+size_t class_of_row(const npy *y, size_t row, const column *label) {
+    double value = npy_real(y, row);
+    size_t classes = label->words.count, c = 0;
+    if (label->numbers == NULL) c = value >= 0 && value < (double)classes ? (size_t)value : classes;
+    else while (c < classes && label->numbers[c] != value) c++;
+    if (c >= classes) {
+        fail_about_samples("%s: row %zu is of no class that table.json names", y->path, row);
+    }
+    return c;
+}
+
+size_t *count_classes(const npy *y, const column *label) {
+    size_t *counts = allocate(label->words.count, sizeof *counts, "the classes");
+    for (size_t row = 0; row < y->rows; row++) counts[class_of_row(y, row, label)]++;
+    return counts;
+}
+
+const char *unknown_class(const npy *y, const column *label, const column *wanted, bool skips_rare) {
+    size_t *counts = count_classes(y, label), skipped = 0;
+    const char *last = NULL;
+    for (size_t c = 0; c < label->words.count; c++) {
+        if (find_word(&wanted->words, label->words.items[c]) < wanted->words.count) continue;
+        last = label->words.items[c];
+        if (!skips_rare || counts[c] >= MIN_CATEGORY_ROWS) return last;
+        skipped += counts[c];
+    }
+    bool are_few = skipped < MIN_CATEGORY_ROWS || skipped <= y->rows / 10;
+    return are_few && skipped < y->rows ? NULL : last;
+}

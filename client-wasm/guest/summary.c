@@ -1,0 +1,366 @@
+#include "summary.h"
+
+#include <math.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "description.h"
+#include "text.h"
+#include "update.h"
+
+enum { PATH_CAPACITY = 256, NAMES_SHOWN = 5, REASON_CAPACITY = 2048 };
+/* A fixed-point number has DIGITS digits in base 2^32, the lowest of which counts 2^LOWEST. That
+ * holds the square of any float32, times the row count. roost.tables.moments decodes it. */
+enum { DIGITS = 16, DIGIT_BITS = 32, LOWEST = -192 };
+
+static const char table_path[] = OUT_DIR "/table", moments_path[] = OUT_DIR "/moments";
+
+static description read_table(const char *name) {
+    char path[PATH_CAPACITY];
+    snprintf(path, sizeof path, DATA_DIR "/%s", name);
+    if (!is_directory(path)) {
+        fail(EXIT_BAD_INPUT, "no data at %s; `roost data import` makes it from a table", path);
+    }
+    snprintf(path, sizeof path, DATA_DIR "/%s/table.json", name);
+    if (!is_file(path)) {
+        fail(EXIT_BAD_INPUT, "the data in %s has no names of columns; import the table again", name);
+    }
+    return read_description_file(path);
+}
+
+static const char *kind_of(const column *c, bool is_label) {
+    if (c->has_words) return is_label ? "classes" : "words";
+    return c->kind == NULL || is_label ? "number" : c->kind;
+}
+
+/* Statistics */
+
+typedef struct {
+    double count, mean, spread; /* spread: the sum of squared distances from the mean */
+} moments;
+
+static moments exact_moments(const column *c) {
+    if (c == NULL || !(c->count > 0)) return (moments){0};
+    moments m = {c->count, c->sum / c->count, c->spread};
+    if (isnan(m.spread)) { /* a smaller difference than this is rounding error */
+        double around_zero = c->sum * m.mean, spread = c->squares - around_zero;
+        m.spread = spread > 9e-14 * around_zero ? spread : 0;
+    }
+    if (!(fabs(m.mean) < 1e39 && m.count < 1e11 && m.spread >= 0 && m.spread < 1e90)) {
+        fail(EXIT_BAD_INPUT, "the sums of column %s are damaged; import the table again", c->name);
+    }
+    return m;
+}
+
+static double nearest_power_of_two(double value) {
+    int exponent;
+    double fraction = frexp(value, &exponent);
+    return ldexp(fraction < sqrt(0.5) ? 0.5 : 1, exponent);
+}
+
+/* Keeps what scaling needs. One row more or less rarely changes the result. */
+static moments rounded_moments(const column *c) {
+    moments m = exact_moments(c);
+    if (m.count < MIN_CATEGORY_ROWS) return (moments){0};
+    double deviation = sqrt(m.spread / m.count), count = nearest_power_of_two(m.count);
+    deviation = deviation > 1e-11 * fabs(m.mean) ? nearest_power_of_two(deviation) : 0;
+    double step = deviation > 0 ? deviation / 2 : nearest_power_of_two(fabs(m.mean)) / 4;
+    /* Adding 0 turns -0 into 0, which would reveal the sign of a small mean. */
+    return (moments){count, round(m.mean / step) * step + 0.0, count * deviation * deviation};
+}
+
+static void put_number(FILE *out, const char *key, double value) {
+    char text[NUMBER_TEXT];
+    if (!isfinite(value)) fail(EXIT_BAD_INPUT, "table.json is damaged; import the table again");
+    if (value == trunc(value) && fabs(value) < 1e15) snprintf(text, sizeof text, "%.0f", value);
+    else double_text(value, text);
+    fprintf(out, ",\"%s\":%s", key, text);
+}
+
+static void put_statistics(FILE *out, const column *c, enum summary_detail detail) {
+    if (detail == NO_STATISTICS) return;
+    column sums = *c;
+    if (detail == ROUNDED_STATISTICS) {
+        moments m = rounded_moments(c);
+        sums = (column){.count = m.count, .sum = m.count * m.mean, .spread = m.spread};
+        sums.squares = m.spread + sums.sum * m.mean;
+    }
+    put_number(out, "sum", sums.sum);
+    put_number(out, "squares", sums.squares);
+    if (!isnan(sums.spread)) put_number(out, "spread", sums.spread);
+    put_number(out, "count", sums.count);
+}
+
+/* Categories */
+
+typedef struct {
+    const char *name;
+    size_t rows;
+} category;
+
+static int by_name(const void *a, const void *b) {
+    return strcmp(((const category *)a)->name, ((const category *)b)->name);
+}
+
+/* Sorts the categories by name and merges equal ones. Returns how many remain. */
+static size_t sort_categories(category *all, const texts *words, const size_t *rows) {
+    size_t count = 0;
+    for (size_t w = 0; w < words->count; w++) all[w] = (category){words->items[w], rows[w]};
+    qsort(all, words->count, sizeof *all, by_name);
+    for (size_t w = 0; w < words->count; w++) {
+        if (count > 0 && by_name(&all[count - 1], &all[w]) == 0) all[count - 1].rows += all[w].rows;
+        else all[count++] = all[w];
+    }
+    return count;
+}
+
+/* Writes the categories with at least `min_rows` rows. Returns whether a row has another one. */
+static bool put_categories(FILE *out, const texts *words, const size_t *rows, size_t min_rows) {
+    category *all = allocate(words->count, sizeof *all, "the categories of a column");
+    size_t count = sort_categories(all, words, rows), written = 0;
+    bool withheld = false;
+    fputc('[', out);
+    for (size_t w = 0; w < count; w++) {
+        if (all[w].rows < min_rows) {
+            withheld |= all[w].rows > 0;
+            continue;
+        }
+        if (written++ > 0) fputc(',', out);
+        put_json_string(out, all[w].name);
+    }
+    fputc(']', out);
+    return withheld;
+}
+
+static size_t *count_words(const npy *x, size_t at, const column *c) {
+    size_t *rows = allocate(c->words.count, sizeof *rows, "the categories of a column");
+    for (size_t row = 0; row < x->rows; row++) {
+        double value = npy_real(x, row * x->columns + at);
+        if (value >= 0 && value < (double)c->words.count) rows[(size_t)value]++;
+    }
+    return rows;
+}
+
+static bool is_binary(const column *label, const size_t *rows, const char *no, const char *yes) {
+    size_t inside = 0, outside = 0;
+    bool has_common = false;
+    for (size_t c = 0; c < label->words.count; c++) {
+        const char *name = label->words.items[c];
+        if (strcmp(name, no) == 0 || strcmp(name, yes) == 0) {
+            inside += rows[c];
+            has_common |= rows[c] >= MIN_CATEGORY_ROWS;
+        } else if (rows[c] >= MIN_CATEGORY_ROWS) return false;
+        else outside += rows[c];
+    }
+    return has_common || (inside > 0 && outside == 0);
+}
+
+/* A private summary of a binary label lists both classes, whether or not a row has the rare one. */
+static void put_classes(FILE *out, const char *name, const column *label, bool is_private) {
+    npy y = read_label_column(name);
+    size_t *rows = count_classes(&y, label);
+    fputs(",\"classes\":", out);
+    if (is_private && is_binary(label, rows, "no", "yes")) fputs("[\"no\",\"yes\"]", out);
+    else if (is_private && is_binary(label, rows, "0", "1")) fputs("[\"0\",\"1\"]", out);
+    else put_categories(out, &label->words, rows, is_private ? MIN_CATEGORY_ROWS : 0);
+}
+
+/* Summary */
+
+static void open_column(FILE *out, const column *c, bool is_label) {
+    fputs("{\"name\":", out);
+    put_json_string(out, c->name);
+    fputs(",\"kind\":", out);
+    put_json_string(out, kind_of(c, is_label));
+    if (c->exact) fputs(",\"exact\":true", out);
+    if (c->unit == NULL || c->has_words) return; /* there it may be a misread first row */
+    fputs(",\"unit\":", out);
+    put_json_string(out, c->unit);
+}
+
+/* Only a plain request may change the threshold. */
+static size_t category_threshold(bool is_private) {
+    const char *text = getenv("MIN_CATEGORY_ROWS");
+    long wanted = text == NULL || is_private ? 0 : atol(text);
+    return wanted > 0 ? (size_t)wanted : MIN_CATEGORY_ROWS;
+}
+
+void write_summary(const char *name, enum summary_detail detail) {
+    bool is_private = detail != EXACT_STATISTICS;
+    hide_samples(is_private);
+    description table = read_table(name);
+    npy x = {0};
+    FILE *out = open_to_write(table_path);
+    fputs("{\"v\":1", out);
+    if (!is_private) put_number(out, "rows", table.rows);
+    fputs(",\"inputs\":[", out);
+    for (size_t at = 0; at < table.count; at++) {
+        const column *c = &table.inputs[at];
+        if (at > 0) fputc(',', out);
+        open_column(out, c, false);
+        if (c->has_words) {
+            if (x.path == NULL) x = read_features(name);
+            if (x.columns != table.count) {
+                fail(EXIT_BAD_INPUT, "%s does not match table.json; import the table again", x.path);
+            }
+            fputs(",\"words\":", out);
+            size_t *rows = count_words(&x, at, c);
+            bool withheld = put_categories(out, &c->words, rows, category_threshold(is_private));
+            if (withheld && !is_private) fputs(",\"withheld\":true", out);
+        } else put_statistics(out, c, detail);
+        fputc('}', out);
+    }
+    fputs("],\"output\":", out);
+    open_column(out, &table.output, true);
+    if (table.output.has_words) put_classes(out, name, &table.output, is_private);
+    else put_statistics(out, &table.output, detail);
+    fputc('}', out);
+    for (size_t at = 0; at < table.empty.count; at++) {
+        fputs(at == 0 ? ",\"empty\":[" : ",", out);
+        put_json_string(out, table.empty.items[at]);
+    }
+    fputs(table.empty.count > 0 ? "]}" : "}", out);
+    close_written(out, table_path);
+}
+
+/* Input of the secure sum */
+
+static void add_fixed(int64_t digits[DIGITS], double value) {
+    for (int at = DIGITS - 1; at >= 0; at--) {
+        int exponent = LOWEST + at * DIGIT_BITS;
+        double digit = trunc(ldexp(value, -exponent));
+        digits[at] += (int64_t)digit;
+        value -= ldexp(digit, exponent);
+    }
+}
+
+/* Adds a * b without rounding: the variance is the small difference of two such products. */
+static void add_product(int64_t digits[DIGITS], double a, double b) {
+    double product = a * b;
+    add_fixed(digits, product);
+    add_fixed(digits, fma(a, b, -product));
+}
+
+/* Carries first, so that the digits depend on the value alone. The highest digit has the sign. */
+static void put_fixed(FILE *out, int64_t digits[DIGITS]) {
+    const int64_t base = (int64_t)1 << DIGIT_BITS;
+    for (int at = 0; at < DIGITS - 1; at++) {
+        int64_t low = (digits[at] % base + base) % base;
+        digits[at + 1] += (digits[at] - low) / base;
+        digits[at] = low;
+    }
+    for (int at = 0; at < DIGITS; at++) fprintf(out, " %lld", (long long)digits[at]);
+}
+
+/* One line: the count, the sum, and the sum of squares. */
+static void put_moments(FILE *out, const column *here, const column *wanted) {
+    moments m = wanted->rounded ? rounded_moments(here) : exact_moments(here);
+    int64_t sum[DIGITS] = {0}, squares[DIGITS] = {0};
+    double product = m.count * m.mean;
+    add_product(sum, m.count, m.mean);
+    add_fixed(squares, m.spread);
+    add_product(squares, product, m.mean);
+    add_product(squares, fma(m.count, m.mean, -product), m.mean);
+    fprintf(out, "%.0f", m.count);
+    put_fixed(out, sum);
+    put_fixed(out, squares);
+    fputc('\n', out);
+}
+
+void write_moments(const char *name) {
+    description table = read_table(name), wanted = read_description_file(IN_DIR "/schema");
+    FILE *out = open_to_write(moments_path);
+    for (size_t at = 0; at < wanted.count; at++) {
+        const column *c = &wanted.inputs[at];
+        if (!c->has_words) put_moments(out, find_input(&table, c->name), c);
+    }
+    if (!wanted.output.has_words) put_moments(out, &table.output, &wanted.output);
+    close_written(out, moments_path);
+}
+
+/* Fit check. The reasons are worded like those of roost.tables.misfit. */
+
+#define EXPLAIN(reason, ...) \
+    snprintf(reason + strlen(reason), REASON_CAPACITY - strlen(reason), __VA_ARGS__)
+
+static const char *family_of(const column *c) {
+    const char *kind = kind_of(c, false);
+    if (c->has_words) return "words";
+    return strcmp(kind, "date") == 0 ? "dates" : strcmp(kind, "time") == 0 ? "times" : "numbers";
+}
+
+static bool has_other_unit(const column *here, const column *wanted) {
+    return wanted->unit != NULL && (here->unit == NULL || strcmp(here->unit, wanted->unit) != 0);
+}
+
+static const char *unit_of(const column *c) { return c->unit == NULL ? "no unit" : c->unit; }
+
+static bool lacks_columns(const description *table, const description *wanted, char *reason) {
+    for (size_t at = 0; at < wanted->count; at++) {
+        const char *name = wanted->inputs[at].name;
+        if (find_input(table, name) || find_text(&table->empty, name) < table->empty.count) continue;
+        EXPLAIN(reason, "%s%s", *reason == '\0' ? "has no column " : ", ", name);
+    }
+    if (*reason == '\0') return false;
+    size_t unused = 0, shown = 0;
+    for (size_t at = 0; at < table->count; at++) unused += !find_input(wanted, table->inputs[at].name);
+    for (size_t at = 0; at < table->count && shown <= NAMES_SHOWN; at++) {
+        const char *name = table->inputs[at].name;
+        if (unused > 0 && find_input(wanted, name)) continue;
+        EXPLAIN(reason, "%s%s", shown == 0 ? "; it has " : ", ", shown < NAMES_SHOWN ? name : "…");
+        shown++;
+    }
+    return true;
+}
+
+static bool inputs_differ(const description *table, const description *wanted, char *reason) {
+    for (size_t at = 0; at < wanted->count && *reason == '\0'; at++) {
+        const column *c = &wanted->inputs[at], *here = find_input(table, c->name);
+        if (here == NULL) continue;
+        if (strcmp(family_of(here), family_of(c)) != 0) {
+            EXPLAIN(reason, "has %s in column %s, others have %s", family_of(here), c->name,
+                    family_of(c));
+        } else if (has_other_unit(here, c)) {
+            EXPLAIN(reason, "has column %s in %s, others in %s", c->name, unit_of(here), c->unit);
+        }
+    }
+    return *reason != '\0';
+}
+
+static bool label_differs(const column *here, const column *wanted, char *reason) {
+    if (strcmp(here->name, wanted->name) != 0) {
+        EXPLAIN(reason, "predicts %s, others predict %s", here->name, wanted->name);
+    } else if (here->has_words != wanted->has_words) {
+        EXPLAIN(reason, "predicts %s as %s, others as %s", here->name, kind_of(here, true),
+                kind_of(wanted, true));
+    } else if (has_other_unit(here, wanted)) {
+        EXPLAIN(reason, "predicts %s in %s, others in %s", here->name, unit_of(here), wanted->unit);
+    }
+    return *reason != '\0';
+}
+
+void write_fit(const char *name, bool is_private) {
+    hide_samples(is_private);
+    description table = read_table(name), wanted = read_description_file(IN_DIR "/schema");
+    const column *label = &table.output;
+    char reason[REASON_CAPACITY] = "";
+    bool differs = lacks_columns(&table, &wanted, reason) ||
+                   inputs_differ(&table, &wanted, reason) ||
+                   label_differs(label, &wanted.output, reason);
+    if (!differs && label->has_words) {
+        npy y = read_label_column(name);
+        bool skips_rare = is_private || wanted.source != NULL;
+        const char *unknown = unknown_class(&y, label, &wanted.output, skips_rare);
+        if (unknown != NULL && skips_rare) {
+            EXPLAIN(reason, "has a class of %s that the model does not know", label->name);
+        } else if (unknown != NULL) {
+            EXPLAIN(reason, "has %s = %s, a class that the model does not know", label->name, unknown);
+        }
+    }
+    while (!is_utf8(reason)) reason[strlen(reason) - 1] = '\0'; /* truncated within a character */
+    FILE *out = open_to_write(table_path);
+    fprintf(out, "{\"v\":1,\"fits\":%s,\"reason\":", *reason == '\0' ? "true" : "false");
+    put_json_string(out, reason);
+    fputc('}', out);
+    close_written(out, table_path);
+}

@@ -1,0 +1,170 @@
+"""What the guest reports about a table, and what stays on the device."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+from roost.client_wasm import released_guests
+from roost.sums.numbers import read_text, write_text
+from roost.tables import Schema, agree, misfit
+from roost.tables.moments import device_request, scaled_by_total
+from roost.tables.schema import Source
+
+from . import runner
+from .runner import IDS, Job, random_layers, run
+from .test_tables import imported, model_for, schema_for
+
+PRIVATE = ["columns", "rounded-columns"]
+RECORDED = sorted((Path(__file__).parents[1] / "upgrade" / "tables").iterdir())
+
+
+def patients(*extra, rows=40, classes=("ill", "well")):
+    lines = (
+        f"{40 + n * 7 % 31}.5,{['zoster', 'asthma'][n % 2]},{classes[n // 2 % 2]}"
+        for n in range(rows)
+    )
+    return "\n".join(["age,diagnosis,kind", *extra, *lines, ""])
+
+
+def ask(files, query, schema=None, **env):
+    job = Job(schema and schema.encode(), files, argv=[query], input="schema", env=env)
+    done = run(job)
+    assert done.code == 0, done.stderr
+    assert (done.stdout, done.stderr) == (b"", "")
+    [reply] = done.files.values()
+    return reply
+
+
+@pytest.mark.parametrize("query", ["describe", *PRIVATE])
+@pytest.mark.parametrize("rare_rows", [1, 4])
+def test_categories_are_sorted_and_rare_ones_stay(tmp_path, query, rare_rows):
+    reply = ask(imported(tmp_path, patients(*["50.5,kuru,ill"] * rare_rows)), query)
+    column = json.loads(reply)["inputs"][1]
+    assert column.pop("withheld", False) == (query == "describe")
+    assert column == {"name": "diagnosis", "kind": "words", "words": ["asthma", "zoster"]}
+
+
+def test_spellings_of_a_category_count_together(tmp_path):
+    files = imported(tmp_path, patients(*["50.5,Gout,ill"] * 2, *["50.5,gout,ill"] * 3))
+    assert json.loads(ask(files, "columns"))["inputs"][1]["words"] == ["asthma", "gout", "zoster"]
+
+
+@pytest.mark.parametrize("folder", RECORDED, ids=lambda path: path.name)
+def test_tables_of_released_versions_keep_rare_categories(folder):
+    files = {f"train/{file.name}": file.read_bytes() for file in (folder / "fruit").iterdir()}
+    stored = json.loads(files["train/table.json"])["inputs"]
+    features = np.load(folder / "fruit" / "features.npy")
+    sent = json.loads(ask(files, "describe"))["inputs"]
+    [at] = [at for at, column in enumerate(stored) if column["kind"] == "words"]
+    words = stored[at]["words"]
+    common = [word for n, word in enumerate(words) if (features[:, at] == n).sum() >= 5]
+    assert sent[at]["words"] == sorted(common) != words
+
+
+def test_only_a_plain_request_can_lower_the_threshold(tmp_path):
+    files = imported(tmp_path, patients("50.5,kuru,ill"))
+    assert b"kuru" in ask(files, "describe", MIN_CATEGORY_ROWS="1")
+    assert b"kuru" not in ask(files, "columns", MIN_CATEGORY_ROWS="1")
+
+
+@pytest.mark.parametrize("query", PRIVATE)
+@pytest.mark.parametrize("row", ["61.25,kuru,ill", ",asthma,relapsed"])
+def test_one_more_row_does_not_change_a_private_summary(tmp_path, query, row):
+    before = ask(imported(tmp_path / "a", patients()), query)
+    assert ask(imported(tmp_path / "b", patients(row)), query) == before
+
+
+@pytest.mark.parametrize("pair", [("no", "yes"), ("0", "1")])
+def test_a_binary_label_does_not_reveal_whether_the_rare_class_occurs(tmp_path, pair):
+    for name, extra in (("none", []), ("one", [f"50.5,asthma,{pair[1]}"])):
+        files = imported(tmp_path / name, patients(*extra, classes=(pair[0], pair[0])))
+        assert json.loads(ask(files, "columns"))["output"]["classes"] == list(pair)
+
+
+@pytest.mark.parametrize(
+    ("center", "deviation"), [(0, 1), (-3e-9, 1e-12), (1.7e9, 0.01), (1e30, 1e29), (-7.25, 0)]
+)
+def test_a_secure_sum_gives_the_scales_of_plain_summaries(tmp_path, center, deviation):
+    rng, devices = np.random.default_rng(0), {}
+    for rows in (6, 50, 300):
+        values = rng.normal(center + rows % 7 * deviation, deviation, rows).tolist()
+        text = "a,kind\n" + "".join(f"{a!r},{rng.normal():.3f}\n" for a in values)
+        devices[str(rows)] = imported(tmp_path / str(rows), text)
+    plain = agree({n: json.loads(files["train/table.json"]) for n, files in devices.items()})[0]
+    parts = [read_text(ask(files, "moments", device_request(plain))) for files in devices.values()]
+    total = np.sum([np.frombuffer(part, "<u4") for part in parts], axis=0, dtype="<u4")
+    blank = schema_for(imported(tmp_path / "blank", "a,kind\n1,0.5\n2,1.5\n"))
+    summed = scaled_by_total(blank, write_text(total.tobytes()))
+    for got, wanted in ((summed.inputs[0], plain.inputs[0]), (summed.output, plain.output)):
+        assert got.mean == pytest.approx(wanted.mean, rel=1e-12, abs=0)
+        assert got.scale == pytest.approx(wanted.scale, rel=1e-4, abs=0)
+
+
+def test_rounded_statistics_still_scale_a_column(tmp_path):
+    files = imported(tmp_path, patients())
+    exact = schema_for(files)
+    total = ask(files, "moments", device_request(exact, ["age"])).decode()
+    rounded, age = scaled_by_total(exact, total).inputs[0], exact.inputs[0]
+    assert (rounded.mean, rounded.scale) == (56, 8) != (age.mean, age.scale)
+    assert abs(rounded.mean - age.mean) < age.scale / 2
+
+
+MODEL_TABLE = "weight,day,colour,kind\n1 kg,2026-01-01,red,a\n2 kg,2026-01-02,blue,b\n"
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("red", "pink"),
+        ("weight", "wieght"),
+        (" kg", " g"),
+        (" kg", ""),
+        ("2026-01-0", "1"),
+        ("blue,b", "blue,c"),
+        (",kind", ",sort"),
+    ],
+)
+def test_a_device_checks_its_fit_as_the_server_would(tmp_path, old, new):
+    schema = schema_for(imported(tmp_path / "model", MODEL_TABLE))
+    label = "sort" if "sort" in new else "kind"
+    files = imported(tmp_path / "device", MODEL_TABLE.replace(old, new), label)
+    reason = misfit(schema, json.loads(files["train/table.json"]))
+    assert bool(reason) == (new != "pink")
+    reply = json.loads(ask(files, "check", device_request(schema)))
+    assert reply == {"v": 1, "fits": not reason, "reason": reason}
+
+
+@pytest.mark.parametrize(
+    ("extra", "fits"),
+    [
+        (["50.5,asthma,secret"] * 4, True),
+        (["50.5,asthma,secret"] * 5, False),
+        ([f"50.5,asthma,secret{letter}" for letter in "abc"] * 3, False),
+    ],
+)
+def test_rows_of_a_rare_class_are_skipped_and_no_class_is_named(tmp_path, extra, fits):
+    base = imported(tmp_path / "a", patients())
+    plain = schema_for(base)
+    files = imported(tmp_path / "b", patients(*extra))
+    reply = ask(files, "private-check", device_request(plain))
+    assert json.loads(reply)["fits"] == fits
+    layers = random_layers([3, 2], 1)
+    model = model_for(Schema(plain.inputs, plain.output, Source.PUBLIC), layers)
+    done = run(Job(model, files))
+    summed = run(Job(model_for(plain, layers), files, env={**IDS, "UPDATE_TYPE": "sum"}))
+    assert (done.code, summed.code) == ((0, 0) if fits else (2, 2))
+    assert "secret" not in reply.decode() + done.stderr + summed.stderr
+    if fits:
+        assert done.files["update"] == run(Job(model, base)).files["update"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("guest", released_guests(), ids=lambda path: path.stem)
+def test_released_guests_answer_no_private_query(tmp_path, monkeypatch, guest):
+    monkeypatch.setattr(runner, "guest_path", lambda: guest)
+    monkeypatch.setattr(runner, "_compiled", runner.functools.cache(runner._compiled.__wrapped__))
+    files = imported(tmp_path, patients())
+    for query in (*PRIVATE, "moments", "check", "private-check"):
+        done = run(Job(None, files, argv=[query]))
+        assert (done.code, done.files) == (2, {})
