@@ -1,15 +1,72 @@
 """Models for the tables of devices, as commands make them."""
 
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
+import click
 from roost.cli.errors import UsageProblem
-from roost.cli.options import Call
+from roost.cli.options import Call, together
+from roost.cli.table_options import answers_from, reading_options, table_problems
 from roost.client import table_models
 from roost.client.architectures import MAX_WIDTH
 from roost.client.connection import Wire
 from roost.client.table_models import HIDDEN, Survey
+from roost.tables import PublicColumns, read_sample
 
 DEFAULT_HIDDEN = ",".join(map(str, HIDDEN))
+
+#: The options of `roost data import` that apply to a public sample.
+sample_options = together(
+    click.option(
+        "--leave-out",
+        multiple=True,
+        metavar="COLUMN",
+        help="Column of the sample that the model does not use. May be given several times.",
+    ),
+    click.option(
+        "--predict",
+        type=click.Choice(["classes", "number"]),
+        show_default="found out",
+        help="Whether the label holds classes or a number.",
+    ),
+    click.option(
+        "--words",
+        multiple=True,
+        metavar="COLUMN",
+        help="Column to treat as categories. May be given several times.",
+    ),
+    click.option(
+        "--exact-words",
+        is_flag=True,
+        help="Distinguish categories that differ only in letter case or spaces.",
+    ),
+    reading_options,
+)
+
+
+def sample_columns(call: Call, file: Path, options: Mapping[str, Any]) -> PublicColumns:
+    """Read a public sample with `--label` and `sample_options`, and report what the model uses.
+
+    Raises:
+        UsageProblem: If the file cannot be used as it is.
+    """
+    reading = {**options, "words": frozenset(options["words"])}
+    label, predict, leave_out = (reading.pop(key) for key in ("label", "predict", "leave_out"))
+    with table_problems(file):
+        sample = read_sample(file, label, answers_from(reading, leave_out), predict=predict)
+        columns = PublicColumns.from_sample(sample)
+    for name, why in sample.left_out.items():
+        call.out.note(f"{name} is left out: {why}")
+    for note in sample.notes:
+        call.out.note(str(note))
+    features = ", ".join(column.name for column in columns.features)
+    call.out.note(f"the model predicts {columns.label.name} from {features}")
+    call.out.note(
+        f"the categories, means and bounds of {file.name} are published with the model: every "
+        "device and user of this Roost can read them"
+    )
+    return columns
 
 
 def parse_hidden(text: str) -> list[int]:

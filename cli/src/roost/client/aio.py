@@ -190,6 +190,7 @@ class Models(_Awaiting[versions.Models]):
     """The models of one Roost; called, it lists all versions that are kept, by name."""
 
     __call__ = _same(versions.Models.__call__)
+    init = _same(versions.Models.init)
     pull = _same(versions.Models.pull)
     fetch = _same(versions.Models.fetch)
     roll_back = _same(versions.Models.roll_back)

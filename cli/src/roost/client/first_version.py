@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from roost.chassis.received import Received
-from roost.client.connection import Wire, read
+from roost.client.connection import Wire, all_kept, read
 from roost.client.errors import RoostError, UsageProblem, WaitedTooLong
 from roost.client.faults import still_ran, task_fault
 from roost.client.ids import fresh_id
@@ -19,6 +19,7 @@ from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.complaint import complaint, readable
 from roost.protocol.task.presence import Presence
+from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.topics import PRESENCE, STATE
@@ -61,7 +62,9 @@ def make_programs_model(wire: Wire, given: Mapping[str, Any]) -> None:
     index = model_index(wire)
     is_there = index is not None and name in index.models
     if isinstance(name, str) and "/" not in name and not is_there:
-        maker = next((each for each in proplets if each in able), None)
+        guarded = _guarded(wire, given.get("hyperparams", {}))
+        makers = (each for each in proplets if each in able)
+        maker = min(makers, key=guarded.__contains__, default=None)
         if maker is None:
             raise UsageProblem(
                 f"there is no model {name!r}, and no proplet of this order that is online can run "
@@ -75,6 +78,13 @@ def make_programs_model(wire: Wire, given: Mapping[str, Any]) -> None:
             hyperparams=given.get("hyperparams", {}),
             timeout_s=float(given.get("timeout_s") or _ROUND_S),
         )
+
+
+def _guarded(wire: Wire, hyperparams: object) -> set[str]:
+    """Return the devices whose owners release the request's data only in sums or with noise."""
+    mount = hyperparams.get("dataset", "train") if isinstance(hyperparams, Mapping) else None
+    cards = all_kept(wire, PRESENCE, Presence)
+    return {card.proplet_id for card in cards if str(mount) in {*card.sums_of, *card.budgets}}
 
 
 def _who_can(wire: Wire, program: str) -> list[str]:
@@ -135,7 +145,8 @@ def make_first_version(
         "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
         "timeout_s": timeout_s,
     }
-    making = _Making(wire, image, _RESULT.format(order_id=order_id, proplet=proplets[0]), tell)
+    result = _RESULT.format(order_id=order_id, proplet=proplets[0])
+    making = _Making(wire, name, image, result, tell)
     making.await_all([STATE.format(task_id=derive(order_id, each)) for each in proplets], order)
     try:
         model = parse_model(making.made)
@@ -151,6 +162,7 @@ class _Making:
 
     Attributes:
         wire: to the broker.
+        name: The name of the model.
         image: the program.
         result: the topic of what it makes.
         tell: gets what it warns of.
@@ -160,6 +172,7 @@ class _Making:
     """
 
     wire: Wire
+    name: str
     image: str
     result: str
     tell: Tell
@@ -197,13 +210,25 @@ class _Making:
             self.running |= {} if state is None else {received.topic: state}
             return False
         elif state.state is not TaskStatus.SUCCEEDED:
-            why = task_fault(state)
+            is_refused = state.reason == DATA_REFUSED.name
+            why = _push_instead(self.name) if is_refused else task_fault(state)
             raise RoostError(f"{self.image} on {state.proplet} made no model: {why}")
         else:
             self.said[state.proplet or ""] = state.stderr_tail or ""
             for text in warnings_in(state.progress):
                 self.tell(text)
         return True
+
+
+def _push_instead(name: str) -> str:
+    """Explain a refusal by the device, whose own message recommends options for a round."""
+    return (
+        "the data policy of the device's owner does not let a first version leave it. Save the "
+        "untrained model as a safetensors file (in PyTorch: `safetensors.torch.save_file("
+        f"model.state_dict(), 'first.safetensors')`), run `roost model push first.safetensors "
+        f"--name {name}`, then try again. `roost data policy` on the device shows which programs "
+        "may read the data"
+    )
 
 
 def _nothing_made(said: str, problem: Refused) -> str:

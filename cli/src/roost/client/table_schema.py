@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.client.connection import Wire, all_kept
+from roost.client.disclosure import setup_notice
 from roost.client.errors import RoostError
 from roost.client.protection import Protection
 from roost.client.retained import online_proplets
@@ -40,21 +41,6 @@ class Survey:
 def sample_command(model: str) -> str:
     """Return the command that builds a model without asking any device."""
     return f"roost model init --table SAMPLE.csv --label COLUMN --name {shlex.quote(model)}"
-
-
-def setup_notice(protection: Protection, *, has_secure_sum: bool) -> str:
-    """Describe what leaves the devices unprotected while a private request builds its model."""
-    if not has_secure_sum:
-        numbers = "each device also sends the rounded count, mean and spread of its numeric columns"
-    elif protection.has_noise:
-        numbers = "a secure sum reveals the total of their rounded counts, means and spreads"
-    else:
-        numbers = "a secure sum reveals the exact count, mean and spread over all devices"
-    return (
-        "to build the model, each device sends in the clear the names, kinds and units of its "
-        f"columns, and the categories that at least {MIN_CATEGORY_ROWS} of its rows have; "
-        f"{numbers}. None of this has noise, and it ends up in the model"
-    )
 
 
 @dataclass(frozen=True)
@@ -160,6 +146,11 @@ class SchemaBuilder:
         if replies.refused:
             tell(f"to include devices whose owners forbid this, {self._use_sample}")
         fitting = [name for name in participants if name in tables and name not in left_out]
+        if unfiltered := [name for name in fitting if _is_from_released_guest(tables[name])]:
+            tell(
+                f"{', '.join(unfiltered)} sent rare categories too, because the owner allows only "
+                "an earlier training guest: `roost data allow` on the device allows the current one"
+            )
         schema = self._without_rare(schema, [tables[name] for name in fitting])
         if test_on not in participants and test_on in online_proplets(self.survey.wire):
             schema = self._with_test_classes(schema, str(test_on))
@@ -240,6 +231,10 @@ class SchemaBuilder:
             return scaled_by_total(schema, total)
         except (RoostError, TableProblem) as problem:
             raise RoostError(f"{problem}. To do without it, {self._use_sample}") from problem
+
+
+def _is_from_released_guest(table: Mapping[str, Any]) -> bool:
+    return any(column["kind"] == "words" and "count" in column for column in table["inputs"])
 
 
 def _holders(name: str, tables: _Tables) -> int:

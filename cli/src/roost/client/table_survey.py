@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from roost.client.connection import Wire, all_kept, read
 from roost.client.errors import RoostError
+from roost.client.guests import table_images
 from roost.client.ids import SITE, fresh_id
 from roost.client.orders import SITE_IMAGE, usual_image
 from roost.protocol.round.topics import TABLE
@@ -107,7 +108,7 @@ def ask(
         request = TaskRequest(
             task_id=task_id,
             proplet=name,
-            image=usual_image() if query.is_private else f"{SITE_IMAGE} {usual_image()}",
+            image=_images(query),
             args=(query.value,),
             env=env,
             inputs=() if schema is None else (TaskInput(name=SCHEMA_INPUT, text=schema),),
@@ -143,6 +144,13 @@ def _collect(
                 replies.problems[name] = str(problem)
         elif (state := read(STATE, received, TaskState)) and state.task_id in tasks:
             _record_failure(replies, tasks[state.task_id], state, sites)
+
+
+def _images(query: Query) -> str:
+    """Return the programs that may answer; a released guest may only for a plain new model."""
+    if query.is_private:
+        return usual_image()
+    return f"{SITE_IMAGE} {table_images() if query is Query.DESCRIBE else usual_image()}"
 
 
 def _environment(mount: str, timeout_s: float) -> dict[str, str]:

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
+import re
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from roost.client.models import find_version, roll_back
+from roost.client.architectures import MAX_WIDTH
+from roost.client.errors import UsageProblem
+from roost.client.models import find_version, publish_new, roll_back
 from roost.client.predicting import Prediction, predict
 from roost.client.retained import model_index
 from roost.client.rounds import ANSWER_S, Connect
 from roost.client.table import Listed
-from roost.protocol.round.messages import DEFAULT_MODEL_NAME, ModelVersion
+from roost.client.table_models import HIDDEN, model_from_sample
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.tensorfile import Array
-from roost.tables import Answers
+from roost.tables import Answers, Predict, PublicColumns, read_sample
+from roost.tables.public import COLUMNS_KEY
 
 if TYPE_CHECKING:
     from pandas import DataFrame
@@ -46,6 +52,12 @@ class PulledModel(Mapping[str, Array]):
     def metadata(self) -> Mapping[str, Any]:
         """What the file says beside its arrays, such as `architecture`."""
         return self.model.metadata
+
+    @property
+    def columns(self) -> PublicColumns | None:
+        """The public description of its columns; None unless it was built from a sample."""
+        text = self.metadata.get(COLUMNS_KEY)
+        return None if text is None else PublicColumns.from_json(text)
 
     def __getitem__(self, name: str) -> Array:
         return self.model.tensors[name]
@@ -80,6 +92,48 @@ class Models:
             index = model_index(wire)
         lines = index.models if index else {}
         return Lines((name, line.versions) for name, line in lines.items())
+
+    def init(
+        self,
+        table: str | Path | DataFrame | PublicColumns,
+        *,
+        label: str | None = None,
+        name: str = DEFAULT_MODEL_NAME,
+        hidden: Sequence[int] = HIDDEN,
+        seed: int = 0,
+        predict: Predict | None = None,
+        answers: Answers | None = None,
+    ) -> ModelVersion:
+        """Publish version 0 of a model for tables like a public sample, without asking any device.
+
+        The sample's column names, categories, means and bounds become part of the model.
+
+        Args:
+            table: The sample, as a file or a pandas DataFrame, or a description of its columns.
+            label: The column to predict; None picks the likeliest one.
+            name: The name of the new model.
+            hidden: The number of neurons in each hidden layer.
+            seed: The seed of the random weights.
+            predict: Whether the label holds classes or a number; None decides by its values.
+            answers: How to read the file, and which columns to leave out.
+
+        Raises:
+            UsageProblem: If the name or a layer size is invalid.
+            TableProblem: If the sample cannot be read, or has nothing to train on.
+            RoostError: If the name is taken.
+        """
+        if not re.fullmatch(MODEL_NAME_PATTERN, name):
+            raise UsageProblem(f"a model's name must match {MODEL_NAME_PATTERN}, got {name!r}")
+        if not all(0 < size <= MAX_WIDTH for size in hidden):
+            raise UsageProblem(f"hidden layers must have 1 to {MAX_WIDTH} neurons, got {hidden}")
+        if isinstance(table, PublicColumns):
+            columns = table
+        else:
+            with _as_file(table, answers) as (file, reading):
+                sample = read_sample(file, label, reading, predict=predict)
+            columns = PublicColumns.from_sample(sample)
+        with self._connect() as wire:
+            return publish_new(wire, name, model_from_sample(columns, hidden, seed), ANSWER_S)
 
     def pull(self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME) -> PulledModel:
         """Fetch a version.
@@ -136,10 +190,19 @@ class Models:
             TableProblem: the file lacks a column that the model takes, or is no table.
         """
         model = self.pull(which, name).model
-        if isinstance(table, str | Path):
-            return predict(model, Path(table).expanduser(), answers or Answers())
-        with tempfile.TemporaryDirectory(prefix="roost-") as folder:
-            file = Path(folder, "table.csv")
-            table.to_csv(file, index=False)
-            written = replace(answers or Answers(), separator=",", decimal=".", header=True)
-            return predict(model, file, written)
+        with _as_file(table, answers) as (file, reading):
+            return predict(model, file, reading)
+
+
+@contextmanager
+def _as_file(
+    table: str | Path | DataFrame, answers: Answers | None
+) -> Iterator[tuple[Path, Answers]]:
+    """Yield a table's file and how to read it; a DataFrame is written to a temporary file."""
+    if isinstance(table, str | Path):
+        yield Path(table).expanduser(), answers or Answers()
+        return
+    with tempfile.TemporaryDirectory(prefix="roost-") as folder:
+        file = Path(folder, "table.csv")
+        table.to_csv(file, index=False)
+        yield file, replace(answers or Answers(), separator=",", decimal=".", header=True)

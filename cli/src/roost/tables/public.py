@@ -62,7 +62,16 @@ class PublicColumns:
 
     @classmethod
     def from_sample(cls, sample: Imported) -> Self:
-        """Describe a sample that `read_sample` returned."""
+        """Describe a sample that `read_sample` returned.
+
+        Raises:
+            TableProblem: If its label has a single class, so that no device's table would fit.
+        """
+        if len(sample.label.classes) == 1:
+            raise TableProblem(
+                f"the sample has only one class of {sample.label.column.name}: add a row of each "
+                "class that the model is to predict"
+            )
         schema = agree({"sample": sample.description()})[0]
         bounds = {
             column.name: (column.least, column.most)

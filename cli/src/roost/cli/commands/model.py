@@ -12,7 +12,7 @@ from roost.cli.orders import merge
 from roost.cli.output import saving
 from roost.cli.progress import evaluation_text, metrics_text
 from roost.cli.table_options import answers_from, reading_options, table_problems
-from roost.cli.tables import DEFAULT_HIDDEN, parse_hidden
+from roost.cli.tables import DEFAULT_HIDDEN, parse_hidden, sample_columns, sample_options
 from roost.cli.views import Row
 from roost.client.answering import Newest
 from roost.client.architectures import MAX_WIDTH
@@ -26,9 +26,10 @@ from roost.client.models import (
 )
 from roost.client.onnx_models import as_onnx
 from roost.client.predicting import predict_rows
+from roost.client.protection import Protection
 from roost.client.retained import model_index
 from roost.client.table import dump
-from roost.client.table_models import Survey, publish_for_tables
+from roost.client.table_models import Survey, model_from_sample, publish_for_tables
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     MODEL_NAME_PATTERN,
@@ -38,6 +39,8 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.privacy import shown
 from roost.protocol.round.topics import MODEL
+from roost.protocol.task.sums import LEAST, MOST
+from roost.tables.schema import MIN_CATEGORY_ROWS
 from roost.wire.refusal import Refused
 
 MIN_LAYERS, MAX_LAYERS = 2, 64
@@ -67,6 +70,34 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "outputs are the columns that the participants' tables have in common.",
 )
 @click.option(
+    "--table",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Build a model for tables like this public sample, without asking any device. Its column "
+    "names, categories, means and bounds become part of the model.",
+)
+@click.option(
+    "--label",
+    metavar="COLUMN",
+    show_default="the likeliest column",
+    help="Column to predict, with --table.",
+)
+@sample_options
+@click.option(
+    "--sum-of",
+    type=click.IntRange(LEAST, MOST),
+    metavar="N",
+    help="With --data, collect means and spreads only in a secure sum of at least N devices.",
+)
+@click.option(
+    "--min-category-rows",
+    type=click.IntRange(min=1),
+    metavar="N",
+    show_default=str(MIN_CATEGORY_ROWS),
+    help="With --data, use only the categories that at least N rows of a device have. The names "
+    "of rarer ones stay on the device.",
+)
+@click.option(
     "--participants",
     metavar="A,B,…",
     show_default="all proplets that are online",
@@ -76,7 +107,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     "--hidden",
     default=DEFAULT_HIDDEN,
     metavar="16,8",
-    help="Number of neurons in each hidden layer, with --data. 0: none.",
+    help="Number of neurons in each hidden layer, with --data or --table. 0: none.",
 )
 @click.option(
     "--seed", type=click.IntRange(min=0), default=0, help="Seed of an mlp's random weights."
@@ -90,27 +121,42 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
 )
 @_name_option
 @remote
-def init(
+def init(  # noqa: PLR0913 - an option each
     call: Call,
     *,
     arch: str | None,
     layers: str | None,
     mount: str | None,
+    table: Path | None,
+    sum_of: int | None,
+    min_category_rows: int | None,
     participants: str | None,
     hidden: str,
     seed: int,
     kind: str,
     name: str,
+    **sample: Any,
 ) -> int:
-    """Publish version 0 of a new model: --arch and --layers say which, or --data.
+    """Publish version 0 of a new model: --arch and --layers say which, or --data, or --table.
 
     An mlp is a safetensors file with Glorot-uniform weights. A linear model has two layers and is
     the JSON object {"w","b"}, filled with zeros.
     """
     _check_name(name)
-    if mount is None:
+    _check_sources(table, mount, sum_of, min_category_rows, sample)
+    if table is not None:
+        if arch is not None or layers is not None or participants is not None:
+            raise UsageProblem("--table sets the model: leave out --arch, --layers, --participants")
+        model = model_from_sample(sample_columns(call, table, sample), parse_hidden(hidden), seed)
+        with call.wire() as wire:
+            version = publish_new(wire, name, model, call.timeout_s)
+        call.out.note(f"train it with `roost experiment start --data MOUNT --model {name}`")
+    elif mount is None:
         if arch is None or layers is None:
-            raise UsageProblem("name the model's --arch and --layers, or the --data it learns from")
+            raise UsageProblem(
+                "name the model's --arch and --layers, or the --data it learns from, or a sample "
+                "--table"
+            )
         model = fresh_model(arch, parse_layers(arch, layers), seed, kind)
         with call.wire() as wire:
             version = publish_first(wire, name, model, call.timeout_s)
@@ -120,11 +166,45 @@ def init(
         with call.wire() as wire:
             names = merge(None, {"participants": participants}).get("participants")
             survey = Survey(wire, call.timeout_s, call.out.note)
-            version = publish_for_tables(survey, name, mount, names, parse_hidden(hidden), seed)[0]
+            version, _ = publish_for_tables(
+                survey,
+                name,
+                mount,
+                names,
+                parse_hidden(hidden),
+                seed,
+                protection=Protection(sum_of),
+                min_category_rows=min_category_rows,
+            )
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
     )
     return 0
+
+
+def _check_sources(
+    table: Path | None,
+    mount: str | None,
+    sum_of: int | None,
+    min_category_rows: int | None,
+    sample: dict[str, Any],
+) -> None:
+    """Reject options that the chosen source of the model would ignore.
+
+    Raises:
+        UsageProblem: If one is given.
+    """
+    if table is not None and mount is not None:
+        raise UsageProblem(
+            f"--table asks no device, so it takes no --data: use --name {mount} to train the model "
+            f"with `roost experiment start --data {mount}`"
+        )
+    if table is None and (given := [name for name, value in sample.items() if value]):
+        raise UsageProblem(f"--{given[0].replace('_', '-')} needs --table FILE")
+    if mount is None and (sum_of or min_category_rows):
+        raise UsageProblem("--sum-of and --min-category-rows need --data MOUNT")
+    if sum_of and min_category_rows:
+        raise UsageProblem("with --sum-of, rare categories stay: leave out --min-category-rows")
 
 
 @group.command("push")

@@ -65,6 +65,12 @@ class StartedExperiment(ExperimentItem):
     notes: tuple[str, ...] = ()
 
 
+class Preview(BaseModel):
+    """What a request would leave unprotected."""
+
+    notes: tuple[str, ...]
+
+
 class New(BaseModel):
     """What the new task is called."""
 
@@ -91,7 +97,8 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
     """Answer once the coordinator has taken the order.
 
     What is left out is chosen as for a round. With `data` the devices are asked what columns their
-    tables have; `notes` in the answer say who is left out and why, and what an `epsilon` means.
+    tables have; `notes` in the answer say who is left out and why, what an `epsilon` means, and
+    what a private request leaves unprotected.
     """
     roost, notes = watch.sharing.roost(), list[str]()
     with refusals():
@@ -101,6 +108,16 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
                 fields = _for_tables(wire, order.data, fields, notes)
         name = roost.experiments.order(fields, notes.append).experiment_id
     return started(watch, Kind.EXPERIMENT, name, wait, notes=notes)
+
+
+@router.post("/experiments/preview", summary="Preview what an experiment would reveal")
+def _preview_experiment(watch: Watched, order: ExperimentOrder) -> Preview:
+    """List what secure aggregation and `epsilon` would not protect. No device is asked anything."""
+    from roost.client import disclosure, orders  # noqa: PLC0415 - load NumPy
+
+    with refusals(), watch.sharing.roost().wire() as wire:
+        fields = orders.naming_program(order.fields)
+        return Preview(notes=tuple(disclosure.preview(wire, fields, order.data)))
 
 
 def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Fields:

@@ -22,9 +22,15 @@ _NAMED: Final = 5
 _FEWEST_IN_SUM: Final = 3
 _PROGRESS: Final = "Progress while it works, and error messages"
 _TABLE: Final = (
-    "Of a table, when a model is made for it: the names of its columns, its words and classes, and "
-    "the sums of its numbers"
+    "Of a table, when a model is made for it: the names of its columns, its common words, its "
+    "classes, and the sums of its numbers"
 )
+_PRIVATE_TABLE: Final = (
+    "Of a table, when this experiment makes the model for it: the names of its columns, its common "
+    "words and classes, and {statistics}"
+)
+_SUMMED_TABLE: Final = _PRIVATE_TABLE.format(statistics="masked sums of its numbers")
+_ROUNDED_TABLE: Final = _PRIVATE_TABLE.format(statistics="rounded means and spreads")
 _OWN: Final = "The names of its data, its load and memory, and battery and warmth if it knows them"
 _TOOK_PART: Final = "That it took part, and when"
 _PLAIN: Final = (
@@ -57,12 +63,13 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     stays = (f"Each row of its data “{data}”",)
     is_noised = "dp_sgd" in hyperparams
     if order.get("update_type") == UpdateType.SUM:
-        leaves = [_masked(order.get("sum_of") or _FEWEST_IN_SUM), _TABLE, _TOOK_PART]
+        leaves = [_masked(order.get("sum_of") or _FEWEST_IN_SUM), _SUMMED_TABLE, _TOOK_PART]
         readers, caution = f"{_SUMMED} {_ALSO}", _MODEL_TELLS
     else:
         last = site.parts(Kind.TASK, derive(state.experiment_id, f"{state.rounds_completed:04d}"))
         most = _most_bytes(site, sorted(last))
-        leaves = [_learned(f" ({size(most)} a round)" if most else ""), _TABLE, _PROGRESS]
+        table = _ROUNDED_TABLE if is_noised else _TABLE
+        leaves = [_learned(f" ({size(most)} a round)" if most else ""), table, _PROGRESS]
         readers, caution = _PLAIN, _GIVES_AWAY
     if is_noised:
         leaves[0] += "; all of it with noise, which blurs each row"
