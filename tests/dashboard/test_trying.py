@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 from roost.chassis.received import Received
 from roost.client.models import fresh_model
+from roost.client.onnx_models import as_onnx
 from roost.client.predicting import ask
 from roost.client.table_models import first_model
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion
@@ -176,3 +177,28 @@ def test_onnxruntime_answers_as_roost_does(desk: Desk, name: str) -> None:
     if name != "price":
         shares = np.array([list(each.probabilities.values()) for each in expected])
         np.testing.assert_allclose(found[1], shares[:, -found[1].shape[1] :], atol=1e-4)
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize(
+    ("words", "cells"),
+    [
+        (("green", "red"), ["Red", "RED", "rEd", " red ", "red.", "reds", "re d", ""]),
+        (("Dark Red", "grün"), ["dark  red", "DARK\u00a0RED", "darkred", "GRÜN", "gru\u0308n"]),
+        (("a+b (c)", "ok"), ["A+B (C)", "aab c", "\uff2f\uff2b", "o\u200bk", "\ufeffok"]),
+        (("OK", "ok", "bad"), ["OK", "ok ", "Ok", "BAD"]),
+        (("no", "yes"), ["0", "1", "YES", "2"]),
+        ((), ["red"]),
+    ],
+)
+def test_onnx_accepts_the_spellings_that_roost_accepts(
+    words: tuple[str, ...], cells: list[str]
+) -> None:
+    """Also those that no table had, so the model need not list any (API-047)."""
+    runtime = pytest.importorskip("onnxruntime")
+    schema = Schema((Input("colour", "words", words=words), Input("size")), KINDS)
+    model = learned(first_model(schema, [], 0))
+    inputs = {"colour": np.array(cells), "size": np.ones(len(cells))}
+    _, found = runtime.InferenceSession(as_onnx(model, "m")).run(None, inputs)
+    expected = [ask(model, {"colour": cell, "size": 1}).probabilities for cell in cells]
+    np.testing.assert_allclose(found, [list(each.values()) for each in expected], atol=1e-5)

@@ -14,6 +14,9 @@ from numpy.typing import NDArray
 _IR_VERSION: Final = 9
 _OPSET: Final = 19
 """The first in which texts can be compared."""
+_REGEX_OPSET: Final = 20
+"""The first with `RegexFullMatch`; only graphs that use it require it."""
+_STRING_ATTRIBUTE: Final = 3
 _INT_ATTRIBUTE: Final = 2
 _MORE: Final = 0x80
 
@@ -36,6 +39,7 @@ class Graph:
 
     _parts: list[bytes] = field(default_factory=list)
     _names: set[str] = field(default_factory=set)
+    _opset: int = _OPSET
 
     def input(self, name: str, kind: Type, *sizes: int) -> str:
         """Add an input that has any number of rows, each of these sizes."""
@@ -62,18 +66,26 @@ class Graph:
         """Add an operator with one result."""
         return self._node(operator, inputs, self._new(f"roost/{len(self._parts)}"), attributes)
 
+    def matches(self, texts: str, pattern: str) -> str:
+        """Add a test of whether each string fully matches a regular expression in RE2 syntax."""
+        self._opset = _REGEX_OPSET
+        result = self._new(f"roost/{len(self._parts)}")
+        return self._node("RegexFullMatch", [texts], result, {"pattern": pattern})
+
     def file(self, name: str, metadata: Mapping[str, str]) -> bytes:
         """Return the model that is this graph."""
         about = (_field(1, key) + _field(2, value) for key, value in metadata.items())
         graph = b"".join([_field(2, name), *self._parts])
-        head = _field(1, _IR_VERSION) + _field(2, "roost") + _field(8, _field(2, _OPSET))
+        head = _field(1, _IR_VERSION) + _field(2, "roost") + _field(8, _field(2, self._opset))
         return head + _field(7, graph) + _each(14, about)
 
     def _node(
-        self, operator: str, inputs: Sequence[str], result: str, attributes: Mapping[str, int]
+        self, operator: str, inputs: Sequence[str], result: str, attributes: Mapping[str, int | str]
     ) -> str:
         said = (
             _field(1, name) + _field(3, value) + _field(20, _INT_ATTRIBUTE)
+            if isinstance(value, int)
+            else _field(1, name) + _field(4, value) + _field(20, _STRING_ATTRIBUTE)
             for name, value in attributes.items()
         )
         node = _each(1, inputs) + _field(2, result) + _field(4, operator) + _each(5, said)

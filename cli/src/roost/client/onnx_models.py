@@ -7,6 +7,7 @@ from roost.client.onnx_file import Graph, Type
 from roost.client.predicting import schema_of
 from roost.protocol.round.model import Model
 from roost.tables import Input, Output
+from roost.tables.words import Known
 
 
 def as_onnx(model: Model, name: str) -> bytes:
@@ -41,9 +42,10 @@ def _encoded(graph: Graph, column: str, wanted: Input) -> str:
     """A column as the network takes it; large numbers such as times are scaled as float64."""
     values = graph.run("Unsqueeze", column, graph.constant([1], Type.INT64))
     if wanted.kind == "words":
-        return graph.run(
-            "Cast", graph.run("Equal", values, graph.texts(wanted.words)), to=Type.FLOAT
-        )
+        if not wanted.words:
+            return graph.run("Cast", graph.run("Equal", values, graph.texts(())), to=Type.FLOAT)
+        matches = [graph.matches(values, pattern) for pattern in Known(wanted.words).patterns()]
+        return graph.run("Cast", graph.run("Concat", *matches, axis=1), to=Type.FLOAT)
     centred = graph.run("Sub", values, graph.constant(wanted.mean, Type.DOUBLE))
     scaled = graph.run("Div", centred, graph.constant(wanted.scale, Type.DOUBLE))
     single = graph.run("Cast", scaled, to=Type.FLOAT)

@@ -12,7 +12,7 @@ from operator import methodcaller
 from typing import Final
 
 from roost.tables.columns import MOST_WORDS, Kind, is_yes_no
-from roost.tables.dates import Order, date_orders, days, is_date, is_length, is_time
+from roost.tables.dates import Order, ambiguous_day, date_orders, days, is_date, is_length, is_time
 from roost.tables.findings import Question
 from roost.tables.numbers import bare_limit, is_missing, number, signs, split_unit
 from roost.tables.text import composed
@@ -68,7 +68,8 @@ class _Seen:
     dated: _Such = field(default_factory=_Such)
     timed: _Such = field(default_factory=_Such)
     words: set[str] = field(default_factory=set)
-    dates: set[str] = field(default_factory=set)
+    #: One cell for each day whose meaning depends on the field order.
+    dates: dict[str, str] = field(default_factory=dict)
     hashes: array[int] = field(default_factory=lambda: array("q"))
 
     @property
@@ -129,13 +130,18 @@ class ColumnTypes:
                 rest = cells[_FIRST:]
             self._see(at, Counter(self._see_alike(at, rest)))
 
+    def see_counts(self, at: int, cells: Counter[str]) -> None:
+        """Take in the distinct cells of one column, each with its number of rows."""
+        self._see(at, cells)
+
     def _see_alike(self, at: int, cells: Sequence[str]) -> Sequence[str]:
         """Count the numbers that are written as others before; return the other cells."""
         seen = self._columns[at]
         plain = seen.plain
         if plain is None:
             return cells
-        others = Counter(map(_form_of, cells))
+        forms = _form_of("\n".join(cells)).split("\n")  # several times faster than cell by cell
+        others = Counter(forms if len(forms) == len(cells) else map(_form_of, cells))
         for form in others.keys() & self._forms.keys():
             times = others.pop(form)
             point, comma = self._forms[form]
@@ -172,8 +178,8 @@ class ColumnTypes:
             seen.timed.see(text, times, is_such=is_time(text) or is_length(text))
             dated = is_date(text)
             seen.dated.see(text, times, is_such=dated)
-            if dated and len(seen.dates) < MOST_WORDS:
-                seen.dates.add(text)
+            if dated and (day := ambiguous_day(text)):
+                seen.dates.setdefault(day, text)
             elif (point or comma) and not dated and _PLAIN.fullmatch(form := _form_of(text)):
                 self._forms[form] = point, comma
 
@@ -257,13 +263,17 @@ class ColumnTypes:
         is_few = others <= _FEW * seen.count or is_one_word
         return ("numbers", odd) if right and odd and is_few else ("", {})
 
+    def ambiguous_dates(self, *columns: int) -> list[str]:
+        """Return the dates of some columns whose meaning depends on the field order."""
+        return [date for at in columns for date in sorted(self._columns[at].dates.values())]
+
     def date_orders(self, *columns: int) -> tuple[Order, ...]:
         """Return what may come first in the dates of some columns; none if they differ."""
-        return date_orders([date for at in columns for date in sorted(self._columns[at].dates)])
+        return date_orders(self.ambiguous_dates(*columns))
 
     def no_days(self, at: int, order: Order) -> dict[str, int]:
         """Return some dates of a column that are none in this order."""
-        found = (date for date in sorted(self._columns[at].dates) if days(date, order) is None)
+        found = (date for date in self.ambiguous_dates(at) if days(date, order) is None)
         return dict.fromkeys(islice(found, _SOME), 1)
 
 

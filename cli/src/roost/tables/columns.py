@@ -134,7 +134,8 @@ class Column:
         self.total += total
         self.edges.see(there)
         self.whole = self.whole and all(map(float.is_integer, there))
-        self.fine = self.fine or self._is_fine(there if count == self.count else there[:_LOOK])
+        check_all = count == self.count or self.whole or self.kind in ("date", "time")
+        self.fine = self.fine or self._is_fine(there if check_all else there[:_LOOK])
 
     def unite_words(self) -> None:
         """Count words that differ in writing alone as the one that is there most often.
@@ -190,10 +191,10 @@ def is_yes_no(words: Collection[str]) -> bool:
     return is_mixed or any(lower <= pair for pair in _PAIRS)
 
 
-_Reader = Callable[[Sequence[str]], list[float] | None]
+CellReader = Callable[[Sequence[str]], list[float] | None]
 
 
-def reader(column: Column, decimal: str, order: Order) -> _Reader:
+def reader(column: Column, decimal: str, order: Order | None) -> CellReader:
     """Return what makes numbers of a column's cells.
 
     It returns NaN where a value is missing, and None if some cell is of another kind.
@@ -201,7 +202,7 @@ def reader(column: Column, decimal: str, order: Order) -> _Reader:
     Args:
         column: Its kind must be known; new words get the next numbers.
         decimal: The sign before a fraction; empty if no cell has one.
-        order: What comes first in a date whose fields leave it open.
+        order: What comes first in a date whose fields leave it open; None rejects such dates.
     """
     read = _reader(column, decimal, order)
     if column.kind not in ("number", "date", "time"):
@@ -211,11 +212,21 @@ def reader(column: Column, decimal: str, order: Order) -> _Reader:
     return (lambda cells: _without(read(cells), none)) if none else read
 
 
+def key_reader(column: Column, decimal: str) -> CellReader:
+    """Return a reader that accepts any cell and maps equal cells to equal numbers."""
+
+    def read(cells: Sequence[str]) -> list[float] | None:
+        values = numbers(cells, decimal) if column.is_bare else None  # as the fast parsers do
+        return values or _each(cells, lambda cell: float(hash(cell)))
+
+    return read
+
+
 def _without(values: list[float] | None, none: Collection[float]) -> list[float] | None:
     return values and [math.nan if value in none else value for value in values]
 
 
-def _reader(column: Column, decimal: str, order: Order) -> _Reader:
+def _reader(column: Column, decimal: str, order: Order | None) -> CellReader:
     if column.is_bare:
         return lambda cells: numbers(cells, decimal)
     readers: dict[str, Callable[[str], float | None]] = {
@@ -230,7 +241,7 @@ def _reader(column: Column, decimal: str, order: Order) -> _Reader:
     if column.kind == "number":
         return lambda cells: numbers([_bare(cell, column) for cell in cells], decimal)
     if column.kind == "empty":
-        return lambda cells: [math.nan] * len(cells) if all(map(is_missing, cells)) else None
+        return lambda cells: [math.nan] * len(cells) if all(map(is_missing, {*cells})) else None
     if column.kind in readers:
         return lambda cells: _each(cells, readers[column.kind])
     return lambda cells: _word_numbers(column, cells)

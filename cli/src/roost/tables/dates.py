@@ -114,18 +114,18 @@ def hours(cell: str) -> float | None:
     return _hours(match[1] or match[5], match[2], match[3], match[4] or match[6])
 
 
-def days(cell: str, order: Order) -> float | None:
+def days(cell: str, order: Order | None) -> float | None:
     """Return a date as days since 1970, with the time of day as a fraction.
 
     Args:
         cell: What stands there.
-        order: What comes first where three numbers leave it open.
+        order: What comes first where three numbers leave it open; None rejects such dates.
 
     Returns:
         None if the cell is no date, or no day of the calendar in this order.
     """
     found = _read(cell)
-    if found is None:
+    if found is None or (found.open and order is None):
         return None
     year, month, day = found.fields
     if found.open and order == "day":
@@ -142,6 +142,17 @@ def days(cell: str, order: Order) -> float | None:
     except ValueError:
         return None
     return date.toordinal() - _EPOCH + found.time / 24
+
+
+def ambiguous_day(cell: str) -> str | None:
+    """Return a date without its time of day, or None if its meaning needs no field order."""
+    found = _read(cell)
+    return found.sign.join(found.fields) if found and found.open else None
+
+
+def is_order_guessed(cells: Collection[str]) -> bool:
+    """Return whether dates such as 26-04-03 all fit year first, so more rows may tip the choice."""
+    return bool(cells) and all("-" in cell and days(cell, "year") is not None for cell in cells)
 
 
 def date_orders(cells: Collection[str]) -> tuple[Order, ...]:

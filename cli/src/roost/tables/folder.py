@@ -19,20 +19,21 @@ import sys
 from array import array
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import compress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from roost.tables.columns import Column
+from roost.tables.columns import MOST_WORDS, Column
 from roost.tables.findings import Note, TableProblem
+from roost.tables.identifiers import RepeatFinder, identifies, may_group_rows
 from roost.tables.label import Label, Predict, refuse_text, understand
-from roost.tables.notes import names_rows, notes_of
+from roost.tables.notes import notes_of
 from roost.tables.npy import ArrayFile, packed
-from roost.tables.reading import Answers, Form, read
-from roost.tables.row_numbers import about_rows
+from roost.tables.reading import Answers, Form, ReadAgain, Wanted, read
+from roost.tables.row_numbers import about_rows, may_be_index
 from roost.tables.text import composed
 from roost.tables.workbook import as_text
 
@@ -126,11 +127,8 @@ def import_table(
     ):
         writer = _Writer(Path(made), label, answers, keep_totals=keep_totals)
         with closing(writer):
-            done = None
-            while done is None:
-                with suppress(_ReadAgain):
-                    read(text, answers, writer)
-                    done = writer.finish(predict)
+            read(text, answers, writer)
+            done = writer.finish(predict)
         folder.mkdir(exist_ok=True)
         new = [name for name in _FILES if (Path(made) / name).exists()]
         for name in new:
@@ -155,10 +153,6 @@ def _sync(path: Path) -> None:
         os.close(handle)
 
 
-class _ReadAgain(Exception):  # noqa: N818 - no error
-    """The rows have shown that they must be written otherwise; the writer remembers how."""
-
-
 class _Writer:
     """Puts the features into a file as they come; of the labels it keeps a number each."""
 
@@ -166,7 +160,7 @@ class _Writer:
         self.folder, self.wanted, self.answers = folder, wanted, answers
         self.keep_totals = keep_totals
         self.kind = "f"
-        self.personal: dict[str, str] = {}
+        self._form: Form | None = None
         self.file = ArrayFile(folder / "features.npy", self.kind, 1)
 
     def close(self) -> None:
@@ -174,6 +168,12 @@ class _Writer:
         self.file.close()
 
     def begin(self, form: Form) -> None:
+        if self._form is None or self._form.sampled != form.sampled:
+            #: Why a column is left out, by its index, judged from all rows; empty if it is kept.
+            self._verdicts: dict[int, str] = {}
+            self._all_missing: set[int] = set()
+            self._personal: set[int] = set()
+        self._form = form
         self.path = form.source.path
         self.encoding = "" if self.answers.encoding else form.source.encoding
         self.left_out: dict[str, str] = {}
@@ -183,17 +183,28 @@ class _Writer:
         if self.label.kind == "text":
             at = form.columns.index(self.label)
             refuse_text(self.label, next(form.source.blocks(form.layout))[at], self.path.name)
+        #: The values of each possible row index, with the verdict from its first rows.
+        self._indexes: dict[int, tuple[array[float], str]] = {}
         places = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
         if not places:
-            why = "".join(f"; {name} is left out: {why}" for name, why in self.personal.items())
+            reasons = "".join(f"; {name} is left out: {why}" for name, why in self.left_out.items())
+            other = "usable" if reasons else "other"
+            than = "besides" if reasons else "than"
             raise TableProblem(
-                f"{self.path.name} has no other column than the label {self.wanted!r} to learn "
-                f"from{why}"
+                f"{self.path.name} has no {other} column {than} the label {self.wanted!r} to learn "
+                f"from{reasons}"
             )
         self._places = [*places, next(at for at, c in enumerate(form.columns) if c is self.label)]
         self.columns = [form.columns[at] for at in self._places]
         self.features = self.columns[:-1]
-        self._wanted = set(map(id, self.columns))
+        self._repeats = {
+            at: RepeatFinder(form.name(at))
+            for at, column in enumerate(form.columns)
+            if column is not self.label and (at in self._personal or may_group_rows(form, at))
+        }
+        self._wanted: dict[int, Wanted] = {id(form.columns[at]): "keys" for at in self._repeats}
+        for at in (*self._places, *self._indexes):
+            self._wanted[id(form.columns[at])] = "values"
         self.labels = array("d")
         self.unlabelled = 0
         self._held: list[float] | None = None
@@ -206,24 +217,42 @@ class _Writer:
             return False
         if {column.name, form.name(at)} & self.answers.leave_out:
             self.left_out[name] = "as asked for"
-        elif column.kind == "empty":
+        elif column.kind == "empty" or at in self._all_missing:
             if column.name:
-                self.left_out[name] = "it is empty"
+                where = "" if column.kind == "empty" else f" in all rows with a {self.wanted!r}"
+                self.left_out[name] = f"it is empty{where}"
                 self.empty.append(name)
         elif column.kind == "text":
-            self.left_out[name] = "it has another text in nearly every row"
-        elif what := self.personal.get(form.name(at)) or about_rows(form, at):
+            self.left_out[name] = (
+                f"it has more than {MOST_WORDS:,} distinct values, and free text is not supported "
+                "as a feature; derive numbers or categories from it"
+            )
+        elif what := self._verdict(form, at):
             self.left_out[name] = what
         else:
             column.name = form.name(at)
             return True
         return False
 
-    def wants(self, column: Column) -> bool:
-        return id(column) in self._wanted
+    def _verdict(self, form: Form, at: int) -> str:
+        """Return why a column is left out as an identifier or a row index; empty if it is not."""
+        if at in self._verdicts:
+            return self._verdicts[at]
+        verdict = about_rows(form, at)
+        if may_be_index(form, at):
+            self._indexes[at] = array("d"), verdict
+        return verdict
+
+    def wants(self, column: Column) -> Wanted:
+        return self._wanted.get(id(column))
 
     def take(self, columns: Sequence[array[float]]) -> None:
         """Write all rows but the last one: whether that one is a sum shows when all are there."""
+        for at, (index, _) in self._indexes.items():
+            index.extend(columns[at])
+        for at, finder in self._repeats.items():
+            labelled = (not math.isnan(label) for label in columns[self._places[-1]])
+            finder.see(compress(columns[at], labelled))
         values = [columns[at] for at in self._places]
         if self._held is not None:
             for held, each in zip(self._held, values, strict=True):
@@ -244,7 +273,7 @@ class _Writer:
             rows.append(packed(self.kind, numbers))
         if self.kind == "f" and any(column.fine for column in self.features):
             self.kind = "d"  # different values would be one as float32
-            raise _ReadAgain
+            raise ReadAgain
         self.labels.extend(values[-1])
         width = len(self.features)
         for at in range(0, len(values[-1]), _PIECE):
@@ -253,7 +282,8 @@ class _Writer:
                 flat[place::width] = each[at : at + _PIECE]
             self.file.write(flat)
 
-    def finish(self, predict: Predict | None) -> Imported:
+    def end(self) -> None:
+        """Write the last row, and start again if all rows show that other columns must go."""
         assert self._held is not None, "a file without rows is refused before"
         if not self.keep_totals and self._is_total(self._held):
             row = ", ".join(f"{value:g}" for value in self._held)
@@ -262,14 +292,17 @@ class _Writer:
         else:
             self._write([array("d", [value]) for value in self._held])
         self._forget_new_words()
-        self._leave_out_names()
+        if not self.labels:
+            raise TableProblem(f"{self.path.name}: no row has a {self.wanted!r}")
+        if self._revise_columns():
+            raise ReadAgain
+
+    def finish(self, predict: Predict | None) -> Imported:
         if not self.answers.exact_words:
             self._unite_words()
         if self.unlabelled:
             rows = "1 row" if self.unlabelled == 1 else f"{self.unlabelled} rows"
             self.notes.append(Note(f"left out: {rows} without a {self.wanted!r}"))
-        if not self.labels:
-            raise TableProblem(f"{self.path.name}: no row has a {self.wanted!r}")
         for column in self.columns:
             if max(-column.least, column.most) > _F32_MOST:
                 raise TableProblem(
@@ -277,6 +310,7 @@ class _Writer:
                 )
         self.file.close()
         self.notes += notes_of(self.features, self.label, self.encoding)
+        self.notes += [finder.note() for finder in self._repeats.values() if finder.found][:1]
         label = understand(self.label, self.labels, predict, self.path.name)
         if len(label.classes) == 1 and self.unlabelled:
             told = f"each row that has a {self.wanted!r} says {next(iter(label.classes))!r}"
@@ -297,17 +331,27 @@ class _Writer:
         (self.folder / "table.json").write_text(text, encoding="utf-8")
         return done
 
-    def _leave_out_names(self) -> None:
-        """Begin again without columns such as names: a model has each word that it takes."""
-        found = {
-            each.name: f"its {len(each.words)} words in {each.count} rows, such as names, would "
-            f"leave the device and be in the model (--words {each.name!r} takes it all the same)"
-            for each in self.features
-            if names_rows(each) and each.name not in self.answers.words
-        }
-        if found:
-            self.personal |= found
-            raise _ReadAgain
+    def _revise_columns(self) -> bool:
+        """Judge the columns by all rows; return whether that changes which are left out."""
+        assert self._form is not None, "begin() comes first"
+        changed = False
+        for at, (values, preliminary) in self._indexes.items():
+            self._verdicts[at] = about_rows(self._form, at, values)
+            if bool(self._verdicts[at]) != bool(preliminary):
+                changed = True
+        for at, column in zip(self._places, self.features, strict=False):
+            if not column.count:
+                self._all_missing.add(at)
+                changed = True
+            elif identifies(column) and column.name not in self.answers.words:
+                self._personal.add(at)
+                self._verdicts[at] = (
+                    f"its {len(column.words)} words in {column.count} rows look like names or "
+                    "other identifiers, which could leave the device with the model "
+                    f"(--words {column.name!r} keeps it)"
+                )
+                changed = True
+        return changed
 
     def _is_total(self, row: Sequence[float]) -> bool:
         """Tell whether a row is the sum of all rows before it, in two columns at least."""

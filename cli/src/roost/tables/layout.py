@@ -4,8 +4,9 @@ import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise, product
 from typing import Final
 
 from roost.tables.columns import YES_NO
@@ -26,6 +27,35 @@ _NO_UNIT: Final = re.compile(r"[-:=\u2013\u2014]+")
 _DIGITS: Final = re.compile(r"-?\d{1,15}(?:\.\d{1,15})?")
 #: What Campbell's loggers write first, in a line about the device.
 _LOGGERS: Final = ("TOA5", "TOACI1")
+#: The maximum number of lines between the column names and the data, such as units.
+_MAX_HEADER_LINES: Final = 3
+_QUOTED: Final = re.compile(r'"((?:[^"]|"")*)"')
+
+
+@dataclass(frozen=True, slots=True)
+class FixedWidth:
+    """The column positions of a fixed-width table.
+
+    Attributes:
+        starts: The index of each column's first character in a line.
+        titles: The number of lines above the table.
+    """
+
+    starts: tuple[int, ...]
+    titles: int
+
+    @staticmethod
+    def has_cells(line: str) -> bool:
+        """Return whether a line is neither blank nor a horizontal rule."""
+        return bool(line.strip("-=_+ \r\n"))
+
+    def split(self, line: str) -> list[str]:
+        """Return the cells of a line."""
+        return [line[start:end].strip() for start, end in pairwise((*self.starts, None))]
+
+    def rows(self, lines: Iterable[str]) -> Iterator[list[str]]:
+        """Yield the cells of each line; a rule has none."""
+        return (self.split(line) if self.has_cells(line) else [] for line in lines)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +68,8 @@ class Layout:
         units: Each column's unit, if a line below the names tells units; else empty.
         skipped: Rows before the first row of data, titles and names included.
         doubtful: Whether the first row may be names or data.
+        fixed: The column positions, or None if cells are split at the separator.
+        literal_quotes: Whether quotes are ordinary characters that never join cells or lines.
     """
 
     separator: str
@@ -45,21 +77,40 @@ class Layout:
     units: tuple[str, ...]
     skipped: int
     doubtful: bool = False
+    fixed: FixedWidth | None = None
+    literal_quotes: bool = False
 
 
-def rows_of(text: str, separator: str) -> list[list[str]]:
+def rows_of(text: str, separator: str, *, literal_quotes: bool = False) -> list[list[str]]:
     """Return the rows of a text, blank ones included."""
     csv.field_size_limit(LONGEST_CELL)
     lines = io.StringIO(text, newline="")
+    if literal_quotes:
+        return list(literal_rows(lines, separator))
     return list(csv.reader(lines, delimiter=separator, skipinitialspace=separator == " "))
+
+
+def literal_rows(lines: Iterable[str], separator: str) -> Iterator[list[str]]:
+    """Split each line at every separator, and unquote only the cells that are properly quoted."""
+    for line in lines:
+        cells = line.rstrip("\r\n").split(separator)
+        yield [*map(_unquoted, cells)] if '"' in line else cells
+
+
+def _unquoted(cell: str) -> str:
+    match = _QUOTED.fullmatch(cell)
+    return match[1].replace('""', '"') if match else cell
 
 
 def find_separator(text: str) -> str:
     """Return what separates the cells of a text: what cuts most rows alike, and numbers whole."""
     best, found = (0.0, 0.0, 0), ","
-    for separator in SEPARATORS.values():
+    quoting = (False, True) if '"' in text else (False,)
+    for literal, separator in product(quoting, SEPARATORS.values()):
+        if literal and separator not in "\t|":  # these are often written without quoting
+            continue
         try:
-            rows = [row for row in rows_of(text, separator) if any(row)]
+            rows = [row for row in rows_of(text, separator, literal_quotes=literal) if any(row)]
         except csv.Error:
             continue
         widths = Counter(len(row) for row in rows if len(row) > 1)
@@ -121,6 +172,7 @@ def find_header(
     else:  # words alone: the first full row names them
         data = 1 + max(range(first, len(rows)), key=lambda at: (sum(map(bool, rows[at])), -at))
     if header is False or (header is None and data == first):
+        data = _first_row(rows, range(first, data), width, values)
         names = tuple(str(at) for at in range(1, width + 1))
         return Layout(separator, names, ("",) * width, data, doubtful=header is None)
     if data == first:  # names that are numbers, such as years
@@ -133,8 +185,11 @@ def find_header(
         odd = (
             at for at in below if any(is_value(rows[at][n]) for n in values if n < len(rows[at]))
         )
-        data = next(odd, data)
-    named = _whole(rows[names_at], rows[data:], width, quoted=quoted)
+        data = _end_of_header(rows, names_at, next(odd, data), values)
+    named = rows[names_at]
+    if separator == " ":
+        named, width = _spaced_names(named, width)
+    named = _whole(named, rows[data:], width, quoted=quoted)
     names, units, *more = [
         tuple(composed(cell.strip()) for cell in [*row, *[""] * width][:width])
         for row in [named, *rows[names_at + 1 : data], []]
@@ -144,6 +199,57 @@ def find_header(
         joined = zip(names, units, *more, strict=True)  # pandas' names of several levels
         names, units = tuple(" ".join(filter(None, each)) for each in joined), ("",) * width
     return Layout(separator, names, units, data)
+
+
+def _first_row(
+    rows: Sequence[Sequence[str]], above: range, width: int, values: Sequence[int]
+) -> int:
+    """Return where a table without a header starts: its first rows may have no numbers."""
+    for at in above:
+        row = rows[at]
+        is_row = len(row) >= width and sum(map(bool, row)) > (
+            at == above.start and width > _TOO_FEW
+        )
+        if is_row and all(is_missing(row[column]) for column in values):
+            return at
+    return above.stop
+
+
+def _end_of_header(
+    rows: Sequence[Sequence[str]], names_at: int, data: int, values: Sequence[int]
+) -> int:
+    """Return the first row of data, given that row `data` is the first one with numbers.
+
+    Lines in between hold units or further names, unless there are too many of them, they have
+    nothing above the numbers, or one of their cells occurs again in its column.
+    """
+    between = [at for at in range(names_at + 1, data) if any(rows[at])]
+    named = [at for at, name in enumerate(rows[names_at]) if name.strip()]
+    for at in between:
+        row = rows[at]
+        filled = [n for n in named if n < len(row) and not is_missing(row[n])]
+        filled = [n for n in filled if not _NO_UNIT.fullmatch(row[n].strip())]
+        repeats = any(
+            n < len(later) and later[n] == row[n] for later in rows[data:] for n in filled
+        )
+        if repeats or (filled and len(row) > max(values) and {*values}.isdisjoint(filled)):
+            return at
+    return between[0] if len(between) > _MAX_HEADER_LINES else data
+
+
+def _spaced_names(names: Sequence[str], width: int) -> tuple[Sequence[str], int]:
+    """Return the names of a space-separated table and its width.
+
+    Trailing spaces add no column, and a surplus word is not dropped: either would shift cells.
+    """
+    names = [*names]
+    padding = 0
+    while names and not names[-1]:
+        names.pop()
+        padding += 1
+    if names[:1] == ["#"] and len(names) + padding > width:  # as numpy.savetxt writes it
+        del names[0]
+    return names, len(names) if padding else max(width, len(names))
 
 
 def _whole(

@@ -9,9 +9,9 @@ from typing import Final
 from roost.tables.columns import Column
 from roost.tables.findings import OpenQuestions, Question
 from roost.tables.folder import Imported, import_table
+from roost.tables.identifiers import is_id_header
 from roost.tables.label import Predict
-from roost.tables.notes import IDENTIFIER
-from roost.tables.reading import Answers, Form, find_form
+from roost.tables.reading import Answers, Form, checked_form
 from roost.tables.row_numbers import about_rows
 from roost.tables.text import composed
 from roost.tables.workbook import as_text
@@ -55,7 +55,7 @@ def look_at(
     answers = replace(answers, label=composed(answers.label.strip()))
     try:
         with as_text(path, answers.sheet) as text:
-            form = find_form(text, answers)
+            form = checked_form(text, answers)
             candidates = _candidates(form, answers)
     except OpenQuestions as asked:
         return Look(questions=asked.questions)
@@ -90,8 +90,7 @@ def _likeliest(form: Form, names: tuple[str, ...]) -> str | None:
     moments = {each.name for each in form.columns if each.kind in ("date", "time")}
 
     def is_likely(name: str) -> bool:
-        is_id = IDENTIFIER.fullmatch(name) or IDENTIFIER.fullmatch(name.casefold())
-        return not (name in moments or is_id or _REMARKS.fullmatch(name.casefold()))
+        return not (name in moments or is_id_header(name) or _REMARKS.fullmatch(name.casefold()))
 
     last = max(reversed(names), key=is_likely, default=None)
     return next((plain[each] for each in _LABELS if each in plain), last)

@@ -10,13 +10,11 @@ from typing import Final
 from roost.tables.code_pages import PAGES
 from roost.tables.columns import Column
 from roost.tables.findings import Note
+from roost.tables.identifiers import is_id_header, is_personal_header, may_identify
 from roost.tables.numbers import why_no_number
 from roost.tables.text import DAMAGED
 from roost.tables.words import groups
 
-IDENTIFIER: Final = re.compile(
-    r"#|nr|index|level_\d|row(_?(nr|number|names?))?|(.*[^a-z])?(id|uuid|guid)|.*[a-z](ID|Id)"
-)
 #: What `Form.name` calls a column without a name.
 _UNNAMED: Final = re.compile(r"column \d+")
 _MANY_WORDS: Final = 20
@@ -44,6 +42,8 @@ def notes_of(features: Sequence[Column], label: Column, encoding: str) -> Iterat
         yield from _spellings(column)
     for column in features:
         yield from _about(column)
+        yield from _exposure(column, f"--leave-out {column.name!r}")
+    yield from _exposure(label)
     if len(label.words) > _MANY_CLASSES and (why := why_no_number(label.words)):
         yield Note(f"the label {label.name!r} is taken as classes: {why}")
     yield from _no_values(columns)
@@ -64,7 +64,7 @@ def _about(column: Column) -> Iterator[Note]:
     name, leave_out = column.name, f"--leave-out {column.name!r}"
     if _numbers_rows(column):
         yield Note(f"column {name!r} only counts the rows", leave_out)
-    elif IDENTIFIER.fullmatch(name) or IDENTIFIER.fullmatch(name.lower()):
+    elif is_id_header(name) or is_personal_header(name):
         told = f"column {name!r} looks like an identifier, of which nothing can be learned"
         yield Note(told, leave_out)
     elif _UNNAMED.match(name) and column.kind == "number" and column.whole:
@@ -72,10 +72,6 @@ def _about(column: Column) -> Iterator[Note]:
     elif _mostly_digits(column.words):
         some = ", ".join(map(repr, islice(column.words, 2)))
         yield Note(f"in column {name!r}, {some} are taken as words", leave_out)
-    elif names_rows(column):
-        told = f"column {name!r} has {len(column.words)} words in {column.count} rows"
-        told += ": all of them leave the device, and are in the model"
-        yield Note(told, leave_out)
     if column.kind == "number" and _are_days(column):
         told = f"dates such as {column.least:.0f} in column {name!r} are taken as plain numbers"
         yield Note(told, leave_out)
@@ -86,9 +82,14 @@ def _about(column: Column) -> Iterator[Note]:
         yield Note(told)
 
 
-def names_rows(column: Column) -> bool:
-    """Tell whether most rows have a word of their own in a column, as with names and addresses."""
-    return len(column.words) > max(_MANY_WORDS, column.count / 2)
+def _exposure(column: Column, option: str = "") -> Iterator[Note]:
+    """Yield a warning if the categories of a column may identify people."""
+    if may_identify(column):
+        text = (
+            f"column {column.name!r} may identify people: its values, such as "
+            f"{next(iter(column.words))!r}, can leave the device and become part of the model"
+        )
+        yield Note(text, option)
 
 
 def _no_values(columns: Collection[Column]) -> Iterator[Note]:

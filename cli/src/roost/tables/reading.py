@@ -1,20 +1,28 @@
-"""A table file, understood as a whole and then read once, in pieces."""
+"""Type inference and block-wise reading of a table file.
+
+Types are inferred from the first rows and checked against every other row while the file is read.
+If a row contradicts them, or the first rows leave anything open, they are inferred from all rows.
+"""
 
 from __future__ import annotations
 
 import csv
+import io
 import itertools
 import sys
 from array import array
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Final, Literal, Protocol
+from typing import Final, Literal, Protocol, cast
 
 from roost.tables.column_types import ColumnTypes
-from roost.tables.columns import Column, reader
-from roost.tables.dates import Order
+from roost.tables.columns import MOST_WORDS, CellReader, Column, key_reader, reader
+from roost.tables.dates import Order, is_order_guessed
 from roost.tables.findings import OpenQuestions, Question, TableProblem
 from roost.tables.formats import check_text
 from roost.tables.layout import (
@@ -28,19 +36,33 @@ from roost.tables.layout import (
 from roost.tables.npy import packed
 from roost.tables.numbers import bare_limit, bare_mark, is_missing
 from roost.tables.quick import Cells, quick_cutter
-from roost.tables.source import Block, Source
+from roost.tables.source import Block, Source, StrayQuotesError
 from roost.tables.text import check_encoding, find_encoding
 
-__all__ = ["LIMITS", "Answers", "Form", "Sink", "find_form", "read", "without"]
+__all__ = [
+    "LIMITS",
+    "Answers",
+    "Form",
+    "ReadAgain",
+    "Sink",
+    "checked_form",
+    "find_form",
+    "read",
+    "without",
+]
 
 #: What may be said of <0.01 among numbers: it is 0.01, no value, or a word.
 Limits = Literal["value", "missing", "words"]
 LIMITS: Final[tuple[Limits, ...]] = ("value", "missing", "words")
+#: What a sink needs of a column: its values, keys that are equal for equal cells, or nothing.
+Wanted = Literal["values", "keys"] | None
 
 _START: Final = 1 << 18
 #: More words than this are not named one by one in an answer, nor columns.
 _NAMED: Final = 8
 _SAMPLE: Final = 1000
+#: More distinct cells than this end the check of a categorical column early.
+_MAX_COUNTED: Final = 2 * MOST_WORDS
 #: Are taken at a time: so many rows, or numbers of 8 bytes each.
 _ROWS: Final = 10_000
 _NUMBERS: Final = 2_000_000
@@ -97,17 +119,19 @@ class Form:
         source: The file.
         layout: Where its cells are.
         decimal: The sign before a fraction; empty if no cell has one.
-        dates: What stands first in a date.
+        dates: What stands first in a date; None if no date depends on that.
         columns: Its columns, nothing counted yet.
         questions: What its owner must answer first.
+        sampled: Whether the form was inferred from the first rows only.
     """
 
     source: Source
     layout: Layout
     decimal: str
-    dates: Order
+    dates: Order | None
     columns: tuple[Column, ...]
     questions: tuple[Question, ...]
+    sampled: bool
 
     def name(self, at: int) -> str:
         """Return what a column is called; one without a name by its place, as no other one is."""
@@ -118,6 +142,10 @@ class Form:
         return name
 
 
+class ReadAgain(Exception):  # noqa: N818 - no error
+    """A sink's request to receive all rows again, because it must store them differently."""
+
+
 class Sink(Protocol):
     """What takes the values in, some thousand rows at a time."""
 
@@ -125,8 +153,8 @@ class Sink(Protocol):
         """Start, or start again: the last form did not hold for the whole file."""
         ...
 
-    def wants(self, column: Column) -> bool:
-        """Tell whether a column's values are needed."""
+    def wants(self, column: Column) -> Wanted:
+        """Return what is needed of a column."""
         ...
 
     def take(self, columns: Sequence[array[float]]) -> None:
@@ -135,6 +163,26 @@ class Sink(Protocol):
         Columns that are not wanted are empty. All may be changed.
         """
         ...
+
+    def end(self) -> None:
+        """Finish after the last row; this and `take` may raise `ReadAgain`."""
+        ...
+
+
+class _Discard:
+    """A sink that has every column checked and stores nothing."""
+
+    def begin(self, form: Form) -> None:
+        pass
+
+    def wants(self, column: Column) -> Wanted:
+        return None if column.kind == "text" else "values"
+
+    def take(self, columns: Sequence[array[float]]) -> None:
+        pass
+
+    def end(self) -> None:
+        pass
 
 
 def find_form(
@@ -166,31 +214,40 @@ def find_form(
     if not text.strip():
         raise TableProblem(f"{path.name} is empty: its first line must name the columns")
     check_text(text, path.name)
-    try:
-        layout = _layout(text, answers)
-    except (csv.Error, TableProblem) as problem:
-        raise TableProblem(f"{path.name}: {problem}") from problem
+    with suppress(StrayQuotesError):
+        return _survey(source, _layout(source, text, answers), answers, only, thorough=thorough)
+    layout = _layout(source, text, answers, literal_quotes=True)
     return _survey(source, layout, answers, only, thorough=thorough)
 
 
-def _layout(text: str, answers: Answers) -> Layout:
-    """Find out where the cells of a text are."""
+def _layout(source: Source, text: str, answers: Answers, *, literal_quotes: bool = False) -> Layout:
+    """Find out where the cells are in a file that begins with `text`."""
     said = answers.separator
     separator = SEPARATORS.get(said, said) if said else find_separator(text)
-    rows = rows_of(text, separator)
-    quoted = text.lstrip().startswith('"')
-    layout = find_header(rows, separator, answers.header, quoted=quoted)
-    if layout.doubtful and names_column(rows, answers.label):
-        layout = find_header(rows, separator, header=True, quoted=quoted)
-    return layout
+    first_line = text.lstrip().splitlines()[0]
+    # Commas that are absent from the first line may be part of the values.
+    may_align = separator == " " or (not said and separator == "," and "," not in first_line)
+    fixed = source.fixed_width(text) if may_align else None
+    quoted = first_line.startswith('"')
+    try:
+        if fixed:
+            separator = " "
+            rows = list(fixed.rows(io.StringIO(text, newline="")))
+            rows[: fixed.titles] = [[]] * fixed.titles
+        else:
+            rows = rows_of(text, separator, literal_quotes=literal_quotes)
+        layout = find_header(rows, separator, answers.header, quoted=quoted)
+        if layout.doubtful and names_column(rows, answers.label):
+            layout = find_header(rows, separator, header=True, quoted=quoted)
+    except (csv.Error, TableProblem) as problem:
+        raise TableProblem(f"{source.path.name}: {problem}") from problem
+    return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
 
 
 def _survey(
     source: Source, layout: Layout, answers: Answers, only: frozenset[str] | None, *, thorough: bool
 ) -> Form:
-    types = ColumnTypes(
-        len(layout.names), comma_separated=layout.separator == ",", decimal=answers.decimal
-    )
+    types = _new_types(layout, answers)
     blocks = source.blocks(layout)
     start = next(blocks, None)
     if start is None:
@@ -202,8 +259,6 @@ def _survey(
         if left <= 0:
             break
     decimal, doubt = types.decimal(layout.names)
-    if doubt and not thorough:
-        return _survey(source, layout, answers, only, thorough=True)
     questions = [doubt] if doubt else []
     if layout.doubtful:
         line = ", ".join(cells[0] for cells in start)
@@ -219,20 +274,34 @@ def _survey(
         if column.name not in answers.leave_out | answers.words
         and (only is None or column.name in only)
     ]
-    others = [*_about_others(types, decimal, columns, taken, answers, may_lack=only is None)]
-    if others and not thorough:  # so that later rows raise no further question
-        return _survey(source, layout, answers, only, thorough=True)
-    questions += others
+    questions += _about_others(types, decimal, columns, taken, answers, may_lack=only is None)
     dated = {at: columns[at].name for at in taken if columns[at].kind == "date"}
     order, open_dates = _date_order(types, dated, answers.dates)
     questions += open_dates
-    return Form(source, layout, decimal, order, columns, tuple(questions))
+    # Reading cannot confirm these decisions: their readers accept any cell, or either answer.
+    is_open = (
+        len(questions) > layout.doubtful
+        or any(column.others_missing or column.marked for column in columns)
+        or (answers.dates is None and is_order_guessed(types.ambiguous_dates(*dated)))
+    )
+    sampled = left <= 0
+    if is_open and sampled:
+        return _survey(source, layout, answers, only, thorough=True)
+    return Form(source, layout, decimal, order, columns, tuple(questions), sampled)
+
+
+def _new_types(layout: Layout, answers: Answers) -> ColumnTypes:
+    return ColumnTypes(
+        len(layout.names), comma_separated=layout.separator == ",", decimal=answers.decimal
+    )
 
 
 def _date_order(
     types: ColumnTypes, columns: Mapping[int, str], said: Order | None
-) -> tuple[Order, list[Question]]:
+) -> tuple[Order | None, list[Question]]:
     """Find what comes first in the dates of a file: the same in all columns."""
+    if not types.ambiguous_dates(*columns):
+        return said, []
     fits = types.date_orders(*columns)
     order: Order = said or (fits or ("day",))[0]
     if said is None and len(fits) > 1:
@@ -352,14 +421,40 @@ def read(path: Path, answers: Answers, sink: Sink) -> Form:
         TableProblem: it is no table.
         OSError: it cannot be read.
     """
-    for thorough in (False, True):
-        form = find_form(path, answers, thorough=thorough)
-        if form.questions:
-            raise OpenQuestions(path.name, form.questions)
-        sink.begin(form)
-        if _pour(form, answers, sink):
+    form = checked_form(path, answers, sink)
+    if form.questions:
+        raise OpenQuestions(path.name, form.questions)
+    return form
+
+
+def checked_form(path: Path, answers: Answers, sink: Sink | None = None) -> Form:
+    """Return a form that holds for all rows; unless it has questions, `sink` has received them.
+
+    Raises:
+        TableProblem: it is no table.
+        OSError: it cannot be read.
+    """
+    sink = sink or _Discard()
+    with suppress(TableProblem):  # the first rows alone are no reason to reject the file
+        form = find_form(path, answers)
+        if form.questions or _feed(form, answers, sink):
             return form
+    form = find_form(path, answers, thorough=True)
+    if form.questions or _feed(form, answers, sink):
+        return form
     raise TableProblem(f"{path.name} changed while it was read")
+
+
+def _feed(form: Form, answers: Answers, sink: Sink) -> bool:
+    """Pass all rows to a sink, as often as it requests; return whether the form held."""
+    while True:
+        with suppress(ReadAgain):
+            fresh = deepcopy(form)  # columns accumulate their statistics
+            sink.begin(fresh)
+            if not _pour(fresh, answers, sink):
+                return False
+            sink.end()
+            return True
 
 
 def _blocks(form: Form, answers: Answers) -> Iterator[Sequence[Cells]]:
@@ -374,13 +469,19 @@ def _blocks(form: Form, answers: Answers) -> Iterator[Sequence[Cells]]:
 
 def _pour(form: Form, answers: Answers, sink: Sink) -> bool:
     """Read all rows; tell whether the form held to the end."""
-    readers = [
-        reader(column, form.decimal, form.dates) if sink.wants(column) else None
-        for column in form.columns
-    ]
+    readers = [_reader_for(form, column, sink.wants(column)) for column in form.columns]
+    # Readers of numbers, dates and times reject a cell of another type; these need their own check.
+    counts = {
+        at: Counter[str]()
+        for at, column in enumerate(form.columns)
+        if form.sampled and column.kind in ("words", "yes/no", "empty")
+        if column.name not in answers.leave_out
+    }
     most = max(1, min(_ROWS, _NUMBERS // len(readers)))
     columns, rows = [array("d") for _ in readers], 0
     for block in _blocks(form, answers):
+        if not _count_cells(counts, block):
+            return False
         for column, read_cells, cells in zip(columns, readers, block, strict=True):
             if read_cells is None:
                 continue
@@ -395,6 +496,35 @@ def _pour(form: Form, answers: Answers, sink: Sink) -> bool:
                 del each[most:]
             sink.take(columns)
             columns, rows = rest, rows - most
+    if not _types_hold(form, answers, counts):
+        return False
     if rows:
         sink.take(columns)
+    return True
+
+
+def _count_cells(counts: Mapping[int, Counter[str]], block: Sequence[Cells]) -> bool:
+    """Count the cells of some columns; return False if one has too many distinct ones."""
+    for at, counter in counts.items():
+        counter.update(cast("Sequence[str]", block[at]))  # only numeric columns come as arrays
+    return all(len(counter) <= _MAX_COUNTED for counter in counts.values())
+
+
+def _reader_for(form: Form, column: Column, wanted: Wanted) -> CellReader | None:
+    if wanted == "keys":
+        return key_reader(column, form.decimal)
+    return reader(column, form.decimal, form.dates) if wanted else None
+
+
+def _types_hold(form: Form, answers: Answers, counts: Mapping[int, Counter[str]]) -> bool:
+    """Check that all cells of some columns give the types of `form`, and raise no question."""
+    types = _new_types(form.layout, answers)
+    for at, counter in counts.items():
+        types.see_counts(at, counter)
+        as_words = form.layout.names[at] in answers.words
+        if types.kind(at, form.decimal, as_words=as_words) != form.columns[at].kind:
+            return False
+        has_limit = answers.limits is None and types.limit(at, form.decimal)
+        if not as_words and (has_limit or types.odd_cells(at, form.decimal)[1]):
+            return False
     return True

@@ -4,12 +4,16 @@ A table that was filtered, shuffled or split keeps the numbers of the rows that 
 original was sorted, they tell the class, and on the next table they mean something else.
 """
 
+import math
+import operator
 import re
+from array import array
 from collections.abc import Sequence
-from itertools import chain, islice, pairwise
+from dataclasses import replace
+from itertools import count, filterfalse, islice
 from typing import Final
 
-from roost.tables.numbers import is_missing
+from roost.tables.columns import reader
 from roost.tables.reading import Form
 
 _ROWS: Final = 10_000
@@ -17,39 +21,66 @@ _ENOUGH: Final = 3
 #: What an index without a name is called: by pandas in Parquet, and by pandas and R's readr after
 #: they read their own CSV again.
 _INDEX: Final = re.compile(r"__index_level_\d+__|Unnamed: 0(\.\d+)*|\.\.\.1")
-_WHOLE: Final = re.compile(r"\d+(\.0)?")
 
 
-def about_rows(form: Form, at: int) -> str:
+def may_be_index(form: Form, at: int) -> bool:
+    """Return whether a column has no name of its own, and a type that an index can have."""
+    name = form.layout.names[at]
+    is_unnamed = not name or _INDEX.fullmatch(name) is not None
+    return is_unnamed and form.columns[at].kind in ("number", "words")
+
+
+def about_rows(form: Form, at: int, values: Sequence[float] | None = None) -> str:
     """Return what a column without a name of its own says of the rows; empty if it is data.
 
     An index of dates is data. So are names, unless nothing stands above them.
+
+    Args:
+        form: The file's form.
+        at: The column's index.
+        values: The column's values in all rows; None gives a preliminary result from the first.
     """
-    name = form.columns[at].name
-    is_index = _INDEX.fullmatch(name) is not None
-    if name and not is_index:
+    if not may_be_index(form, at):
         return ""
-    blocks = (block[at] for block in form.source.blocks(form.layout))
-    first = islice(chain.from_iterable(blocks), _ROWS)
-    cells = [cell.strip() for cell in first if not is_missing(cell)]
-    if any(cells == [str(n + start) for n in range(len(cells))] for start in (0, 1)):
+    name = form.layout.names[at]
+    rows = _first_values(form, at) if values is None else values
+    numbers = array("d", filterfalse(math.isnan, rows))
+    if 2 * len(numbers) <= len(rows):  # an index has no gaps, except beside totals
+        return ""
+    if form.columns[at].kind == "words":
+        are_names = not name and len(set(numbers)) == len(numbers) > _ENOUGH
+        return "it only names the rows" if are_names else ""
+    if any(all(map(operator.eq, numbers, count(start))) for start in (0, 1)):
         return "it only counts the rows"
     stands_first = not any(form.layout.names[:at])
-    if (is_index or stands_first) and all(map(_WHOLE.fullmatch, cells)):
-        is_number = name.startswith("__") or _is_left(cells)
-        return "it only numbers the rows; under a name of its own it is data" if is_number else ""
-    words = form.columns[at].kind == "words" and len(set(cells)) == len(cells) > _ENOUGH
-    return "it only names the rows" if words and not name else ""
+    are_whole = min(numbers) >= 0 and all(map(float.is_integer, numbers))
+    if (name or stands_first) and are_whole and (name.startswith("__") or _is_left(numbers)):
+        return "it only numbers the rows; under a name of its own it is data"
+    return ""
 
 
-def _is_left(cells: Sequence[str]) -> bool:
+def _first_values(form: Form, at: int) -> list[float]:
+    read = reader(replace(form.columns[at], words={}), form.decimal, form.dates)
+    values: list[float] = []
+    for block in form.source.blocks(form.layout):
+        values += read(block[at]) or [math.nan] * len(block[at])
+        if len(values) >= _ROWS:
+            break
+    return values
+
+
+def _is_left(numbers: Sequence[float]) -> bool:
     """Tell whether these are row numbers of another table.
 
     Many differ, also where rows were drawn twice or tables were mixed; or tables were put one below
     the other, so that the numbers grow and begin anew.
     """
-    numbers = [int(float(cell)) for cell in cells]
-    if len(set(numbers)) * _ENOUGH > len(numbers):
+    falls = sum(map(operator.ge, numbers, islice(numbers, 1, None)))
+    if falls * _ENOUGH < len(numbers):
         return True
-    falls = sum(later <= now for now, later in pairwise(numbers))
-    return falls * _ENOUGH < len(numbers)
+    distinct: set[float] = set()
+    for start in range(0, len(numbers), _ROWS):  # stops early, to save memory
+        distinct.update(numbers[start : start + _ROWS])
+        if len(distinct) * _ENOUGH > len(numbers):
+            return True
+    return False

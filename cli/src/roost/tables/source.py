@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import csv
+import io
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TextIO, TypeVar
+from typing import Final, TextIO, TypeVar
 
 from roost.tables.findings import TableProblem
-from roost.tables.layout import LONGEST_CELL, Layout
+from roost.tables.fixed_width import find_fixed_width
+from roost.tables.layout import LONGEST_CELL, FixedWidth, Layout, literal_rows
 
-if TYPE_CHECKING:
-    from _csv import Reader
-
-__all__ = ["ROWS", "Block", "Source", "cut"]
+__all__ = ["ROWS", "Block", "Source", "StrayQuotesError", "cut"]
 
 #: Of a block, at most; as text they take some 80 bytes each.
 _CELLS: Final = 200_000
@@ -37,6 +36,10 @@ class _OddRow(csv.Error):
     """A row has more or fewer cells than there are columns."""
 
 
+class StrayQuotesError(TableProblem):
+    """Quotes break or join rows, although every line is a complete row if they are ignored."""
+
+
 @dataclass(frozen=True, slots=True)
 class Source:
     """A text file with rows of cells."""
@@ -49,6 +52,11 @@ class Source:
         with self._open() as file:
             text = file.read(size)
             return text if len(text) < size else text + file.readline()
+
+    def fixed_width(self, start: str) -> FixedWidth | None:
+        """Return the column positions if the file, which begins with `start`, is fixed-width."""
+        with self._open() as file:
+            return find_fixed_width(list(io.StringIO(start, newline="")), file)
 
     def blocks(
         self, layout: Layout, quick: Callable[[str], T | None] | None = None, most: int = ROWS
@@ -64,8 +72,10 @@ class Source:
         Raises:
             TableProblem: a row has fewer or more cells than there are columns, or the file is not
                 cut into cells as such a file is.
+            StrayQuotesError: the file must be read with `Layout.literal_quotes`.
         """
         step = max(1, min(most, _CELLS // len(layout.names)))
+        quotes_checked = False
         with self._open() as file:
             try:
                 _skip(_reader(file, layout), layout.skipped)
@@ -76,11 +86,32 @@ class Source:
                         block = [cells[at :: len(layout.names)] for at in range(len(layout.names))]
                     if block is None:  # a row may take several lines: there may be more to read
                         rows = _reader(itertools.chain(lines, file), layout)
-                        block = _columns(list(itertools.islice(rows, step)), layout)
+                        parsed = list(itertools.islice(rows, step))
+                        if not quotes_checked and _lines_read(rows, 0) > len(parsed):
+                            self._check_quotes(layout)
+                            quotes_checked = True
+                        block = _columns(parsed, layout)
                     if block:
                         yield block
             except csv.Error as problem:
+                # With other separators, an unclosed quote suggests a truncated file.
+                if layout.separator in "\t|" or "end of data" not in str(problem):
+                    self._check_quotes(layout)
                 raise self._refusal(layout) from problem
+
+    def _check_quotes(self, layout: Layout) -> None:
+        """Raise `StrayQuotesError` if every line is a complete row when quotes are ignored."""
+        if layout.literal_quotes or layout.separator == " ":
+            return
+        with self._open() as file:
+            lines = filter(str.strip, itertools.islice(file, layout.skipped, None))
+            if all(
+                line.count(layout.separator) + 1 == len(layout.names)
+                and len(line) <= LONGEST_CELL
+                and '\\"' not in line  # an escaped quote is no literal one
+                for line in lines
+            ):
+                raise StrayQuotesError(f"{self.path.name} has quotes that do not enclose a cell")
 
     def _open(self) -> TextIO:
         return self.path.open(newline="", encoding=self.encoding, errors="replace")
@@ -89,25 +120,38 @@ class Source:
         """Return what is wrong with the first row that cannot be read, and its last line."""
         with self._open() as file:
             rows = _reader(file, layout)
+            line = layout.skipped
             try:
                 _skip(rows, layout.skipped)
                 for row in rows:
+                    line += 1
                     _fitted(row, len(layout.names))
             except csv.Error as problem:
                 told = next((told for said, told in _TOLD if said in str(problem)), str(problem))
                 is_short = isinstance(problem, _OddRow) and len(row) < len(layout.names)
                 told += "; the file may be cut off" if is_short and not next(file, "") else ""
-                return TableProblem(f"{self.path.name}, line {rows.line_num}: {told}")
+                if isinstance(problem, _OddRow) and layout.separator == " ":
+                    told += "; align the columns, or put values with spaces in double quotes"
+                return TableProblem(f"{self.path.name}, line {_lines_read(rows, line)}: {told}")
         return TableProblem(f"{self.path.name} changed while it was read")
 
 
-def _reader(lines: Iterable[str], layout: Layout) -> Reader:
+def _reader(lines: Iterable[str], layout: Layout) -> Iterator[list[str]]:
+    if layout.fixed:
+        return layout.fixed.rows(lines)
+    if layout.literal_quotes:
+        return literal_rows(lines, layout.separator)
     csv.field_size_limit(LONGEST_CELL)
     spaces = layout.separator == " "
     return csv.reader(lines, delimiter=layout.separator, skipinitialspace=spaces, strict=True)
 
 
-def _skip(rows: Reader, count: int) -> None:
+def _lines_read(rows: Iterator[list[str]], default: int) -> int:
+    """Return the line count of a csv reader, whose rows may span lines; `default` for others."""
+    return getattr(rows, "line_num", default)
+
+
+def _skip(rows: Iterator[list[str]], count: int) -> None:
     next(itertools.islice(rows, count, count), None)
 
 

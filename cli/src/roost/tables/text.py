@@ -57,7 +57,7 @@ def find_encoding(path: Path, known: Collection[str] = ()) -> str:
                 piece = file.read(_PIECE)
             decoder.decode(b"", final=True)
         except UnicodeDecodeError:
-            return "utf-8" if _is_damaged(piece) else _guessed(path, known)
+            return "utf-8" if _is_damaged(path) else _guessed(path, known)
     return "utf-8"
 
 
@@ -80,10 +80,14 @@ def _is_text_of(path: Path, encoding: str) -> bool:
     return True
 
 
-def _is_damaged(piece: bytes) -> bool:
-    """Tell whether a text is UTF-8 but for a few bytes: its other letters are no chance."""
-    letters = [sign for sign in piece.decode("utf-8", errors="replace") if not sign.isascii()]
-    return letters.count(DAMAGED) * 2 < len(letters)
+def _is_damaged(path: Path) -> bool:
+    """Return whether a file is UTF-8 with a few bad bytes: most non-ASCII letters decode."""
+    damaged = letters = 0
+    with path.open(encoding="utf-8", errors="replace", newline="") as file:
+        while piece := file.read(_PIECE):
+            damaged += piece.count(DAMAGED)
+            letters += len(piece) - len(piece.encode("ascii", errors="ignore"))
+    return damaged * 2 < letters
 
 
 def check_encoding(path: Path, encoding: str) -> None:

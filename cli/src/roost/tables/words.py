@@ -14,6 +14,9 @@ _WIDE: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}
 _USUAL: Final = _WIDE | {0xAD: None, 0x200B: None, 0xFEFF: None}
 #: A table may have numbers where others have words.
 _YES_NO: Final = {"0": "no", "1": "yes", "no": "0", "yes": "1"}
+#: In RE2 syntax: the characters that `str.split` splits at, and those that `key_of` removes.
+_SPACE: Final = r"\t-\r\x1c-\x1f\x{85}\p{Z}"
+_INVISIBLE: Final = r"\x{ad}\x{200b}\x{feff}"
 
 
 def key_of(word: str) -> str:
@@ -47,6 +50,42 @@ class Known:
             return self._places[word]
         alike = self._keys.get(key_of(word), [_YES_NO.get(word, "")])
         return self._places.get(alike[0]) if len(alike) == 1 else None
+
+    def patterns(self) -> list[str]:
+        """Return for each word a regular expression (RE2) for the cells that `place` maps to it."""
+        patterns = []
+        for word in self._places:
+            options = ["".join(map(_composed_or_not, word))]
+            if len(self._keys[key_of(word)]) == 1:
+                options.append(_any_spelling(key_of(word)))
+            if word in _YES_NO and _YES_NO[word] not in self._keys:
+                options.append(_YES_NO[word])
+            patterns.append(f"[{_SPACE}]*(?:{'|'.join(options)})[{_SPACE}]*")
+        return patterns
+
+
+def _any_spelling(key: str) -> str:
+    """Return a regular expression (RE2) for the words whose `key_of` is `key`."""
+    wide = {chr(usual): chr(code) for code, usual in _WIDE.items()}
+    blank = f"[{_SPACE}{_INVISIBLE}]*"
+    letters = (
+        f"[{_SPACE}]{blank}"
+        if letter == " "
+        else f"[{_escaped(letter + wide[letter])}]"
+        if letter in wide
+        else _composed_or_not(letter)
+        for letter in key
+    )
+    return f"(?i:{blank}{f'[{_INVISIBLE}]*'.join(letters)}[.\\x{{ff0e}}{_SPACE}{_INVISIBLE}]*)"
+
+
+def _composed_or_not(letter: str) -> str:
+    parts = unicodedata.normalize("NFD", letter)
+    return _escaped(letter) if parts == letter else f"(?:{_escaped(letter)}|{_escaped(parts)})"
+
+
+def _escaped(text: str) -> str:
+    return "".join(char if char.isalnum() else f"\\x{{{ord(char):x}}}" for char in text)
 
 
 def united(tables: Sequence[Collection[str]], exact: Sequence[bool]) -> dict[str, str]:

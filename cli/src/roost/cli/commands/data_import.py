@@ -142,6 +142,12 @@ def _report(call: Call, done: Imported, where: dict[str, object]) -> None:
         call.out.note(f"left out: {name}: {why}")
     for note in done.notes:
         call.out.note(str(note))
+    categorical = [repr(column.name) for column in done.features if column.kind == "words"]
+    if categorical and not call.out.as_json:
+        call.out.note(
+            f"the category names in {', '.join(categorical)} can leave the device and become part "
+            "of the model; use --leave-out for a column that identifies people"
+        )
 
 
 def _columns(done: Imported) -> Iterator[dict[str, object]]:

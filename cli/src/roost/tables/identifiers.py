@@ -1,0 +1,154 @@
+"""Heuristics for columns that identify people, such as names, addresses and patient numbers.
+
+Categories become part of the model, so a clear identifier is dropped and a possible one reported.
+"""
+
+import math
+import re
+from collections.abc import Callable, Collection, Iterable
+from itertools import filterfalse
+from typing import Final
+
+from roost.tables.columns import Column
+from roost.tables.findings import Note
+from roost.tables.numbers import is_missing
+from roost.tables.reading import Form
+
+_ID_HEADER: Final = re.compile(
+    r"#|nr|index|level_\d|row(_?(nr|number|names?))?|(.*[^a-z])?(id|uuid|guid)|.*[a-z](ID|Id)"
+)
+_PERSON: Final = (
+    "(?:patient(?:en)?|pat|person|subject|subj|participant|respondent|customer|client|user"
+    "|member|student|pupil|employee|resident|donor|applicant|driver|owner|doctor|physician|nurse"
+    "|child|mother|father|kunden?|mitarbeiter|paciente|cliente|paziente)"
+)
+_NUMBER: Final = "(?:id|no|nr|num|number|nummer|code|key|identifier)"
+#: These patterns match a header in lower case without spaces or punctuation.
+_PERSONAL_HEADER: Final = re.compile(
+    rf"{_PERSON}(?:names?|initials|{_NUMBER})|nameof{_PERSON}|{_PERSON}?(?:"
+    "(?:full|first|last|middle|given|family|maiden|nick|sur|fore|vor|nach|familien)name"
+    "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?|(?:home|street|postal)?add?resse?"
+    f"|(?:(?:tele|cell|mobile)?phone|telefon|ssn|mrn|iban|passport){_NUMBER}?"
+    f"|(?:socialsecurity|nhs|insurance|medicalrecord|national|account|mobile){_NUMBER})"
+)
+_SUBJECT_HEADER: Final = re.compile(
+    rf"{_PERSON}|(?:record|case|study|household|family){_NUMBER}|record|pseudonym|[ps]id|u?subjid"
+)
+_NAME_HEADER: Final = re.compile("names?|nom|nombre|nome|naam|initials|姓名|氏名|имя|фио")
+_CONTACT: Final = re.compile(
+    r"[^@\s]+@[^@\s]+\.\w+|\+\d[\d ()./-]{7,}\d|\(?\d{3}\)?[ .-]\d{2,3}[ .-]\d{4}"
+)
+_CODE: Final = re.compile(r"(?=.*\d)[\w./#-]{4,}")
+#: Columns with more categories than this are rarely plain categories.
+_MANY_CATEGORIES: Final = 20
+_MAX_NAME_PARTS: Final = 4
+#: Columns with at most this many categories, such as yes and no, identify nobody.
+_FEW_CATEGORIES: Final = 2
+#: The number of distinct identifiers that later rows are compared with; this bounds memory.
+_MAX_TRACKED: Final = 100_000
+
+
+def is_id_header(name: str) -> bool:
+    """Return whether a column is named like an identifier, such as `id` or `sensor_id`."""
+    return bool(_ID_HEADER.fullmatch(name) or _ID_HEADER.fullmatch(name.lower()))
+
+
+def is_personal_header(name: str) -> bool:
+    """Return whether a column is named like personal data, such as `surname` or `patient_no`."""
+    return bool(_PERSONAL_HEADER.fullmatch(_compact(name)))
+
+
+def identifies(column: Column) -> bool:
+    """Return whether the categories of a column clearly identify people or rows."""
+    words = column.words
+    if len(words) > max(_MANY_CATEGORIES, column.count / 2) or _most(words, _CONTACT.fullmatch):
+        return True
+    header = _compact(column.name)
+    if len(words) <= _FEW_CATEGORIES:
+        return False
+    if is_personal_header(column.name):
+        return True
+    is_about_people = _NAME_HEADER.fullmatch(header) or _SUBJECT_HEADER.fullmatch(header)
+    return bool(is_about_people) and _most(words, _is_full_name)
+
+
+def may_identify(column: Column) -> bool:
+    """Return whether the categories of a column could identify people."""
+    words, header = column.words, _compact(column.name)
+    if not words:
+        return False
+    if identifies(column) or _is_subject_header(column.name) or _NAME_HEADER.fullmatch(header):
+        return True
+    if len(words) > _MANY_CATEGORIES or any(map(_CONTACT.fullmatch, words)):
+        return True
+    are_unique = len(words) > _MAX_NAME_PARTS and 2 * len(words) > column.count
+    return are_unique or (len(words) > _FEW_CATEGORIES and _most(words, _is_full_name))
+
+
+def may_group_rows(form: Form, at: int) -> bool:
+    """Return whether a column may say which person or object a row belongs to."""
+    column = form.columns[at]
+    if column.kind not in ("number", "words", "text"):
+        return False
+    if _is_subject_header(column.name) or _NAME_HEADER.fullmatch(_compact(column.name)):
+        return True
+    if column.kind != "text":
+        return False
+    cells = [cell.strip() for cell in next(form.source.blocks(form.layout))[at]]
+    return _most(
+        [*filterfalse(is_missing, cells)],
+        lambda cell: _CODE.fullmatch(cell) or _CONTACT.fullmatch(cell) or _is_full_name(cell),
+    )
+
+
+class RepeatFinder:
+    """Detector of identifiers that occur in more than one row."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self._repeats = False
+        self._seen: set[float] = set()
+
+    @property
+    def found(self) -> bool:
+        """Whether an identifier repeats; a column with two values is a flag, not an identifier."""
+        return self._repeats and len(self._seen) > _FEW_CATEGORIES
+
+    def see(self, keys: Iterable[float]) -> None:
+        """Take in the identifiers of some rows; NaN is a missing one."""
+        if self.found:
+            return
+        present = [*filterfalse(math.isnan, keys)]
+        distinct = {*present}
+        self._repeats |= len(distinct) < len(present) or not self._seen.isdisjoint(distinct)
+        if len(self._seen) < _MAX_TRACKED:
+            self._seen |= distinct
+
+    def note(self) -> Note:
+        """Return the warning that validation rows are not independent of training rows."""
+        return Note(
+            f"several rows share a value in column {self.name!r}. Validation holds out single "
+            "rows, so the same person or object can be on both sides and metrics may be "
+            "optimistic; `roost experiment start --test-on` evaluates on another device instead"
+        )
+
+
+def _compact(name: str) -> str:
+    return "".join(filter(str.isalpha, name.lower()))
+
+
+def _is_subject_header(name: str) -> bool:
+    header = _compact(name)
+    is_key = is_id_header(name) and header.endswith("id")  # a row number is not
+    return is_key or is_personal_header(name) or bool(_SUBJECT_HEADER.fullmatch(header))
+
+
+def _is_full_name(value: str) -> bool:
+    """Return whether a value looks like `Ada Lovelace`, `LOVELACE, A.` or `Vincent van Gogh`."""
+    parts = value.replace(",", " ").split()
+    is_capitalized = 1 < len(parts) <= _MAX_NAME_PARTS and parts[0][0].isupper()
+    return is_capitalized and parts[-1][0].isupper() and not any(map(str.isdigit, value))
+
+
+def _most(values: Collection[str], matches: Callable[[str], object]) -> bool:
+    return 2 * sum(1 for value in values if matches(value)) > len(values)

@@ -1,0 +1,99 @@
+"""Columns that identify people are dropped or reported, and so is their effect on validation."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from tests.tables.test_files import taken
+
+FIRST = ["Ilka", "Joren", "Mavi", "Odo", "Pia", "Runa"]
+PEOPLE = [f"{first} {last}" for last in ("Varn", "Quell", "Teske", "Ulm") for first in FIRST]
+
+
+def table(name: str, values: Sequence[object], visits: int = 1) -> str:
+    """Return a table with `visits` rows for each value of the column `name`."""
+    rows = (f"{value},{n % 5}.5,{n % 2}\n" for n, value in enumerate([*values] * visits))
+    return f"{name},dose,k\n" + "".join(rows)
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "visits"),
+    [
+        ("patient_name", PEOPLE, 3),
+        ("Full Name", PEOPLE[:4], 1),
+        ("name", PEOPLE[:6], 40),
+        ("Nachname", FIRST, 10),
+        ("customerId", [f"C{n:04}" for n in range(12)], 8),
+        ("contact", [f"{name}@example.org" for name in FIRST], 9),
+        ("reach", [f"+1 (555) 010-00{n}" for n in range(10, 16)], 9),
+    ],
+)
+def test_personal_identifiers_stay_on_the_device(
+    tmp_path: Path, name: str, values: list[str], visits: int
+) -> None:
+    """In small tables and with several rows per person, unless --words keeps the column."""
+    done = taken(tmp_path, table(name, values, visits), "k")
+    assert f"--words {name!r}" in done.left_out[name]
+    assert values[0] not in (tmp_path / "data" / "table.json").read_text()
+    kept = taken(tmp_path, table(name, values, visits), "k", words=frozenset([name]))
+    assert any(name in note.text and "leave the device" in note.text for note in kept.notes)
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "visits"),
+    [
+        ("who", PEOPLE[:5], 30),
+        ("who", FIRST, 1),
+        ("code", [f"x{n}" for n in range(30)], 20),
+        ("name", FIRST, 10),
+        ("device_id", ["a", "b", "c"], 10),
+    ],
+)
+def test_possible_identifiers_get_a_warning(
+    tmp_path: Path, name: str, values: list[str], visits: int
+) -> None:
+    """They may also be ordinary categories, so they are kept."""
+    done = taken(tmp_path, table(name, values, visits), "k")
+    [note] = [note for note in done.notes if "leave the device" in note.text]
+    assert note.option == f"--leave-out {name!r}"
+
+
+def test_a_label_of_names_gets_a_warning(tmp_path: Path) -> None:
+    """Classes are part of the model."""
+    done = taken(tmp_path, table("surname", FIRST, 5), "surname")
+    assert any("leave the device" in note.text for note in done.notes)
+
+
+@pytest.mark.parametrize("name", ["colour", "patient_group", "drug_name", "valid"])
+def test_ordinary_categories_are_kept_without_a_warning(tmp_path: Path, name: str) -> None:
+    """A header that only mentions a person or a name is not enough."""
+    done = taken(tmp_path, table(name, ["red", "green", "blue"], 10), "k")
+    assert (done.left_out, done.notes) == ({}, ())
+
+
+@pytest.mark.parametrize(
+    ("name", "values", "leave_out"),
+    [
+        ("patient", [f"N{n:05}" for n in range(1200)], ()),
+        ("pseudo", [f"N{n:05}" for n in range(1200)], ()),
+        ("who", PEOPLE, ()),
+        ("subject_id", range(100, 130), ()),
+        ("subject_id", range(100, 130), ("subject_id",)),
+    ],
+)
+def test_repeated_identifiers_get_a_note_about_validation(
+    tmp_path: Path, name: str, values: Sequence[object], leave_out: tuple[str, ...]
+) -> None:
+    """Only if some identifier has several rows."""
+    for repeated in (0, 2):
+        text = table(name, [*values, *values[-2:][:repeated]])
+        done = taken(tmp_path, text, "k", leave_out=frozenset(leave_out))
+        notes = [note.text for note in done.notes if "optimistic" in note.text]
+        assert [repr(name) in text for text in notes] == [True] * bool(repeated)
+
+
+def test_unlabeled_rows_do_not_count_as_repeats(tmp_path: Path) -> None:
+    """They are not imported."""
+    rows = "".join(f"{n}7,1.5,\n{n}7,2.5,{n % 2}\n" for n in range(9))
+    assert "optimistic" not in str(taken(tmp_path, "record_id,dose,k\n" + rows, "k").notes)
