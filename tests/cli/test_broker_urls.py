@@ -1,9 +1,12 @@
 """A malformed broker URL is a one-line error that does not show a password."""
 
 import pytest
+from pydantic import ValidationError
 from roost.chassis.service import load_settings
 from roost.chassis.settings import ServiceSettings
 from roost.cli.app import main
+from roost.protocol.task.request import TaskSpec
+from roost.wire.message import describe
 
 URLS = [
     "mqtt://user:secret#1@127.0.0.1:1883",
@@ -11,6 +14,7 @@ URLS = [
     "mqtt://127.0.0.1:port",
     "mqtt://127.0.0.1:70000",
     "mqtt://[::1",
+    "user:secret@127.0.0.1:1883",
     "mqtt://a..localhost",
 ]
 
@@ -33,3 +37,9 @@ def test_a_service_rejects_it(url, monkeypatch, capsys):
     [line] = capsys.readouterr().err.splitlines()
     assert line.startswith("ROOST_BROKER: ")
     assert "secret" not in line
+
+
+def test_an_at_sign_in_another_value_is_shown():
+    with pytest.raises(ValidationError) as raised:
+        TaskSpec(image="oci://host/app@sha256:abc", mounts=("oci://host/app@x",))
+    assert "***" not in describe(raised.value)

@@ -33,7 +33,7 @@ from roost.chassis.transfer import Fetcher, send_all
 from roost.chassis.verbosity import Verbosity
 from roost.chassis.version import roost_version
 from roost.chassis.visit import visit
-from roost.wire.message import hide_credentials
+from roost.wire.message import shown_input
 from roost.wire.service import MAX_PLACE
 
 EXIT_FAILED: Final = 1
@@ -157,7 +157,7 @@ def load_settings(settings: type[SettingsT]) -> SettingsT:
     except ValidationError as error:
         for problem in error.errors(include_url=False):
             name = "ROOST_" + "_".join(str(part) for part in problem["loc"]).upper()
-            text = f"{name}: {problem['msg']}, got {hide_credentials(repr(problem.get('input')))}"
+            text = f"{name}: {problem['msg']}, got {shown_input(problem)}"
             missing = settings.model_fields.get(str(problem["loc"][0])) if problem["loc"] else None
             if problem["type"] == "missing" and missing is not None:
                 # The input would be all the settings there are, secrets among them.

@@ -1,5 +1,6 @@
 """The base of all JSON payloads: strict, bounded, versioned (rules WIRE-010 to WIRE-014)."""
 
+import re
 from collections.abc import Iterator
 from enum import StrEnum
 from typing import Annotated, Any, ClassVar, Final, Self
@@ -114,10 +115,16 @@ def complaint(problem: Any) -> str:
     return _IN_WORDS.get(pattern, message.removeprefix("Value error, "))
 
 
-def hide_credentials(text: str) -> str:
-    """Mask the user name and password of a URL, even if it is malformed."""
-    scheme, separator, rest = text.partition("://")
-    return f"{scheme}{separator}***@{rest.rpartition('@')[2]}" if "@" in rest else text
+def hide_credentials(url: str) -> str:
+    """Mask the user name and password of a broker's URL, even if it is malformed."""
+    return re.sub(r"^(\w+://)?.*@", r"\1***@", url, flags=re.DOTALL)
+
+
+def shown_input(problem: Any) -> str:
+    """Return the rejected value of one of pydantic's errors, without a broker's password."""
+    value = problem.get("input")
+    is_broker = problem["loc"][-1:] == ("broker",) and isinstance(value, str)
+    return repr(hide_credentials(value) if is_broker else value)
 
 
 def _describe_one(problem: Any) -> str:
@@ -128,7 +135,7 @@ def _describe_one(problem: Any) -> str:
         return f"field '{place}' is missing"
     if not place:
         return message
-    value = hide_credentials(repr(problem.get("input")))
+    value = shown_input(problem)
     if len(value) > _SHOWN_VALUE:
         value = value[:_SHOWN_VALUE] + "…"
     return f"field '{place}': {message}, got {value}"
