@@ -3,7 +3,9 @@
 import os
 import subprocess
 import sys
+from pathlib import Path
 
+import pytest
 from roost.proplet.adapters.idle_watch import _children
 
 
@@ -16,3 +18,24 @@ def test_only_a_process_that_lives_keeps_it_awake() -> None:
         child.stdin.close()
         os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)  # ended, and not yet asked for
         assert _children() == before
+
+
+def test_a_thread_that_exits_meanwhile_is_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It was listed, but is gone when its children are read."""
+    before = _children()
+    listed = [*Path("/proc/self/task").iterdir(), Path("/proc/self/task/0")]
+    monkeypatch.setattr(Path, "iterdir", lambda _folder: iter(listed))
+    assert _children() == before
+
+
+def test_children_are_found_if_the_kernel_does_not_list_them(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The list is a build option of Linux."""
+
+    def missing(file: Path) -> str:
+        raise FileNotFoundError(file)
+
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE), monkeypatch.context() as patch:
+        patch.setattr(Path, "read_text", missing)
+        assert any(_children() for _ in range(100))

@@ -59,7 +59,7 @@ def test_devices_do_not_mix_what_they_save(tmp_path: Path) -> None:
     work = tmp_path / "work"
     assert (work / "best.pt").read_text() == "mine"
     assert not [*(work / "runs").iterdir()]
-    kept = overlays.changes_in(one.programs.folder / "changes/x/no data", work)
+    kept = overlays.changes_in(one.programs.folder / "changes/x/_no-data", work)
     assert (kept / "best.pt").read_text() == "mine++"
 
 

@@ -20,6 +20,7 @@ from roost.proplet.errors import ImageRefused, ImageUnavailable, MountUnknown
 from roost.proplet.guest import GuestOutcome, Stopper
 from roost.proplet.runtimes.program import runtime as runtime_module
 from roost.proplet.runtimes.program.entries import Entry
+from roost.proplet.runtimes.program.place import Place
 from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.program.sandbox import bubblewrap, missing
 from roost.protocol.task.report import FailureReason
@@ -469,3 +470,47 @@ def test_the_core_hears_what_changes(tmp_path: Path) -> None:
     (tmp_path / "programs.toml").unlink()
     watch.look()
     assert posted[1:] == [ProgramsFound(7.0, (), ())]
+
+
+def shell(folder: Path, script: str) -> str:
+    """Run a shell script as a program, and return what it printed."""
+    user = "root" if os.geteuid() == 0 and runtime_module.bubblewrap() is None else None
+    outcome = run(find(folder, ["/bin/sh", "-c", script], user=user), folder, wall_s=20.0)
+    assert (outcome.reason, outcome.stderr_tail) == (None, "")
+    return (folder / "stdout").read_text()
+
+
+@pytest.mark.usefixtures("either")
+def test_a_pipeline_ends_when_its_reader_does(tmp_path: Path) -> None:
+    """SIGPIPE ends the writer silently (PROG-014)."""
+    assert shell(tmp_path, "yes | head -1") == "y\n"
+
+
+@pytest.mark.usefixtures("either")
+def test_no_signal_is_ignored(tmp_path: Path) -> None:
+    """Not even one that the proplet inherited, as from nohup (PROG-014)."""
+    before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    try:
+        ignored = shell(tmp_path, "grep SigIgn /proc/self/status").split()[1]
+    finally:
+        signal.signal(signal.SIGHUP, before)
+    assert int(ignored, 16) % 2**31 == 0
+
+
+@pytest.mark.usefixtures("either")
+def test_home_works_without_quotes(tmp_path: Path) -> None:
+    """Nor does any other path that a program is given contain a space."""
+    paths = shell(tmp_path, "mkdir $HOME/cache && cd $HOME/cache && env")
+    assert " " not in paths
+
+
+def test_the_home_folder_of_an_earlier_release_is_kept(tmp_path: Path) -> None:
+    """Its old name still leads there, for a rollback."""
+    legacy = tmp_path / "homes/x/no data"
+    for folder in (legacy, tmp_path / "changes/x/no data"):
+        folder.mkdir(parents=True)
+        (folder / "file").write_text("kept")
+    for _ in range(2):
+        place = Place.make(tmp_path, "x", None, ())
+        assert " " not in str(place.home)
+        assert {(f / "file").read_text() for f in (place.home, place.changes, legacy)} == {"kept"}

@@ -1,6 +1,7 @@
 """Gives the memory back of a proplet that had nothing to do for a while."""
 
 import json
+import os
 import sqlite3
 import sys
 import time
@@ -18,12 +19,14 @@ from roost.chassis.session import SESSION_EXPIRY_S, Session
 from roost.chassis.store import reading
 from roost.proplet.adapters.last_will import last_word
 from roost.proplet.settings import PropletSettings
+from roost.proplet.worker.processes import below
 from roost.protocol.task.topics import TELEMETRY
 
 LOOK_S: Final = 5.0
 LONGEST_S: Final = 6 * 3600.0
 """So often it wakes in any case: a newer authority is asked for, and the broker's addresses."""
 _SOON_S: Final = 60.0
+_THREADS: Final = Path("/proc/self/task")
 _PLACE: Final = "idle.json"
 #: A run stays there until it ends, and whether one goes on is known otherwise.
 _LEFT: Final = "SELECT count(*) FROM outbox WHERE kind != 'Execute'"
@@ -109,9 +112,14 @@ class IdleWatch:
 
 def _children() -> bool:
     """Tell whether this process has others, such as one that waits for the next guest."""
-    tasks = Path("/proc/self/task").iterdir()
-    found = " ".join((task / "children").read_text() for task in tasks)
-    return any(map(_lives, found.split()))
+    found: list[str] = []
+    for thread in _THREADS.iterdir():
+        try:
+            found += (thread / "children").read_text().split()
+        except OSError:  # the thread has exited, and another one has its children
+            if thread.name == str(os.getpid()):  # or the kernel lacks CONFIG_PROC_CHILDREN
+                found += map(str, below(os.getpid()))
+    return any(map(_lives, found))
 
 
 def _lives(pid: str) -> bool:

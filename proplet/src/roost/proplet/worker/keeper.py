@@ -35,6 +35,7 @@ _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
 _SIGNALLED = 128  # an exit code above it is a signal's, as shells have it
 _LIFELINE = 0
+_SIGNALS = range(1, 32)
 
 _libc = ctypes.CDLL(None)
 
@@ -102,6 +103,10 @@ def _become(job: dict[str, Any], keeper: int) -> None:
     if os.getppid() != keeper:
         os._exit(1)
     os.chdir(job["folder"])
+    # Ignored signals survive execve. Python ignores SIGPIPE and SIGXFSZ, and the proplet may have
+    # inherited others, as under nohup.
+    for number in _SIGNALS:
+        _libc.signal(number, None)  # SIG_DFL
 
 
 class _Keeping:

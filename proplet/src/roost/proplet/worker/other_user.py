@@ -42,6 +42,8 @@ def main() -> None:
         os.setgid(group)
         os.setuid(user)
         _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # the change of user has cleared it
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them at start-up
+            signal.signal(number, signal.SIG_DFL)
         if os.getppid() == parent:
             os.execv(command[0], command)  # noqa: S606 - the sandbox
     except OSError as error:

@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import sys
+import threading
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -26,6 +27,9 @@ _PASS: Final = 0o711  # who knows a path may follow it
 _LISTED: Final = 0o755  # bubblewrap 0.12 reads each folder above one that it mounts
 _OWN: Final = 0o700
 _LONGEST_NAME: Final = 200
+_NO_MOUNTS: Final = "_no-data"  # a mount's name cannot start with an underscore
+_LEGACY_NO_MOUNTS: Final = "no data"
+_RENAMING: Final = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,10 +87,12 @@ class Place:
             user: Whom it runs as.
             mounts: What data it reads. What it keeps of that is not there when it reads other data.
         """
-        data = "+".join(sorted(mounts)) or "no data"
+        data = "+".join(sorted(mounts)) or _NO_MOUNTS
         if len(data) > _LONGEST_NAME:
             data = hashlib.sha256(data.encode()).hexdigest()
         home = folder / _HOMES / name_on_disk(name) / name_on_disk(data)
+        if data == _NO_MOUNTS:
+            _adopt_legacy_home(home, folder / CHANGES / home.parent.name / home.name)
         home.mkdir(parents=True, exist_ok=True)
         place = cls(Path(mkdtemp(prefix=RUNNING, dir=folder)), home, user)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
@@ -216,3 +222,18 @@ def _link(link: Path, folder: Path) -> None:
         _winapi.CreateJunction(str(folder), str(link))
     else:
         link.symlink_to(folder)
+
+
+def _adopt_legacy_home(home: Path, changes: Path) -> None:
+    """Rename the folders that earlier releases kept for a program without mounts.
+
+    A link under the old name keeps the home folder available after a rollback.
+    """
+    with _RENAMING:
+        for folder in (changes, home):
+            legacy = folder.with_name(_LEGACY_NO_MOUNTS)
+            if legacy.is_dir() and not folder.exists():
+                legacy.rename(folder)
+                if folder == home:
+                    with suppress(OSError):  # Windows may not allow links
+                        legacy.symlink_to(home.name, target_is_directory=True)
