@@ -78,6 +78,7 @@ def _event(what: Any, attempt: int) -> Any:
         is_a.DELAYED: (events.OutputsDelayed, attempt),
         is_a.RETRY: (events.RetryDue,),
         is_a.DEADLINE: (events.DeadlinePassed,),
+        board.BoardTrigger.COMPILING: (board.GuestCompiling, attempt),
         board.BoardTrigger.PUT_OFF: (board.PreparationEnded, attempt),
     }
     kind, *says = made[what]

@@ -257,6 +257,7 @@ def test_messagepack_of_another_encoder_is_read(bench: Bench) -> None:
             "it was ended by SIGSEGV (exit code 139): at work",
         ),
         ("trap", "it trapped", "panicked", "panicked; it trapped"),
+        ("trap", "it trapped: panicked", "panicked", "it trapped: panicked"),
         ("memory_limit", "it took\nmore", "at work", "it took more"),
         ("lost", None, None, None),
         ("internal", "x" * 400, None, "x" * 299 + "…"),

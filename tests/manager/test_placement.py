@@ -219,3 +219,15 @@ def test_a_rare_label_is_looked_for_once(monkeypatch: pytest.MonkeyPatch) -> Non
             world.launch(f"u{number}", selector={"room": str(number)})
         assert 0 < len(world.all(FITTING)) <= 3
     assert costs[0] == costs[1]
+
+
+def test_a_task_stays_on_the_device_that_compiles_its_image(world: World) -> None:
+    """Another device would have to compile it too. The message ends with it."""
+    world.presence("slow")
+    world.launch("t", deadline_s=600)
+    world.report("slow", "t", 1, "accepted", message="compiling its image", compiling=True)
+    world.presence("other")
+    live(world, 120, "slow", "other")
+    assert (starts(world), world.state("t")["message"]) == ([("slow", 1)], "compiling its image")
+    world.report("slow", "t", 1, "running")
+    assert not world.state("t").get("message")

@@ -58,6 +58,15 @@ def build(body: str, text: str = "", pages: int = 2) -> bytes:
     )
 
 
+def large(functions: int, start: str = "") -> bytes:
+    """Build a guest with many functions of about 12 bytes each, which take time to compile."""
+    body = "(func (param i32) (result i32) (i32.mul (local.get 0) (i32.const {})))"
+    filler = "".join(body.format(10**8 + number) for number in range(functions))
+    return bytes(
+        wat2wasm(f'(module (memory (export "memory") 1) {filler} (func (export "_start") {start}))')
+    )
+
+
 def say(text: str, fd: int = 1, then: str = "") -> bytes:
     """Print a text, then do something else."""
     size = len(text.encode())

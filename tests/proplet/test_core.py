@@ -23,11 +23,17 @@ from roost.chassis.core import (
     Started,
     TimerFired,
 )
-from roost.chassis.effects import Note, Publish, SetTimer
+from roost.chassis.effects import ClearTimer, Note, Publish, SetTimer
 from roost.chassis.runner.states import States
 from roost.proplet.core import handle
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
-from roost.proplet.core.events import MountsFound, PreparationEnded, ProgramsFound, SaidOffline
+from roost.proplet.core.events import (
+    GuestCompiling,
+    MountsFound,
+    PreparationEnded,
+    ProgramsFound,
+    SaidOffline,
+)
 from roost.proplet.core.handle import PropletCore
 from roost.proplet.core.migrations import TASK
 from roost.protocol.task.orders import StopReason
@@ -363,3 +369,17 @@ def test_what_is_over_costs_no_time() -> None:
     made.do(start("next"))
     made.do(GuestEnded(4.0, "next", 1, DONE))
     assert made.get(TASK, "next").phase is Phase.ENDED
+
+
+@pytest.mark.parametrize("slow_download", [False, True])
+def test_compiling_is_reported_and_takes_a_run_slot(slow_download: bool) -> None:
+    """It is not taken for a slow download."""
+    made = world()
+    made.do(start("t"))
+    if slow_download:
+        made.do(TimerFired(6.0, "retry/t"))
+    decision = made.do(GuestCompiling(7.0, "t", 1))
+    [report] = published(decision, "tasks/t/report")
+    assert (report["status"], report["message"]) == ("accepted", "compiling its image")
+    assert of(decision, ClearTimer) == [ClearTimer("retry/t")]
+    assert of(made.do(start("next")), Execute) == []

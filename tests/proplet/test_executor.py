@@ -31,7 +31,7 @@ from roost.proplet.adapters.shared_streams import Sharing
 from roost.proplet.adapters.streams import Streams
 from roost.proplet.adapters.task_folders import TaskFolders
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
-from roost.proplet.core.events import PreparationEnded
+from roost.proplet.core.events import GuestCompiling, PreparationEnded
 from roost.proplet.guest import ModuleCache
 from roost.proplet.guest.kept import KeptFolders
 from roost.proplet.runtimes.port import Runtimes
@@ -506,3 +506,18 @@ def test_a_task_is_followed(bench: Bench) -> None:
     other.start()
     assert list(bench.executor.execute(bench.order(wasm))) == []
     other.join()
+
+
+def test_a_guest_is_not_running_while_it_is_compiled(bench: Bench) -> None:
+    """Only the first run compiles it."""
+    order = bench.order(guests.large(3200))
+    assert bench.outcome(order).reason is bench.outcome(order).reason is None
+    assert [*map(type, bench.posted)] == [GuestCompiling, GuestStarted, GuestStarted]
+
+
+def test_a_guest_can_be_compiled_ahead_of_time(bench: Bench) -> None:
+    """This one would trap if it ran."""
+    wasm = guests.large(3200, "unreachable")
+    assert bench.outcome(bench.order(wasm, env={"ROOST_COMPILE_ONLY": "1"})).reason is None
+    assert bench.outcome(bench.order(wasm)).reason is FailureReason.TRAP
+    assert [*map(type, bench.posted)] == [GuestCompiling, GuestStarted]

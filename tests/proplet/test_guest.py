@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from roost.proplet.guest import Stopper
+from roost.protocol.task.complaint import complaint
 from roost.protocol.task.report import FailureReason
 from wasmtime import wat2wasm
 
@@ -296,3 +297,34 @@ def test_a_device_without_memory_gives_up_its_guests_first(run: RunGuest) -> Non
 
     assert run(guests.say("x", then=guests.SLEEP), on_output=look, stopper=stopper).stopped
     assert scores == ["1000"]
+
+
+@pytest.mark.parametrize(
+    ("stderr", "then", "cause"),
+    [
+        (
+            (
+                "\nthread 'main' (1) panicked at gaps.rs:5:71:\nno time: InvalidDigit\n"
+                "note: run with `RUST_BACKTRACE=1` environment variable to display a backtrace\n"
+            ),
+            "unreachable",
+            "panicked at gaps.rs:5:71: no time: InvalidDigit",
+        ),
+        (
+            "thread 'main' panicked at 'no time', gaps.rs:5:71\nnote: run with a backtrace\n",
+            "unreachable",
+            "panicked at 'no time', gaps.rs:5:71",
+        ),
+        (
+            "panic: no time\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:9 +0x3\n",
+            guests.leave(2),
+            "panic: no time",
+        ),
+        ("Assertion failed: n > 0 (a.c: main: 3)\n", "unreachable", "n > 0 (a.c: main: 3)"),
+    ],
+    ids=["rust", "old-rust", "go", "c"],
+)
+def test_a_panic_is_in_the_message(run: RunGuest, stderr: str, then: str, cause: str) -> None:
+    """The hint and the stack trace that follow it are not."""
+    assert cause in run(guests.say(stderr, fd=2, then=then)).message.splitlines()[0]
+    assert complaint(stderr).endswith(cause)

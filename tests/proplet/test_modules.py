@@ -161,9 +161,20 @@ def test_compiling_is_limited_in_time(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An image that takes for ever to compile is refused."""
-    monkeypatch.setattr(cache, "COMPILE_LIMIT_S", 0.0)
-    with pytest.raises(ImageRefused, match="compiling it took more than"):
+    monkeypatch.setattr(cache, "COMPILE_LIMIT_S", 1e-6)
+    image.write_bytes(guests.large(3000))
+    with pytest.raises(ImageRefused, match=r"compiling it took more than .* of CPU time"):
         own.compiled(image)
+
+
+def test_a_busy_device_does_not_blame_the_image(
+    own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Wall-clock time says nothing about the image."""
+    monkeypatch.setattr(cache, "COMPILE_WALL_S", 0.0)
+    with pytest.raises(PropletError, match="this device is too busy") as raised:
+        own.compiled(image)
+    assert raised.value.reason is FailureReason.INTERNAL
 
 
 def test_a_compiler_that_dies_refuses_the_image() -> None:
@@ -178,7 +189,7 @@ def test_an_image_is_not_blamed_for_a_full_disk(tmp_path: Path) -> None:
         pytest.skip("SKIPPED LOUDLY: this system has no /dev/full")
     image = tmp_path / "image.wasm"
     image.write_bytes(guests.NOTHING)
-    job = {"do": "compile", "wasm": str(image), "out": "/dev/full"}
+    job = {"do": "compile", "cpu_s": 60.0, "wasm": str(image), "out": "/dev/full"}
     job |= {"library": engine_library(), "roomy": True}
     ended = work(job, Watch(), tmp_path / "bytecode")
     with pytest.raises(PropletError, match=r"could not compile it: OSError.*No space left") as told:

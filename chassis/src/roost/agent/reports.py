@@ -22,6 +22,7 @@ def report(
     message: str | None = None,
     *,
     preparing: bool = False,
+    compiling: bool = False,
 ) -> Publish:
     """Return the message that says how an attempt stands."""
     message = held.said if message is None else message
@@ -31,6 +32,7 @@ def report(
         status=status,
         progress=progress,
         preparing=preparing or None,
+        compiling=compiling or None,
         message=None if message is None else message[:TEXT_CHARS],
         service=held.service,
     )

@@ -13,6 +13,11 @@ from roost.images.errors import ImageRefused
 HOST: Final = "wasi_snapshot_preview1"
 START: Final = "_start"
 PAGE_BYTES: Final = 65_536
+COMPONENT_ADVICE = (
+    "proplets run core modules: build it for wasm32-wasip1 (WASI preview 1). Python and JavaScript "
+    "toolchains that only produce components cannot do that: run such code as a program instead "
+    "(`roost program allow --help`)"
+)
 _MAGIC: Final = b"\0asm\x01\0\0\0"
 _COMPONENT: Final = b"\0asm\x0d\0\x01\0"
 _KINDS: Final = ("func", "table", "memory", "global", "tag")
@@ -77,9 +82,7 @@ def read_module(body: bytes) -> Module:
         ImageRefused: it is none, or is damaged.
     """
     if body.startswith(_COMPONENT):
-        raise ImageRefused(
-            "it is a component; build a core module for wasm32-wasi (preview 1) instead"
-        )
+        raise ImageRefused(f"it is a component; {COMPONENT_ADVICE}")
     if not body.startswith(_MAGIC):
         raise ImageRefused(f"it is not a Wasm module: it begins with {body[:8]!r}")
     reader, found = _Reader(body, len(_MAGIC)), Module()

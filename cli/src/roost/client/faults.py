@@ -77,7 +77,8 @@ def _more(state: TaskState, said: str) -> list[str]:
     cause = complaint(state.stderr_tail or "")
     # "it ended with exit code 2" is nothing new beside the reason and the program's own words.
     known = cause and state.reason == FailureReason.EXIT_CODE
-    told = ["" if known else state.message or "", cause, still_ran(state) or ""]
+    message = "" if known else state.message or ""
+    told = [message, "" if cause in message else cause, still_ran(state) or ""]
     return [text.strip() for text in dict.fromkeys(told) if text.strip() not in said]
 
 

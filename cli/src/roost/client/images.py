@@ -10,6 +10,7 @@ from roost.chassis.blobs import file_sha256
 from roost.chassis.files import replacing
 from roost.client.connection import OPERATOR, Wire
 from roost.client.errors import UsageProblem
+from roost.images.wasm import COMPONENT_ADVICE
 from roost.wire.blob import BLOB_SIGNATURES
 from roost.wire.blob import Manifest as BlobManifest
 
@@ -70,10 +71,7 @@ def check_module(app: Path, shown: str | None = None) -> None:
     except OSError as problem:
         raise UsageProblem(f"cannot read {app}: {problem.strerror}") from problem
     if head == _COMPONENT_MAGIC:
-        raise UsageProblem(
-            f"{shown} is a Wasm component; proplets run core modules: build it for wasm32-wasi "
-            "(preview 1)"
-        )
+        raise UsageProblem(f"{shown} is a Wasm component; {COMPONENT_ADVICE}")
     if head != _MODULE_MAGIC:
         raise UsageProblem(f"{shown} is not a Wasm module: compile it for wasm32-wasi first")
 

@@ -13,6 +13,7 @@ from roost.cli.image_views import COLUMNS, image_rows, module_row, tag_rows
 from roost.cli.images import MAX_MB, ImageFinder, Reach, spoken
 from roost.cli.options import Call, output_option, remote
 from roost.cli.output import saving
+from roost.cli.precompile import compile_on_proplets
 from roost.cli.views import tell_if_cut
 from roost.client.connection import image_reference
 from roost.client.images import check_module, keep_image, offer_image
@@ -65,9 +66,15 @@ def registries(command: Callable[..., Any]) -> Callable[..., Any]:
 @group.command("push")
 @click.argument("app", type=click.Path(path_type=Path))
 @click.argument("target", required=False, metavar="[oci://HOST/NAME:TAG]")
+@click.option(
+    "--compile",
+    "precompile",
+    is_flag=True,
+    help="Compile it on all online proplets now, so that its first task or round starts sooner.",
+)
 @remote
 @registries
-def push(call: Call, reach: Reach, app: Path, target: str | None) -> None:
+def push(call: Call, reach: Reach, app: Path, target: str | None, *, precompile: bool) -> None:
     """Publish the Wasm program APP at the broker, or push it to an OCI registry.
 
     The command prints the reference for `--image` and `roost task launch`. A program at the broker
@@ -81,6 +88,8 @@ def push(call: Call, reach: Reach, app: Path, target: str | None) -> None:
         with call.wire() as wire:
             reference = image_reference(offer_image(wire, kept).sha256)
     call.out.result({"image": reference, "file": str(app), "size": app.stat().st_size}, reference)
+    if precompile:
+        compile_on_proplets(call, reference)
 
 
 def _push_oci(app: Path, target: str, reach: Reach) -> str:

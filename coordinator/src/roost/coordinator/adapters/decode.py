@@ -346,7 +346,9 @@ def _detail(state: TaskState) -> str | None:
     message = state.message or ""
     why = complaint(state.stderr_tail or "") if state.reason in _SAID_BY_GUEST else ""
     said = [why]
-    if not why or state.reason != FailureReason.EXIT_CODE:
+    if why and state.reason == FailureReason.TRAP and why in message:
+        said = [message]
+    elif not why or state.reason != FailureReason.EXIT_CODE:
         said.append(message)
     elif message.startswith(_BY_SIGNAL):
         said = [message]  # what it wrote before says less than what ended it

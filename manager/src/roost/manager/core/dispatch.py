@@ -487,7 +487,8 @@ def _is_better_elsewhere(changes: Changes, task: Task, at: float, heard_at: floa
     It moves once for this reason: a large image may take as long at each of them.
     """
     is_first = task.attempt == len(task.failures) + 1
-    waits = task.status is TaskStatus.DISPATCHED and task.since + LEASE_S <= heard_at
+    not_begun = task.status is TaskStatus.DISPATCHED and not task.compiling
+    waits = not_begun and task.since + LEASE_S <= heard_at
     if not (is_first and waits and changes.link.up):
         return False
     other = capacity.choose(changes, task.request, _tried(task), at)

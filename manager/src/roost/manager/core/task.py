@@ -131,6 +131,7 @@ class Task:
         image: What the present attempt runs, of those that the request names.
         accepted: Whether the proplet accepted the present attempt.
         preparing: Whether image or inputs are long on their way there: it takes no run slot.
+        compiling: Whether its image is being compiled there.
         lease_at: When the lease of a task that may move is looked at.
         missing_at: When it is lost, unless its proplet names it again.
         queued_s: Seconds spent queued, up to ``since``; so the next two.
@@ -183,6 +184,7 @@ class Task:
     ends: tuple[float, float] | None = None
     update: UpdateStatus | None = None
     preparing: bool = False
+    compiling: bool = False
     counted_from: int = 0
     refused_images: tuple[str, ...] = ()
     first_refusal: str | None = None

@@ -155,6 +155,7 @@ def _assigned(task: Task, event: Assigned) -> Task:
         counted_from=max(task.counted_from, event.counted_from),
         accepted=False,
         preparing=False,
+        compiling=False,
         lease_at=None if task.pinned else event.at + LEASE_S,
         missing_at=None,
         again_at=None,
@@ -183,11 +184,12 @@ def _ends(task: Task, event: Reported) -> tuple[float, float] | None:
 def _reported(task: Task, event: Reported) -> Task:
     report = event.report
     # What a service or a preparation said before is over when it says how it does now.
-    said = None if task.preparing or report.service is not None else task.message
+    said = None if task.preparing or task.compiling or report.service is not None else task.message
     changed = replace(
         task,
         accepted=True,
         preparing=bool(report.preparing),
+        compiling=bool(report.compiling),
         missing_at=None,
         progress=report.progress if report.progress is not None else task.progress,
         usage=report.usage or task.usage,

@@ -40,16 +40,18 @@ from roost.proplet.adapters.streams import Streams
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import Guard
 from roost.proplet.core.effects import Execute, PutOff, StopGuest
-from roost.proplet.core.events import HealthChecked, PreparationEnded
+from roost.proplet.core.events import GuestCompiling, HealthChecked, PreparationEnded
 from roost.proplet.errors import NotCounted, OutOfTime, PropletError, TaskStopped
 from roost.proplet.guest import Stopper
 from roost.proplet.guest.folders import remove
 from roost.proplet.guest.output import Piped
 from roost.proplet.runtimes.port import Run, Runnable, Runtimes
+from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.health import Health, HealthCheck
 from roost.protocol.task.outcome import Outcome
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.request import TaskSpec
+from roost.protocol.task.runtimes import COMPILE_ONLY
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_S: Final = 1.0
@@ -193,7 +195,7 @@ class Executor:
         hush = ready.guard.hush
         try:
             with nullcontext() if effect.spec.stays_up else self._slot(stopper):
-                outcome = self._go(effect, ready, stopper)
+                outcome = self._compile_and_go(effect, ready, stopper)
         except Killed:
             raise
         except NotCounted as error:
@@ -327,6 +329,15 @@ class Executor:
         written = [output.topic for output in spec.outputs]
         guard.check(written if spec.stream is None else [*written, spec.stream.to])
         return mounts, guard, replace(access, charged=tuple(guard.budgets))
+
+    def _compile_and_go(self, effect: Execute, ready: "_Ready", stopper: Stopper) -> Outcome | None:
+        """Compile a guest before it counts as running; a task may ask for nothing else."""
+        if isinstance(ready.runs, Guest):
+            spec, attempt = effect.spec, (effect.task_id, effect.attempt)
+            ready.runs.compile(stopper, lambda: self.post(GuestCompiling(self.clock(), *attempt)))
+            if COMPILE_ONLY in spec.env and not (spec.outputs or spec.stays_up):
+                return Outcome(None, exit_code=0)
+        return self._go(effect, ready, stopper)
 
     def _go(self, effect: Execute, ready: "_Ready", stopper: Stopper) -> Outcome | None:
         self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))

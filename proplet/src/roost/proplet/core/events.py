@@ -102,6 +102,14 @@ class BoardTrigger(StrEnum):
     """What an event means to a task on a board alone."""
 
     PUT_OFF = "put off"
+    COMPILING = "guest compiling"
+
+
+@dataclass(frozen=True, slots=True)
+class GuestCompiling(AttemptEvent):
+    """The attempt's image is here, and is being compiled before its first run on this device."""
+
+    trigger = BoardTrigger.COMPILING
 
 
 @dataclass(frozen=True, slots=True)

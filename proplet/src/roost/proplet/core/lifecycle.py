@@ -41,6 +41,13 @@ def _wait_without_slot(held: HeldTask, event: Any, me: Identity) -> Step:
     return tell_preparing(replace(held, phase=Phase.PREPARING), event, me)
 
 
+def _compiling(held: HeldTask, _event: Any, me: Identity) -> Step:
+    """Report the compilation. It takes a run slot, so the preparation is over."""
+    held = replace(held, phase=Phase.RUNNING)
+    news = report(held, me, ReportStatus.ACCEPTED, message="compiling its image", compiling=True)
+    return Step(held, (news, ClearTimer(held.timer(RETRY_TIMER))))
+
+
 def _put_off(held: HeldTask, event: PreparationEnded, _me: Identity) -> Step:
     """Let a task be prepared anew after a while, a longer one each time."""
     tries = held.tries + 1
@@ -78,6 +85,7 @@ _RUNNING: Final[Rows] = {
     **WORKING,
     **{each: _kill_before(WORKING[each]) for each in _ENDS},
     **{each: start_again(WORKING[each]) for each in (Trigger.SUCCEEDED, Trigger.FAILED)},
+    BoardTrigger.COMPILING: _compiling,
     Trigger.STARTED: started(_started),
     Trigger.PROGRESSED: checked(WORKING[Trigger.PROGRESSED]),
 }

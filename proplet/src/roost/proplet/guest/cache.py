@@ -11,7 +11,7 @@ import os
 import platform
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from roost.chassis.blobs import file_sha256
 from roost.chassis.files import sync
+from roost.images.wasm import COMPONENT_ADVICE
 from roost.proplet.errors import ImageRefused, PropletError, TaskStopped
 from roost.proplet.guest.engine import engine_library, engine_version
 from roost.proplet.guest.folders import remove, sweep
@@ -27,13 +28,16 @@ from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.guest.process import Ended, Stopper, Watch, work
 from roost.proplet.guest.starter import Starter
 
-COMPILE_LIMIT_S: Final = 120.0
+COMPILE_LIMIT_S: Final = 600.0
+"""CPU time over all threads, so that a busy device accepts the same images as an idle one."""
+COMPILE_WALL_S: Final = 3600.0
 SUFFIX: Final = ".cwasm"
 SMALL: Final = "s"
 COMPILING: Final = "compile-"
 _MODULE: Final = b"\0asm\x01\0\0\0"
 _COMPONENT: Final = b"\0asm\x0d\0\x01\0"
 _MAGIC: Final = b"\0asm"
+_SIGPROF: Final = 27  # on Linux and macOS
 _LOCKS: Final = tuple(threading.Lock() for _ in range(16))
 
 
@@ -79,6 +83,7 @@ class ModuleCache:
         stopper: Stopper | None = None,
         *,
         roomy: bool = True,
+        on_miss: Callable[[], None] = lambda: None,
     ) -> Path:
         """Return the compiled module of an image file, compiling it if need be.
 
@@ -87,6 +92,7 @@ class ModuleCache:
             digest: Its SHA-256 if known: then the file is not read when the cache has it.
             stopper: Ends a compilation early.
             roomy: Whether there is address space for the fast form (``capi.configure``).
+            on_miss: Called before compiling, or before waiting for another thread that does.
 
         Raises:
             ImageRefused: it is no core Wasm module, is broken, or no WASI preview 1 command.
@@ -100,6 +106,7 @@ class ModuleCache:
         here = self._find(key)  # first, for the lock may be that of another image
         if here is not None:
             return here
+        on_miss()
         with _LOCKS[hash(key) % len(_LOCKS)]:  # others wait instead of compiling it again
             return self._find(key) or self._compile(image, key, stopper, roomy=roomy)
 
@@ -126,8 +133,9 @@ class ModuleCache:
                 "out": str(made),
                 "library": engine_library(),
                 "roomy": roomy,
+                "cpu_s": COMPILE_LIMIT_S,
             }
-            watch = Watch(start_s=COMPILE_LIMIT_S, stopper=stopper)
+            watch = Watch(start_s=COMPILE_WALL_S, stopper=stopper)
             _judge(self.work(job, watch))
             sync(made)
             place = self.modules / _name(key, made)
@@ -184,9 +192,7 @@ def check_magic(image: Path) -> None:
     if begin == _MODULE:
         return
     if begin == _COMPONENT:
-        raise ImageRefused(
-            "it is a component; build a core module for wasm32-wasi (preview 1) instead"
-        )
+        raise ImageRefused(f"it is a component; {COMPONENT_ADVICE}")
     if begin.startswith(_MAGIC):
         raise ImageRefused(f"it is Wasm of the unknown version {begin[4:].hex()}")
     raise ImageRefused(f"it is not a Wasm file: it begins with {begin[:8]!r}")
@@ -202,7 +208,11 @@ def _judge(ended: Ended) -> None:
     elif ended.killed == "stopped":
         raise TaskStopped("stopped while its image was being compiled")
     elif ended.killed is not None:
-        raise ImageRefused(f"compiling it took more than {COMPILE_LIMIT_S:.0f} s")
+        raise PropletError(
+            f"this device is too busy: compiling the image timed out after {COMPILE_WALL_S:.0f} s"
+        )
+    elif ended.status == -_SIGPROF:
+        raise ImageRefused(f"compiling it took more than {COMPILE_LIMIT_S:.0f} s of CPU time")
     else:
         raise ImageRefused(f"the compiler died of it (status {ended.status})")
 

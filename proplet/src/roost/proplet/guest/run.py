@@ -12,8 +12,10 @@ from roost.proplet.guest.engine import engine_library, engine_version
 from roost.proplet.guest.folders import measure, remove
 from roost.proplet.guest.output import OnOutput, OnProgress, Output, Piped
 from roost.proplet.guest.process import Ended, Stopper, Watch
+from roost.protocol.task.complaint import complaint, panic
 from roost.protocol.task.report import FailureReason, Usage
 
+_CAUSE_CHARS: Final = 500
 MB: Final = 1024 * 1024
 ROOMY_BYTES: Final = 5 * 1024**3  # one memory of 4 GiB with its guard, and the worker itself
 
@@ -250,9 +252,17 @@ class _Verdict:
         if not succeeded and news.get("memory_refused"):
             return FailureReason.MEMORY_LIMIT, self._wanted(news["memory_refused"])
         reason, message = _ENDS[news["kind"]](news)
+        if cause := self._cause(reason):
+            message += f": {cause[:_CAUSE_CHARS]}"
         if sys.platform != "linux" and reason is FailureReason.TRAP:  # nobody tells of memory there
             message += f" (if it lacked memory: its limit is {self.run.memory_mb} MiB, memory_mb)"
         return reason, message
+
+    def _cause(self, reason: FailureReason | None) -> str:
+        """Return the panic or failed assertion that the guest printed before it ended."""
+        if reason is FailureReason.TRAP:
+            return complaint(self.output.tail())
+        return panic(self.output.tail()) if reason is FailureReason.EXIT_CODE else ""
 
     def _killed(self, cause: str) -> tuple[FailureReason | None, str]:
         run = self.run

@@ -1,14 +1,20 @@
 """Guests: WebAssembly programs that come with the task."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from roost.images.interrupt import Interrupt
+from roost.proplet.errors import ImageRefused
 from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, run_guest
 from roost.proplet.guest.kept import KeptFolders
 from roost.proplet.guest.output import OnProgress
+from roost.proplet.guest.run import has_room
 from roost.proplet.runtimes.port import Run
+
+#: A smaller image compiles too quickly to be worth a report.
+_ANNOUNCED_BYTES: Final = 32 * 1024
 
 
 class Image(Protocol):
@@ -84,6 +90,25 @@ class Guest:
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
         """Return those that the task wants."""
         return wanted
+
+    def compile(self, stopper: Stopper, announce: Callable[[], None]) -> None:
+        """Compile the guest unless it is cached; call `announce` first if that may take a while.
+
+        Raises:
+            PropletError: If the image is invalid, or this device cannot compile it now.
+            TaskStopped: If `stopper` ends the compilation.
+        """
+
+        def on_miss() -> None:
+            if self.image.path.stat().st_size >= _ANNOUNCED_BYTES:
+                announce()
+
+        try:
+            self.modules.compiled(
+                self.image.path, self.image.sha256, stopper, roomy=has_room(), on_miss=on_miss
+            )
+        except ImageRefused as error:
+            raise ImageRefused(f"the image was refused: {error}") from error
 
     def run(self, run: Run, stopper: Stopper, on_progress: OnProgress | None) -> GuestOutcome:
         """Run it; see ``Runnable``."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import signal
 import sys
 
 from roost.proplet.worker import capi
@@ -25,6 +26,9 @@ def compile_module(job: dict[str, Any]) -> dict[str, Any]:
         allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
         if allowed == resource.RLIM_INFINITY or allowed > ADDRESS_SPACE_BYTES:
             resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE_BYTES, ADDRESS_SPACE_BYTES))
+    if sys.platform != "win32":
+        signal.signal(signal.SIGPROF, signal.SIG_DFL)  # terminates this process
+        signal.setitimer(signal.ITIMER_PROF, job["cpu_s"])
     config = Config()
     api = capi.load(job["library"])
     capi.configure(api, ctypes.cast(config.ptr(), ctypes.c_void_p), roomy=job["roomy"])

@@ -7,7 +7,7 @@ unloaded, and a traceback may be followed by others that did no harm.
 import re
 from typing import Final
 
-__all__ = ["complaint", "readable"]
+__all__ = ["complaint", "panic", "readable"]
 
 _COLOURS: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 # As tqdm draws it, with and without a known end; Python's traceback may begin in the same line.
@@ -21,6 +21,12 @@ _TRACEBACK: Final = "Traceback (most recent call last):"
 _HARMLESS: Final = ("Exception ignored ", "Exception in thread ", "Error in atexit")
 _CRASH: Final = "Fatal Python error: "
 _GROUP: Final = "  + Exception Group Traceback"
+# Rust has the text on the next line; before 1.73 it was on the same one.
+_RUST_PANIC: Final = re.compile(
+    r"^thread '.*' (?:\(\d+\) )?(panicked at .*?(?::\n.*)?)$", re.MULTILINE
+)
+# Go and Zig print a stack trace after it.
+_PANIC: Final = re.compile(r"^(?:thread \d+ )?(panic: .*|fatal error: .*(?=\n\n))", re.MULTILINE)
 _IN_GROUP: Final = re.compile(r"^\s*\| ")
 
 
@@ -53,11 +59,19 @@ def complaint(stderr: str) -> str:
         return crash
     if fatal and (said := _exception(lines[fatal[-1] + 1 :])):
         return said
+    if panicked := panic(text):
+        return panicked
     if harmless and (before := complaint("\n".join(lines[: harmless[0] - 1]))):
         return before
     rest = [line for line in _WARNING.sub("", text).split("\n") if line.strip()]
     outer = [line for line in rest if not line[0].isspace()]
     return (outer or rest or [""])[-1].strip()
+
+
+def panic(stderr: str) -> str:
+    """Return the message of a Rust, Go or Zig panic in one line; empty if there was none."""
+    found = _RUST_PANIC.search(stderr) or _PANIC.search(stderr)
+    return "" if found is None else " ".join(found[1].split())
 
 
 def _exception(lines: list[str]) -> str:

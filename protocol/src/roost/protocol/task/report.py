@@ -99,6 +99,9 @@ class Report(Message):
         description="with `accepted`: its image or inputs are long on their way, and until it runs "
         "it takes no run slot",
     )
+    compiling: bool | None = Field(
+        default=None, description="with `accepted`: its image is being compiled, in a run slot"
+    )
     service: ServiceStatus | None = Field(
         default=None, description="of a task that stays up; then the message is its latest"
     )

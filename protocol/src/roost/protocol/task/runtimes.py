@@ -19,6 +19,8 @@ LOGS: Final = "logs"
 """Said beside them by a proplet that keeps what programs print."""
 SUMS: Final = "sums"
 """Said beside them by a proplet that can hide its numbers in a sum."""
+COMPILE_ONLY: Final = "ROOST_COMPILE_ONLY"
+"""In the environment of a task without outputs: compile the guest, but do not run it."""
 PROGRAM_SCHEME: Final = f"{PROGRAM}:"
 _SAY_WASM: Final = frozenset({WASM, "wasi-preview1"})
 

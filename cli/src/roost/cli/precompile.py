@@ -1,0 +1,59 @@
+"""Compile an image on the devices before a task or round needs it."""
+
+from typing import Final
+
+from roost.cli.errors import CliError
+from roost.cli.options import Call
+from roost.client.connection import all_kept
+from roost.client.follow import group_changes, subscribe_group
+from roost.client.ids import fresh_id
+from roost.client.retained import takes
+from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.runtimes import COMPILE_ONLY
+from roost.protocol.task.state import TaskStatus
+from roost.protocol.task.topics import LAUNCH, PRESENCE
+
+_DEADLINE_S: Final = 3600.0
+
+
+def compile_on_proplets(call: Call, image: str) -> None:
+    """Have every online proplet fetch and compile an image, and wait for all of them.
+
+    Raises:
+        CliError: If a proplet could not.
+    """
+    with call.wire() as wire:
+        proplets = tuple(
+            device.proplet_id
+            for device in all_kept(wire, PRESENCE, Presence)
+            if device.status is PresenceStatus.ONLINE
+            and takes(device, image)
+            and device.labels.get("kind") != "phone"  # a phone would run it
+        )
+        if not proplets:
+            call.out.note("not compiled: no proplet that runs guests is online")
+            return
+        task_id = fresh_id("compile")
+        request = TaskRequest(
+            task_id=task_id,
+            image=image,
+            proplets=proplets,
+            env={COMPILE_ONLY: "1"},
+            deadline_s=_DEADLINE_S,
+        )
+        subscribe_group(wire, retained=False)
+        wire.publish(LAUNCH.template, request)
+        with call.goes_on(f"task watch {task_id}", f"task cancel {task_id}"):
+            changes = group_changes(wire, task_id, call.timeout_s, tell=call.out.note)
+            latest = {state.proplet: state for state in changes if state.proplet}
+    failed = {
+        name: state for name, state in latest.items() if state.state is not TaskStatus.SUCCEEDED
+    }
+    for name, state in sorted(failed.items()):
+        call.out.note(f"{name}: {state.message or state.state}")
+    if failed or not latest:
+        raise CliError(
+            f"the image was pushed, but not compiled everywhere: `roost task show {task_id}`"
+        )
+    call.out.note(f"compiled on {len(latest)} of {len(proplets)} proplets")
