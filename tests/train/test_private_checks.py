@@ -1,5 +1,6 @@
 """DP-SGD rejects scripts that break its assumptions, and trains the others as before (DP-015)."""
 
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -148,6 +149,8 @@ REJECTED: dict[str, tuple[Any, Loss, str]] = {
         table, lambda m, x, _: F.cross_entropy((z := m.body(x)) @ z.T, torch.arange(len(x))),
         DEPENDS),
     "root of the mean": (table, lambda m, x, _: F.mse_loss(m.body(x), x).sqrt(), DEPENDS),
+    "not repeatable": (
+        table, lambda m, x, y: plain(m, x * (os.getpid() % 97), y), "same batch gave different"),
     "mixup": (table, mixup, DEPENDS),
     "an undeclared sum": (
         table, lambda m, x, y: plain(m, F.dropout(x), y, reduction="sum"), 'loss_reduction="sum"'),
@@ -165,6 +168,8 @@ ACCEPTED: dict[str, tuple[Any, Loss]] = {
     "dropout and noise": (
         table, lambda m, x, y: plain(m, F.dropout(m.norm(F.dropout(x)) + torch.randn_like(x)), y)),
     "noise from NumPy": (table, lambda m, x, y: plain(m, numpy_noise(x), y)),
+    "a fresh generator": (
+        table, lambda m, x, y: plain(m, x * float(np.random.default_rng().random()), y)),
     "class weights per row": (
         table, lambda m, x, y: plain(m, x, y, weight=WEIGHTS, reduction="none").mean()),
     "tokens per row": (
@@ -306,3 +311,26 @@ def test_the_checks_work_without_fork(tmp_path: Path, case: str) -> None:
     with pytest.raises(Misused, match=message):
         Run(tmp_path, data).train(loss)
     assert torch.rand(9).std() > 0
+
+
+@pytest.mark.usefixtures("no_fork")
+def test_a_generator_of_the_script_is_rewound_without_fork(tmp_path):
+    generator = np.random.default_rng()
+    Run(tmp_path).train(lambda m, x, y: plain(m, x * float(generator.random()), y))
+
+
+def test_probes_leave_no_trace_in_files_or_output(tmp_path, capfd):
+    """Each real step logs once, before `optimizer.step()`."""
+    with (tmp_path / "open.csv").open("w") as log:
+        log.write("header\n")
+
+        def write(_model):
+            print("step", file=log, flush=True)
+            os.write(1, b"step\n")
+            with (tmp_path / "appended.csv").open("a") as appended:
+                appended.write("step\n")
+
+        Run(tmp_path).train(plain, write)
+    assert (tmp_path / "open.csv").read_text() == "header\n" + "step\n" * 5
+    assert (tmp_path / "appended.csv").read_text() == "step\n" * 5
+    assert capfd.readouterr().out.count("step\n") == 5

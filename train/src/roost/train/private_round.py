@@ -15,7 +15,6 @@ from roost.train.files import Array
 from roost.train.model import Model
 from roost.train.models import as_model, is_module
 from roost.train.participation import Measure, Participation
-from roost.train.printing import WARNINGS
 from roost.train.privacy import LINE, NAME, Privacy, not_private, write_cost
 from roost.train.private_steps import OTHERWISE, Steps, check_possible, rows_of
 from roost.train.pytorch import TorchModel
@@ -121,9 +120,7 @@ class PrivateParticipation(Participation):
         """Say nothing, and note nothing for the next round."""
 
     def _tell(self, done: int) -> None:
-        event = {"event": "step_finished", "step": done, "steps": self.privacy.steps}
-        warning = self._steps and self._steps.warning
-        SILENCE.report({**event, WARNINGS: [warning]} if warning else event)
+        SILENCE.report({"event": "step_finished", "step": done, "steps": self.privacy.steps})
 
 
 def _has(module: Any, tensors: Mapping[str, Array]) -> bool:

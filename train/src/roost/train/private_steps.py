@@ -125,11 +125,6 @@ class Steps:
         self._drawn: Sequence[int] | None = None
         self._known = self._copy()
 
-    @property
-    def warning(self) -> str | None:
-        """What the checks could not establish; None if nothing."""
-        return self._independence.warning if self._independence else None
-
     def batches(self, loader: Any, rows: Sequence[int]) -> Iterator[Any]:
         """Yield a batch for each step that is left; after the last, one that changes nothing."""
         # Not `yield from`: the check must survive a script that drops this iterator after a batch.

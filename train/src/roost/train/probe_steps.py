@@ -8,8 +8,11 @@ extra batch of the loop, after which the model, the optimizer and its schedulers
 from __future__ import annotations
 
 import atexit
+import builtins
 import gc
+import io
 import os
+import random
 import secrets
 import signal
 import sys
@@ -17,6 +20,7 @@ import warnings
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
 from typing import Any, NoReturn
 
 import numpy as np
@@ -128,6 +132,7 @@ class ProbeSteps:
         if child == 0:
             self._parent = writer
             atexit.register(self.exit_if_forked)
+            _isolate(writer.fileno())
             self._torch.set_num_threads(1)  # the parent's thread pool does not exist here
             return None
         writer.close()
@@ -147,7 +152,11 @@ class ProbeSteps:
     def _restored(self) -> Iterator[None]:
         """Undo a probe's effect on the parameters, the learning rate and the random seeds."""
         kind = self._torch.optim.lr_scheduler.LRScheduler
-        schedulers = [vars(item) for item in gc.get_objects() if issubclass(type(item), kind)]
+        objects = gc.get_objects()
+        schedulers = [vars(item) for item in objects if issubclass(type(item), kind)]
+        generators = [item for item in objects if issubclass(type(item), np.random.BitGenerator)]
+        positions = [(generator, generator.state) for generator in generators]
+        del objects
         states = [(state, dict(state)) for state in (*self._optimizer.param_groups, *schedulers)]
         values = [(parameter, parameter.data) for parameter in self._module.parameters()]
         try:
@@ -158,7 +167,34 @@ class ProbeSteps:
                 state.update(saved)
             for parameter, value in values:
                 parameter.data = value
+            for generator, position in positions:
+                generator.state = position
             seed_all(secrets.randbits(63))
+
+
+def _isolate(report: int) -> None:
+    """In a forked probe, discard writes to files and pipes, and make fresh generators repeatable.
+
+    The probe never draws privacy noise, and exits before the script continues.
+    """
+    import fcntl  # noqa: PLC0415 - Windows has none
+
+    nowhere = os.open(os.devnull, os.O_WRONLY)
+    with suppress(OSError):
+        for descriptor in {int(path.name) for path in Path("/proc/self/fd").iterdir()} - {report}:
+            with suppress(OSError):
+                access = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE
+                if access == os.O_WRONLY or descriptor in (1, 2):
+                    os.dup2(nowhere, descriptor)
+    real_open = io.open
+
+    def open_without_writing(file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
+        if "r" not in mode and not isinstance(file, int) and not options.get("opener"):
+            file, mode = os.devnull, mode.replace("x", "w")
+        return real_open(file, mode, *args, **options)
+
+    vars(builtins)["open"] = vars(io)["open"] = open_without_writing
+    vars(os)["urandom"] = vars(random)["_urandom"] = random.Random(0).randbytes  # noqa: S311
 
 
 def _fold(samples: Any) -> Array:

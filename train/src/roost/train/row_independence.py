@@ -30,7 +30,8 @@ _TRIALS = 3
 """Rounding can flip a ReLU, so a difference must recur with this many sets of parameters."""
 _UNREPEATABLE = (
     "cannot verify that each row's gradient is independent of the other rows, as epsilon "
-    "requires: the same batch gave different gradients. Draw random numbers with PyTorch"
+    "requires: the same batch gave different gradients. Draw random numbers with PyTorch, and "
+    "do not let the loss depend on the clock or on earlier batches"
 )
 
 
@@ -49,7 +50,6 @@ class RowIndependence:
 
     Attributes:
         is_checked: Whether the script completed the check.
-        warning: What the check could not establish; None if nothing.
     """
 
     def __init__(
@@ -63,7 +63,6 @@ class RowIndependence:
         self._all = tuple(range(rows.count))
         self._min_size = 1
         self.is_checked = False
-        self.warning: str | None = None
 
     def check(self, batch_size: int) -> Probing[None]:
         """Probe with small batches or, if the script skips those, with ``batch_size`` rows."""
@@ -84,8 +83,7 @@ class RowIndependence:
                 continue
             everything = len(self._all)
             if (yield from self._difference(self._all, self._all, everything, seed)):
-                self.warning = _UNREPEATABLE
-                return
+                self._fail(_UNREPEATABLE)
             reverse = self._all[::-1]
             if not (yield from self._difference(reverse, reverse, everything, seed)):
                 yield from self._check_reduction(tensor, seed)
