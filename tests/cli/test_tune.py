@@ -176,7 +176,7 @@ def test_a_setting_that_fails_ends_alone(roost: Roost, running: Running) -> None
     ("written", "values"),
     [
         ("True,False", [True, False]),
-        ("true, FALSE,None,null", [True, False, None, None]),
+        ("true, FALSE,None,null,none", [True, False, None, None, "none"]),
         ("[64,32],[128]", [[64, 32], [128]]),
         ("(0.9, .99),(0.5,)", [[0.9, 0.99], [0.5]]),
         ("""{'a': True, 'b': [1]},{"a": false}""", [{"a": True, "b": [1]}, {"a": False}]),

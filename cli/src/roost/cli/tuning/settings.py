@@ -23,7 +23,7 @@ USUAL: Final = ("lr=0.01,0.03,0.1,0.3,1",)
 _BETWEEN_STRATEGIES: Final = re.compile(r",(?![^,:]*=)")
 #: A quoted string, or any other single character. An apostrophe inside a word is not a quote.
 _TOKEN: Final = re.compile(r"""(?<!\w)(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*')|.""", re.DOTALL)
-_CONSTANTS: Final = {"true": True, "false": False, "none": None, "null": None}
+_BOOLEANS: Final = {"true": True, "false": False}
 #: Text that is meant as a number or a container, and must not be passed on as a string.
 _NOT_A_WORD: Final = re.compile(
     r"""[\[({"'].*|[^\[({]*[\])}]|[-+]?(?:nan|inf|infinity)""", re.IGNORECASE
@@ -84,8 +84,8 @@ def value_of(text: str) -> object:
     Raises:
         ValueError: If the text is a malformed literal, or one that JSON cannot represent.
     """
-    if text.lower() in _CONSTANTS:
-        return _CONSTANTS[text.lower()]
+    if text.lower() in _BOOLEANS:
+        return _BOOLEANS[text.lower()]
     for parse in (json.loads, ast.literal_eval):
         try:
             with warnings.catch_warnings(action="ignore"):  # Python warns about words like `1if`
