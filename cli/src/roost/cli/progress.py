@@ -1,19 +1,20 @@
 """Progress and outcome of rounds, in words for people."""
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Final
 
 from roost.cli import success
 from roost.cli.output import Output
 from roost.cli.work_lines import work_lines
 from roost.client.devices import Numbers
-from roost.client.experiments import made_by
 from roost.client.faults import kind, some
 from roost.client.reserve import reserve_lines
 from roost.client.table import rounded
 from roost.client.time_left import time_left, with_time_left
 from roost.client.words import percent as percent  # noqa: PLC0414 - programs have it from here
+from roost.protocol.round.baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.means import SPREAD, WORST_TENTH
 from roost.protocol.round.messages import (
@@ -34,6 +35,11 @@ from roost.protocol.task.state import TaskState
 
 _SHOWN: Final = 3
 _DEVICES_SHOWN: Final = 10
+#: For a metric, the one that is shown beside it for comparison, and its label.
+_REFERENCES: Final = {
+    "accuracy": (BASELINE, "majority class"),
+    MEAN_PROBABILITY: (POSITIVE_SHARE, "observed"),
+}
 
 
 class RoundTeller:
@@ -113,7 +119,24 @@ def staleness_text(staleness: Mapping[str, int], updates: int) -> str:
 
 def metrics_text(metrics: Mapping[str, float]) -> str:
     """Numbers by name in one line."""
-    return ", ".join(f"{name} {rounded(value)}" for name, value in sorted(metrics.items()))
+    return ", ".join(
+        f"{name} {rounded(value)}{_reference(metrics, name, rounded)}"
+        for name, value in _without_references(metrics)
+    )
+
+
+def _reference(metrics: Mapping[str, float], name: str, show: Callable[[float], object]) -> str:
+    """Format the value to compare a metric with, such as ` (majority class 0.77)`; or nothing."""
+    other, label = _REFERENCES.get(name, ("", ""))
+    return f" ({label} {show(metrics[other])})" if other in metrics else ""
+
+
+def _without_references(metrics: Mapping[str, float]) -> list[tuple[str, float]]:
+    """Return the metrics by name, except those that are shown beside another one."""
+    hidden = {other for name, (other, _) in _REFERENCES.items() if name in metrics}
+    if BASELINE in metrics:
+        hidden.add(POSITIVE_SHARE)
+    return [(name, value) for name, value in sorted(metrics.items()) if name not in hidden]
 
 
 def evaluation_text(evaluation: Evaluation) -> str:
@@ -121,7 +144,8 @@ def evaluation_text(evaluation: Evaluation) -> str:
     if not evaluation:
         return ""
     parts = [
-        f"{name} {rounded(value)}{_unequal(evaluation, name)}"
+        f"{name} {rounded(value)}{_reference(evaluation, name, rounded)}"
+        + _unequal(evaluation, name)
         for name, value in _measures(evaluation)
     ]
     return f"{', '.join(parts)} on {evaluation.get(NUM_SAMPLES)} samples".lstrip()
@@ -131,7 +155,7 @@ def _measures(evaluation: Mapping[str, float]) -> list[tuple[str, float]]:
     """What was measured, without how many samples it was and how unlike devices are."""
     return [
         (name, value)
-        for name, value in sorted(evaluation.items())
+        for name, value in _without_references(evaluation)
         if name != NUM_SAMPLES and not name.endswith((f"_{WORST_TENTH}", f"_{SPREAD}"))
     ]
 
@@ -147,7 +171,8 @@ def share_text(measured: Mapping[str, float]) -> str:
         return "" if value is None else f" (worst tenth {said(name, value)})"
 
     return "   ".join(
-        f"{name} {said(name, value)}{worst(name)}" for name, value in _measures(measured)
+        f"{name} {said(name, value)}{_reference(measured, name, partial(said, name))}{worst(name)}"
+        for name, value in _measures(measured)
     )
 
 
@@ -173,15 +198,12 @@ def experiment_text(state: ExperimentState) -> str:
 
 
 def best_text(best: ModelVersion, line: ModelLine, end: ExperimentState) -> str:
-    """Which version of a model is the best one after an experiment.
+    """Describe an experiment's best version.
 
-    It may be one of before. Where rounds do not wait for slow devices, few devices begin with a
-    version and measure it.
+    Where rounds do not wait for slow devices, few devices begin with a version and measure it.
     """
     on = "of the test set" if best.test else "held out"
     found = f"{best.topic}, {evaluation_text(best.test or best.evaluation)} {on}"
-    if best.version and not best.publish_id.startswith(f"{end.experiment_id}:"):
-        found += f", {made_by(best.publish_id)}"
     made = [each for each in line.versions if each.publish_id.startswith(f"{end.experiment_id}:")]
     measured = sum(bool(each.test or each.evaluation) for each in made)
     is_late = bool((end.order or {}).get("max_staleness"))

@@ -6,6 +6,7 @@ from roost.client.connection import Wire
 from roost.client.faults import kind
 from roost.client.reserve import task_of
 from roost.client.retained import states_of
+from roost.protocol.round.baseline import with_baseline
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.ids import derive
@@ -34,7 +35,7 @@ def device_numbers(wire: Wire, complete: RoundComplete) -> dict[str, Numbers]:
             if type(value) in (int, float) and name not in _ABOUT_PROGRESS
         }
         if numbers.get(NUM_SAMPLES) != 0 and numbers:
-            found[who] = numbers
+            found[who] = with_baseline(numbers)
     return found
 
 

@@ -28,6 +28,13 @@ _ALL_STEPS, _MOST_STEPS = 500, 100
 _WAY: Final = 0.12
 """The learning rate times all steps, for each unit of `Plan.signal`."""
 _MOST_LR, _AT_PARAMETERS = 4.0, 50_000
+_TABLE_CLIP: Final = 4.0
+"""Plus the root of the number of columns: about the gradient norm of a misclassified row.
+
+A smaller norm clips the minority class far more than the majority, and so biases probabilities.
+"""
+_TABLE_LR: Final = 2.0
+"""Most gradients are well below that norm, so the learning rate can be this many times larger."""
 _HOLDOUT: Final = 0.1
 _MEASURABLE: Final = 13.0
 """Of the rows held out, in units of a round's noise; the guest tells nothing below 10."""
@@ -54,6 +61,7 @@ class Wish:
         devices: how many updates make a version.
         parameters: about how many the model has; None: a script trains it, in its own way.
         hyperparams: what the order says itself, which stands.
+        columns: the number of input columns of a tabular model; None for other models.
     """
 
     epsilon: float
@@ -65,6 +73,7 @@ class Wish:
     devices: int = 1
     parameters: int | None = None
     hyperparams: Mapping[str, Any] = field(default_factory=dict)
+    columns: int | None = None
 
     def spent(self, more: Sums = ()) -> float:
         """Return the epsilon of what was released before, and of more."""
@@ -156,12 +165,15 @@ def plan(wish: Wish, rows: float) -> Plan:
     if wish.parameters is not None:
         most = _MOST_LR * min(1.0, math.sqrt(wish.parameters / _AT_PARAMETERS))
         lr = min(most, _WAY * signal / (steps * wish.rounds)) / dp_sgd.clip
+        if wish.columns is not None and "clip" not in given.get(DP_SGD, {}):
+            lr *= _TABLE_LR
         usual_ones["lr"] = _rounded(min(1000.0, lr * (1 - given.get("momentum", 0))))
     return Plan(dp_sgd, {**usual_ones, **given, DP_SGD: dp_sgd.model_dump()}, signal)
 
 
 def _dp_sgd(wish: Wish, **chosen: Any) -> DpSgd:
-    clip = wish.hyperparams.get(DP_SGD, {}).get("clip", 1.0)
+    default = 1.0 if wish.columns is None else round(_TABLE_CLIP + math.sqrt(wish.columns), 1)
+    clip = wish.hyperparams.get(DP_SGD, {}).get("clip", default)
     said = {"clip": clip, "delta": wish.delta, "epsilon": wish.epsilon}
     return DpSgd(input="private_model", **said, **chosen)
 

@@ -17,6 +17,7 @@ import sys
 
 from roost.train.beginning import begin_task
 from roost.train.errors import Misused, NotAModel, NotFinite, TrainError, WrongModel
+from roost.train.labels import class_shares
 from roost.train.loading import load
 from roost.train.printing import Printing
 from roost.train.tasks import Tasks
@@ -30,6 +31,7 @@ __all__ = [
     "TrainError",
     "WrongModel",
     "batches",
+    "class_shares",
     "data_folder",
     "epochs",
     "evaluate",

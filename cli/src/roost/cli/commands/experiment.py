@@ -11,6 +11,7 @@ import click
 from roost.cli.absent import tell_absent, tell_needed
 from roost.cli.comparing import side_by_side
 from roost.cli.errors import CliError, UsageProblem
+from roost.cli.experiment_summary import best_of, epsilon_breakdown
 from roost.cli.options import Call, remote
 from roost.cli.orders import merge
 from roost.cli.output import saving
@@ -309,7 +310,9 @@ def _finish(call: Call, wire: Wire, end: ExperimentState) -> int:
     line = _line(wire, end) if end.state.final and end.rounds_completed else None
     said, versions = [experiment_text(end)], line.versions if line else ()
     newest = next((each for each in versions if each.topic == end.model_topic), None)
-    best = line.best if line else None
+    best = best_of(line, end) if line else None
+    if newest is not None and (breakdown := epsilon_breakdown(newest, end)):
+        said.append(breakdown)
     if newest is not None and newest.evaluation:
         told["evaluation"] = newest.evaluation
         if newest != best:
@@ -317,6 +320,12 @@ def _finish(call: Call, wire: Wire, end: ExperimentState) -> int:
     if line is not None and best is not None:
         told |= {"best_model": best.topic, "best_evaluation": best.test or best.evaluation}
         said.append(best_text(best, line, end))
+        if line.best is not best:
+            name = (MODEL.match(best.topic) or {}).get("name")
+            said.append(
+                f"fetch it with `roost model pull {best.version} --name {name}`; `pull best` also "
+                "considers versions from outside this experiment"
+            )
     call.out.result(told, "\n  ".join(said))
     return 1 if end.state is ExperimentStatus.FAILED else 0
 

@@ -7,6 +7,7 @@ from roost.client.read_model import Site, topic_of
 from roost.client.time_left import Left, time_left, with_time_left
 from roost.client.trend import figure, is_surely_better, measure_of, said, samples_of, trend
 from roost.client.words import counted, percent
+from roost.dashboard.core.baseline import baseline_sentence
 from roost.dashboard.core.items import BestVersion, Verdict
 from roost.dashboard.core.progress import why_failed
 from roost.dashboard.core.steps import Numbers, Step, model_of, of_experiment
@@ -121,7 +122,8 @@ def going(steps: Sequence[Step], at: str) -> Verdict:
         parts.append(f"its best was {_said(best)}, {at} {best.number:,}")
     elif tone == "better":
         parts.append("that is its best so far")
-    return Verdict(tone=tone, headline=_HEADLINES[tone], detail=" ".join(map(_sentence, parts)))
+    detail = " ".join(map(_sentence, parts)) + baseline_sentence(now)
+    return Verdict(tone=tone, headline=_HEADLINES[tone], detail=detail)
 
 
 def result(site: Site, steps: Sequence[Step], thing: str) -> Verdict:
@@ -166,7 +168,7 @@ def _unmeasured(steps: Sequence[Step]) -> Verdict:
     return Verdict(
         tone="done",
         headline=_sentence(headline).removesuffix("."),
-        detail=f"Newest: version {last.version}. {why}",
+        detail=f"Newest: version {last.version}.{baseline_sentence(last.trained)} {why}",
     )
 
 
@@ -177,6 +179,7 @@ def _best_text(site: Site, steps: Sequence[Step], thing: str) -> str:
     on = samples_of(_judged(best), is_test=bool(best.test))
     noise = "" if best.epsilon is None or best.test else ", with noise"
     text = f"Best: version {best.version}{when}. Measured on {on}{noise}."
+    text += baseline_sentence(_judged(best))
     if any(each is best for each in kept):
         return text
     other = best_of(kept)

@@ -10,6 +10,7 @@ from roost.client.lines import Result, epsilon_of, natural
 from roost.client.read_model import Kind, Site
 from roost.client.trend import measure_of, said, samples_of
 from roost.client.words import counted
+from roost.dashboard.core.baseline import baseline_sentence
 from roost.dashboard.core.items import Epsilon, Item
 from roost.dashboard.core.making import experiment_of
 from roost.dashboard.core.steps import model_of, version_of
@@ -117,7 +118,8 @@ def _quality(version: ModelVersion) -> str:
     measure = measure_of([numbers])
     if measure is None:
         return "not measured on samples that no device trains on"
-    return f"{said(numbers, measure)} on {samples_of(numbers, is_test=bool(version.test))}"
+    text = f"{said(numbers, measure)} on {samples_of(numbers, is_test=bool(version.test))}"
+    return f"{text}.{baseline_sentence(numbers)}".removesuffix(".")
 
 
 def _made(origin: _Origin) -> str:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from statistics import fmean, pstdev
 from typing import Final
 
+from roost.protocol.round.baseline import with_baseline
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.update import MAX_METRICS, NUM_SAMPLES
 from roost.wire.message import MAX_WHOLE
@@ -17,7 +18,8 @@ WORST_TENTH: Final = "worst_tenth"
 def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict[str, float]:
     """Return the weighted mean of each metric over those who reported it, by name.
 
-    Of more names than a model's label has room for, those stand that weigh most.
+    Of more names than a model's label has room for, those stand that weigh most. Label
+    shares become the majority-class baseline.
 
     Args:
         metrics: Weight and metrics of each participant, in the order of summation.
@@ -30,7 +32,8 @@ def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict
             totals[name] = totals.get(name, 0) + weight
     heaviest = sorted(sums, key=lambda name: (-totals[name], name))[:MAX_METRICS]
     means = {name: sums[name] / totals[name] for name in sorted(heaviest)}
-    return {name: mean for name, mean in means.items() if math.isfinite(mean)}
+    finite = with_baseline({name: mean for name, mean in means.items() if math.isfinite(mean)})
+    return dict(sorted(finite.items())[:MAX_METRICS])
 
 
 def mean_evaluation(evaluations: Iterable[Evaluation]) -> Evaluation:

@@ -1,0 +1,54 @@
+"""The closing lines of an experiment: its own best version, and what its epsilon was spent on."""
+
+from roost.client.noise import cost_of
+from roost.client.words import counted
+from roost.protocol.round.messages import ExperimentState, ModelLine, ModelVersion
+from roost.protocol.round.privacy import dp_sgd_of, shown, without
+from roost.protocol.task import accounting
+from roost.wire.ids import DERIVED_SEPARATOR
+
+
+def best_of(line: ModelLine, end: ExperimentState) -> ModelVersion | None:
+    """Return the best version that an experiment made; None if none was measured.
+
+    Other versions may have been measured on other data. The initial version competes only if no
+    other experiment or round has trained the model.
+    """
+    own = tuple(version for version in line.versions if _belongs(version.publish_id, end))
+    is_alone = all(version in own or version.version == 0 for version in line.versions)
+    return line.best if is_alone else line.model_copy(update={"versions": own}).best
+
+
+def epsilon_breakdown(newest: ModelVersion, end: ExperimentState) -> str | None:
+    """Itemize the epsilon spent after the newest version was made; None if there is none."""
+    order = end.order or {}
+    dp_sgd = dp_sgd_of(order.get("hyperparams") or {})
+    if dp_sgd is None or not dp_sgd.steps or end.privacy is None or newest.privacy is None:
+        return None
+    later = without(end.privacy.gaussian, newest.privacy.gaussian)
+    steps = sum(
+        sums.steps for sums in later if (sums.noise, sums.rate) == (dp_sgd.noise, dp_sgd.rate)
+    )
+    if not (rounds := steps // dp_sgd.steps):
+        return None
+    is_test_free = order.get("test_on") not in order.get("participants", ())
+    evaluations = [
+        round_id
+        for round_id in newest.measured_by
+        if _belongs(round_id, end) and not (is_test_free and round_id.endswith(".test"))
+    ]
+    rest = without(end.privacy.gaussian, dp_sgd.sums(len(evaluations)))
+    parts = [f"{shown(newest.privacy.epsilon)} up to {newest.topic}"]
+    if (failed := rounds - len(evaluations)) > 0:
+        epsilon = accounting.epsilon(cost_of(rest), end.privacy.delta)
+        parts.append(f"{shown(epsilon)} with {counted(failed, 'failed round')}")
+    if evaluations:
+        parts.append(
+            f"{shown(end.privacy.epsilon)} with {counted(len(evaluations), 'evaluation round')} "
+            f"({', '.join(evaluations)})"
+        )
+    return f"epsilon spent: {', '.join(parts)}"
+
+
+def _belongs(round_id: str, end: ExperimentState) -> bool:
+    return round_id.startswith(f"{end.experiment_id}{DERIVED_SEPARATOR}")

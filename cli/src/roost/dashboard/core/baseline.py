@@ -1,0 +1,17 @@
+"""How a classifier compares with always predicting the most common class, in words."""
+
+from collections.abc import Mapping
+
+from roost.client.words import percent
+from roost.protocol.round.baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
+
+
+def baseline_sentence(metrics: Mapping[str, float]) -> str:
+    """Describe the baseline and the calibration after a space; empty if neither was reported."""
+    if BASELINE not in metrics:
+        return ""
+    text = f" Majority-class baseline: {percent(metrics[BASELINE])}."
+    if MEAN_PROBABILITY in metrics and POSITIVE_SHARE in metrics:
+        predicted, observed = percent(metrics[MEAN_PROBABILITY]), percent(metrics[POSITIVE_SHARE])
+        text += f" Mean predicted probability: {predicted} (observed {observed})."
+    return text

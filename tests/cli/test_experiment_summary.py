@@ -1,0 +1,106 @@
+"""What an experiment's summary says about its best version, its epsilon and the baseline."""
+
+import numpy as np
+import pytest
+from roost.cli.commands import experiment
+from roost.cli.output import Output
+from roost.cli.progress import evaluation_text, metrics_text, share_text
+from roost.coordinator.core.spending import spent
+from roost.dashboard.core.results import going
+from roost.dashboard.core.steps import Step
+from roost.protocol.round.means import mean_evaluation
+from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine
+from roost.protocol.round.privacy import DpSgd, shown
+from roost.train import Misused, class_shares
+
+from tests.versions import version
+
+DP = DpSgd(noise=2, rate=0.1, steps=50, clip=1, count_noise=30, input="private_model")
+
+
+@pytest.fixture
+def summary(monkeypatch, capsys):
+    def show(versions, **state):
+        line = ModelLine(latest=versions[-1].version, versions=tuple(versions))
+        monkeypatch.setattr(experiment, "_line", lambda *_: line)
+        state = {"state": ExperimentStatus.COMPLETED, "rounds": 2, "rounds_completed": 1, **state}
+        end = ExperimentState(experiment_id="e", model_topic=versions[-1].topic, **state)
+        experiment._finish(type("Call", (), {"out": Output()}), None, end)
+        return capsys.readouterr().out
+
+    return show
+
+
+def scored(accuracy):
+    return {"accuracy": accuracy, "num_samples": 100}
+
+
+@pytest.mark.parametrize(
+    "earlier",
+    [
+        version(1, "old:0001", evaluation=scored(0.9)),
+        version(1, "e2:0001", test=scored(0.5)),
+        version(1, "a-round", evaluation=scored(0.9)),
+    ],
+)
+def test_the_best_version_is_one_of_this_experiment(summary, earlier):
+    own = [version(n, f"e:000{n}", evaluation=scored(score)) for n, score in ((2, 0.7), (3, 0.6))]
+    text = summary([version(0, "initial", evaluation=scored(0.8)), earlier, *own])
+    assert "best version: fl/models/m_v2, accuracy 0.7" in text
+    assert "`roost model pull 2 --name m`" in text
+
+
+def test_an_unmeasured_experiment_has_no_best_version(summary):
+    versions = [version(1, "old:0001", evaluation=scored(0.9)), version(2, "e:0001")]
+    assert "best" not in summary(versions)
+
+
+@pytest.mark.parametrize(
+    ("failed", "measured_by", "items"),
+    [
+        (1, ("e:0001.last",), "{2} with 1 failed round, {3} with 1 evaluation round (e:0001.last)"),
+        (0, ("e:0001.test", "e:0001.last"), "{2} with 1 evaluation round (e:0001.last)"),
+        (1, (), "{2} with 1 failed round"),
+    ],
+)
+def test_epsilon_beyond_the_last_version_is_itemized(summary, failed, measured_by, items):
+    totals = [spent(DP.sums(rounds), DP.delta) for rounds in range(4)]
+    text = summary(
+        [version(1, "e:0001", privacy=totals[1], measured_by=measured_by)],
+        privacy=totals[1 + failed + bool(measured_by)],
+        order={"hyperparams": {"dp_sgd": DP.model_dump()}, "participants": ["a"], "test_on": "t"},
+    )
+    expected = f"epsilon spent: {{1}} up to fl/models/m_v1, {items}\n"
+    assert expected.format(*(shown(total.epsilon) for total in totals)) in text
+
+
+@pytest.mark.parametrize(
+    ("classes", "devices"),
+    [(2, [[0] * 9 + [1], [1] * 30]), (4, [[0] * 9 + [1], [2] * 12 + [3] * 8, [0] * 10])],
+)
+def test_the_baseline_is_that_of_the_pooled_labels(classes, devices):
+    """Each device has a different majority class."""
+    mean = mean_evaluation(
+        {"accuracy": 0.5, "num_samples": len(labels), **class_shares(labels, classes=classes)}
+        for labels in devices
+    )
+    baseline = np.bincount(np.concatenate(devices)).max() / 40
+    assert evaluation_text(mean) == f"accuracy 0.5 (majority class {baseline}) on 40 samples"
+
+
+def test_labels_that_are_not_class_indices_are_rejected():
+    with pytest.raises(Misused, match="integer labels from 0 to 1"):
+        class_shares([1, 2], classes=2)
+
+
+def test_the_terminal_and_the_dashboard_show_the_baseline_and_the_calibration():
+    reported = {"accuracy": 0.78, "mean_probability": 0.064, "positive_label_share": 0.226}
+    mean = mean_evaluation([{**reported, "num_samples": 400}])
+    text = "accuracy 0.78 (majority class 0.774), mean_probability 0.064 (observed 0.226)"
+    assert evaluation_text(mean) == f"{text} on 400 samples"
+    assert metrics_text(mean).startswith(text)
+    assert share_text(mean).startswith("accuracy 78.0% (majority class 77.4%)")
+    step = Step(1, "fl/models/m_v1", 1, 0, "e:0001", mean, {}, {}, None, None)
+    assert going([step], "after round").detail.endswith(
+        "Majority-class baseline: 77.4%. Mean predicted probability: 6.4% (observed 22.6%)."
+    )
