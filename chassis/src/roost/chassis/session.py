@@ -29,6 +29,7 @@ from roost.chassis.clock import boot_time
 from roost.chassis.effects import Publish
 from roost.chassis.errors import TrustUnusable
 from roost.chassis.incoming import AckOrder
+from roost.chassis.local_network import probe_permission
 from roost.chassis.logs import get_logger
 from roost.chassis.outgoing import Outgoing
 from roost.chassis.packet_loss import Segments, count_segments
@@ -90,6 +91,7 @@ class Session(SessionBase):
         self._faults = FaultFinder(client_id)
         self._silence = Silence(lambda: find_old_broker(settings, client_id), self._tell_silence)
         self._distrust: str | None = None
+        self._blocked: str | None = None
         self.fault: Fault | None = None
         self.on_refused: Callable[[str], None] | None = None
         self.on_forbidden: Callable[[str, str], None] = lambda _topic_filter, _reason: None
@@ -256,6 +258,10 @@ class Session(SessionBase):
     def _on_connect_fail(self, _client: paho.Client, _userdata: Any) -> None:
         self._silence.over()
         self._log.debug("broker.unreachable", host=self._settings.host, port=self._settings.port)
+        if self._blocked is None and not self._settings.is_looked_for:
+            self._blocked = probe_permission(self._settings.host, self._settings.port)
+            if self._blocked is not None:
+                self._log.error("broker.blocked", why=self._blocked)
         try:
             problem = why_distrusted(self._settings)
             if problem is None and self._settings.tls and self._settings.ca_file is not None:

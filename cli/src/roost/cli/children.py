@@ -20,6 +20,8 @@ _MAX_DELAY_S = 30.0
 # What ran well was killed, most likely, and a round waits for it.
 _STEADY_DELAY_S = 0.1
 _STEADY_AFTER_S = 20.0
+#: macOS raises PermissionError for a process group whose members are all zombies.
+_ALREADY_EXITED = (ProcessLookupError, PermissionError)
 _TAIL_LINES = 12
 _MAX_LINE = 64_000
 _PR_SET_PDEATHSIG = 1
@@ -155,7 +157,7 @@ class Child:
     def signal(self, number: int) -> None:
         """Send it a signal."""
         if self.process is not None:
-            with suppress(ProcessLookupError):
+            with suppress(*_ALREADY_EXITED):
                 self.process.send_signal(number)
 
     def kill(self) -> None:
@@ -163,7 +165,7 @@ class Child:
         if sys.platform == "win32":
             raise NotImplementedError
         if self.process is not None:
-            with suppress(ProcessLookupError):
+            with suppress(*_ALREADY_EXITED):
                 os.killpg(self.process.pid, signal.SIGKILL)
 
 

@@ -25,6 +25,7 @@ from roost.chassis.blobs import manifest_of, offer
 from roost.chassis.broker_faults import find_old_broker
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BlobCorrupt, BrokerRefused, FetchTimeout, TrustUnusable
+from roost.chassis.local_network import probe_permission
 from roost.chassis.ports import SessionPort, Token
 from roost.chassis.received import Received
 from roost.chassis.session import Session
@@ -111,11 +112,11 @@ class Wire:
         if not structlog.is_configured():  # a notebook may have logs of its own
             quiet()
         if not is_open(settings.host, settings.port, timeout_s=3):
-            raise no_broker(
-                settings.broker,
-                f"nothing answers at {settings.broker}: is Roost running? Start it with "
-                "`roost up`, or name its broker (--broker URL, in Python connect(URL))",
+            advice = probe_permission(settings.host, settings.port) or (
+                "is Roost running? Start it with "
+                "`roost up`, or name its broker (--broker URL, in Python connect(URL))"
             )
+            raise no_broker(settings.broker, f"nothing answers at {settings.broker}: {advice}")
         try:
             distrust = why_distrusted(settings)
             wire = cls(settings)

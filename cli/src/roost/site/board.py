@@ -19,6 +19,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from pydantic import ValidationError
+from roost.chassis.local_network import permission_hint
 from roost.chassis.tls import new_context
 from roost.chassis.tokens import digest
 from roost.client.errors import NoBroker, RoostError
@@ -315,9 +316,11 @@ def _ask(
         answer = connection.getresponse()
         return answer.status, answer.read(_MAX_ANSWER)
     except (OSError, http.client.HTTPException) as problem:
+        advice = permission_hint(problem) or (
+            "Does `roost up --listen` run there, and does a firewall let this board through?"
+        )
         raise NoBroker(
-            f"{line.host}:{line.port} does not answer as it should: {problem}. Does "
-            "`roost up --listen` run there, and does a firewall let this board through?"
+            f"{line.host}:{line.port} does not answer as it should: {problem}. {advice}"
         ) from problem
     finally:
         connection.close()

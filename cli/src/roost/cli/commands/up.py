@@ -136,5 +136,5 @@ def _alerts(**options: object) -> dict[str, str]:
     """
     url = options["URL"]
     if url is not None and not str(url).startswith(("http://", "https://")):
-        raise UsageProblem(f"--alert-url {url}: it has to begin with http:// or https://")
+        raise UsageProblem("--alert-url: it has to begin with http:// or https://")
     return {f"ROOST_ALERT_{name}": str(each) for name, each in options.items() if each is not None}

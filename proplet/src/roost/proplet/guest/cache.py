@@ -23,6 +23,7 @@ from roost.chassis.files import sync
 from roost.images.wasm import COMPONENT_ADVICE
 from roost.proplet.errors import ImageRefused, PropletError, TaskStopped
 from roost.proplet.guest.engine import engine_library, engine_version
+from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.folders import remove, sweep
 from roost.proplet.guest.portable import PortableProcess
 from roost.proplet.guest.process import Ended, Stopper, Watch, work
@@ -214,7 +215,7 @@ def _judge(ended: Ended) -> None:
     elif ended.status == -_SIGPROF:
         raise ImageRefused(f"compiling it took more than {COMPILE_LIMIT_S:.0f} s of CPU time")
     else:
-        raise ImageRefused(f"the compiler died of it (status {ended.status})")
+        raise ImageRefused(f"the compiler died of it (status {format_exit_code(ended.status)})")
 
 
 @cache

@@ -8,7 +8,7 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -89,7 +89,8 @@ def remove(folder: Path) -> None:
     Instead of descending, folders are moved up next to the first one and emptied there.
     """
     if not folder.is_dir() or folder.is_symlink() or _is_junction(folder):
-        folder.unlink(missing_ok=True)
+        with contextlib.suppress(FileNotFoundError):
+            _delete(os.unlink, str(folder))
         return
     pending = [str(folder)]
     moved = 0
@@ -104,9 +105,20 @@ def remove(folder: Path) -> None:
                 _move(entry.path, place)
                 pending.insert(0, place)
             else:
-                os.unlink(entry.path)  # noqa: PTH108
-        os.rmdir(path)  # noqa: PTH106
+                _delete(os.unlink, entry.path)
+        _delete(os.rmdir, path)
         pending.pop()
+
+
+def _delete(delete: Callable[[str], None], path: str) -> None:
+    """Delete a file or empty directory; Windows refuses while it is marked read-only."""
+    try:
+        delete(path)
+    except PermissionError:
+        if sys.platform != "win32" or Path(path).is_symlink() or _is_junction(path):
+            raise  # Through a link, chmod could change a file outside the task's folder.
+        Path(path).chmod(stat.S_IRWXU)
+        delete(path)
 
 
 def _is_junction(path: str | Path) -> bool:

@@ -21,6 +21,7 @@ from typing import IO, Any, Final
 
 from roost.proplet.guest.engine import bytecode_flags, packages
 from roost.proplet.guest.process import LOOK_S, READ_BYTES, Ended, Watch
+from roost.proplet.guest.stay_awake import staying_awake
 
 _CODE: Final = (
     "import sys; sys.path[1:1] = sys.argv[2:]; "
@@ -80,7 +81,8 @@ class PortableProcess:
     def work(self, watch: Watch) -> Ended:
         """Wait for its end."""
         try:
-            self._loop(watch)
+            with staying_awake():
+                self._loop(watch)
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._process.wait(_GRACE_S)
             self._listen()

@@ -9,6 +9,7 @@ from typing import Any, Final
 from roost.proplet.errors import ImageRefused, PropletError, TaskStopped
 from roost.proplet.guest.cache import ModuleCache
 from roost.proplet.guest.engine import engine_library, engine_version
+from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.folders import measure, remove
 from roost.proplet.guest.output import OnOutput, OnProgress, Output, Piped
 from roost.proplet.guest.process import Ended, Stopper, Watch
@@ -291,7 +292,8 @@ class _Verdict:
 
     def _died(self) -> str:
         tail = self.output.tail()
-        return f"its process died with status {self.ended.status} and no outcome: {tail[-300:]}"
+        status = format_exit_code(self.ended.status)
+        return f"its process died with status {status} and no outcome: {tail[-300:]}"
 
     def _usage(self, news: Mapping[str, Any]) -> Usage:
         peak_kb = max(self.ended.peak_kb, int(news.get("peak_kb", 0)))

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.proplet.guest import GuestOutcome
+from roost.proplet.guest.exit_codes import format_exit_code
 from roost.proplet.guest.folders import measure
 from roost.proplet.guest.output import Output
 from roost.proplet.guest.process import Ended
@@ -118,7 +119,7 @@ class Verdict:
         code = news["code"]
         if code == 0:
             return None, ""
-        how = f"it ended with exit code {code}"
+        how = f"it ended with exit code {format_exit_code(code)}"
         if code > _SIGNALLED and code - _SIGNALLED in set(signal.Signals):
             how = f"it was ended by {signal.Signals(code - _SIGNALLED).name} (exit code {code})"
         why = complaint(self.output.tail())
