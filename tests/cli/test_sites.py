@@ -229,6 +229,7 @@ def test_a_site_takes_part_and_survives(running: Running, state: StateDir, roost
         table = roost("experiment", "start", "--data", "t", "--rounds", 1, *running.at)
         assert "from 1 update over 5 samples" in table.out, table
         assert '"classes":["a","b"]' in above.models.pull(name="t").model.metadata["schema"]
+        tables_stay_at_the_site(above, roost, running, give)
 
         assert "cancelled" in closed_without_the_site(above, here)
 
@@ -240,6 +241,18 @@ def test_a_site_takes_part_and_survives(running: Running, state: StateDir, roost
         assert measured.base_evaluation == at_site
         assert at_site["num_samples"] > 0
         assert here.models()["global_model"][-1] == newest, "what the site learned has no successor"
+
+
+def tables_stay_at_the_site(above, roost, running, give):
+    """The site's devices check the fit themselves, and keep their rare categories."""
+    again = ("experiment", "start", "--data", "t", "--rounds", 1, *running.at)
+    assert "from 1 update over 5 samples" in roost(*again).out
+    Path("t.csv").write_text("colour,y\nmauve,a\n" + "red,a\nblue,b\n" * 5)
+    assert roost("data", "import", "t.csv", *give, "--replace").code == 0
+    assert "proplet-1: it has no column x; it has colour" in roost(*again).err
+    made = roost("model", "init", "--data", "t", "--name", "colours", *running.at)
+    assert "some values of colour may count as missing" in made.err
+    assert '"words":["blue","red"]' in above.models.pull(name="colours").metadata["schema"]
 
 
 def closed_without_the_site(above: Roost, here: Roost) -> str:

@@ -39,6 +39,7 @@ def ask(files, query, schema=None, **env):
 @pytest.mark.parametrize("query", ["describe", *PRIVATE])
 @pytest.mark.parametrize("rare_rows", [1, 4])
 def test_categories_are_sorted_and_rare_ones_stay(tmp_path, query, rare_rows):
+    """TABLE-011."""
     reply = ask(imported(tmp_path, patients(*["50.5,kuru,ill"] * rare_rows)), query)
     column = json.loads(reply)["inputs"][1]
     assert column.pop("withheld", False) == (query == "describe")
@@ -102,6 +103,7 @@ def test_a_secure_sum_gives_the_scales_of_plain_summaries(tmp_path, center, devi
 
 
 def test_rounded_statistics_still_scale_a_column(tmp_path):
+    """TABLE-014."""
     files = imported(tmp_path, patients())
     exact = schema_for(files)
     total = ask(files, "moments", device_request(exact, ["age"])).decode()
@@ -162,6 +164,7 @@ def test_rows_of_a_rare_class_are_skipped_and_no_class_is_named(tmp_path, extra,
 @pytest.mark.slow
 @pytest.mark.parametrize("guest", released_guests(), ids=lambda path: path.stem)
 def test_released_guests_answer_no_private_query(tmp_path, monkeypatch, guest):
+    """TABLE-015."""
     monkeypatch.setattr(runner, "guest_path", lambda: guest)
     monkeypatch.setattr(runner, "_compiled", runner.functools.cache(runner._compiled.__wrapped__))
     files = imported(tmp_path, patients())

@@ -110,7 +110,7 @@ def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) ->
     return started(watch, Kind.EXPERIMENT, name, wait, notes=notes)
 
 
-@router.post("/experiments/preview", summary="Preview what an experiment would reveal")
+@router.post("/previews", summary="Preview what an experiment would reveal")
 def _preview_experiment(watch: Watched, order: ExperimentOrder) -> Preview:
     """List what secure aggregation and `epsilon` would not protect. No device is asked anything."""
     from roost.client import disclosure, orders  # noqa: PLC0415 - load NumPy
