@@ -1,101 +1,212 @@
 #include "total.h"
 
+#include <math.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "text.h"
+#include "total_table.h"
 #include "update.h"
 
-enum { NAMED = 1000000000, USUAL = 65536, HEAD = 10, DIGITS = 12 };
+enum { MAX_SAMPLES = 1000000000, COMPACT_CAP = 65536, HEAD = 10, NAME_SIZE = 24 };
+/* The extension's fixed point spans at least MIN_BITS bits, up to at least 2^MIN_TOP. */
+enum { MIN_DEVICES = 3, MAX_DEVICES = 2000, MIN_BITS = 71, MIN_TOP = 37, PRECISION_BITS = 17 };
+enum { MAX_LIMBS = 4, MAX_TENSORS = 2 * MAX_DEPTH_OF_NETWORK };
 
 static const char path[] = OUT_DIR "/total";
 static const double largest_loss = 16;
 
-/* How many samples of one device count: all numbers are multiplied by its share of them. */
-static double cap(void) {
-    const char *text = getenv("MAX_SAMPLES");
-    long long wanted = text == NULL ? 0 : atoll(text);
-    return wanted > 0 && wanted < NAMED ? (double)wanted : USUAL;
+/* The changes of all tensors, in the order of their names. */
+typedef struct {
+    size_t count;
+    struct {
+        const layer *of;
+        bool is_bias;
+        double largest;
+    } tensors[MAX_TENSORS];
+} changes;
+
+/* A positive integer from the environment, or 0. */
+static size_t setting(const char *name) {
+    const char *text = getenv(name);
+    long long value = text == NULL ? 0 : atoll(text);
+    return value < 0 ? 0 : value < MAX_SAMPLES ? (size_t)value : MAX_SAMPLES;
+}
+
+static size_t max_samples(void) {
+    size_t wanted = setting("MAX_SAMPLES");
+    return wanted > 0 ? wanted : MAX_SAMPLES;
 }
 
 static double share_of(metrics result) {
-    double share = (double)result.num_samples / cap();
-    return share < 1 ? share : 1;
+    size_t cap = max_samples() < MAX_SAMPLES ? max_samples() : COMPACT_CAP;
+    return result.num_samples < cap ? (double)result.num_samples / (double)cap : 1;
 }
 
-/* The share; then, of loss and accuracy, who tells it, and what. */
-static float *put_measured(float *to, metrics result) {
-    double share = share_of(result);
+/* A bias is one row, and weights are one row per output. */
+static size_t rows_of(const layer *l, bool is_bias) { return is_bias ? 1 : l->outputs; }
+
+/* Fills `row` with one row of a tensor's change, and returns its length. */
+static size_t read_row(const layer *l, bool is_bias, size_t index, double *row) {
+    if (is_bias) {
+        for (size_t o = 0; o < l->outputs; o++) row[o] = (double)l->bias.values[o] - l->bias_before[o];
+        return l->outputs;
+    }
+    size_t at = weight_at(l, index, 0);
+    for (size_t k = 0; k < l->inputs; k++, at += PANEL) {
+        row[k] = (double)l->weights.values[at] - l->weights_before[at];
+    }
+    return l->inputs;
+}
+
+static void *new_row(const layer *l, size_t item_size) {
+    return allocate(l->inputs > l->outputs ? l->inputs : l->outputs, item_size, "a row of the total");
+}
+
+static double largest_change(const layer *l, bool is_bias) {
+    double *row = new_row(l, sizeof *row), largest = 0;
+    for (size_t r = 0; r < rows_of(l, is_bias); r++) {
+        size_t length = read_row(l, is_bias, r, row);
+        for (size_t i = 0; i < length; i++) {
+            if (fabs(row[i]) > largest) largest = fabs(row[i]);
+        }
+    }
+    free(row);
+    return largest;
+}
+
+/* Splits a value into limbs between -1 and 1 that a secure sum adds without rounding. */
+static void split(double value, double steps, size_t limbs, float *to) {
+    value = value > 1 ? 1 : value < -1 ? -1 : value;
+    for (size_t i = 0; i < limbs; i++) {
+        double whole = rint(value * steps);
+        to[i] = (float)(whole / steps);
+        value = (value * steps - whole) * 2;
+    }
+}
+
+/* Writes each change times `factor`: as one number if `steps` is 0, else split into `limbs`. */
+static void write_changes(FILE *out, const changes *all, double factor, double steps, size_t limbs) {
+    for (size_t t = 0; t < all->count; t++) {
+        const layer *l = all->tensors[t].of;
+        bool is_bias = all->tensors[t].is_bias;
+        double *row = new_row(l, sizeof *row);
+        float *encoded = new_row(l, MAX_LIMBS * sizeof *encoded);
+        for (size_t r = 0; r < rows_of(l, is_bias); r++) {
+            size_t length = read_row(l, is_bias, r, row);
+            for (size_t i = 0; i < length; i++) {
+                if (steps == 0) encoded[i] = (float)(factor * row[i]);
+                else split(factor * row[i], steps, limbs, encoded + limbs * i);
+            }
+            fwrite(encoded, sizeof *encoded, limbs * length, out);
+        }
+        free(encoded);
+        free(row);
+    }
+}
+
+/* The share; then, for loss and accuracy, the share again and the weighted value. */
+static float *put_measured(float *to, metrics result, double share) {
     bool has_scores = share > 0 && result.judged_by != NULL;
     bool has_loss = has_scores && result.loss >= 0 && result.loss <= largest_loss;
     bool has_accuracy = has_scores && strcmp(result.judged_by, "accuracy") == 0;
-    double told[] = {
+    double values[] = {
         share,
         has_loss ? share : 0,
         has_loss ? share * result.loss / largest_loss : 0,
         has_accuracy ? share : 0,
         has_accuracy ? share * result.judgement : 0,
     };
-    for (size_t i = 0; i < sizeof told / sizeof *told; i++) *to++ = (float)told[i];
+    for (size_t i = 0; i < sizeof values / sizeof *values; i++) *to++ = (float)values[i];
     return to;
 }
 
-static void write_head(FILE *out, metrics trained, metrics base) {
+static void write_compact(FILE *out, const changes *all, const training *trained, bool is_extended) {
+    double share = share_of(trained->last);
+    /* Only rounds with older devices use the reduced share, and they report this limit. */
+    for (size_t t = 0; is_extended && t < all->count; t++) {
+        if (share * all->tensors[t].largest > 1) share = 1 / all->tensors[t].largest;
+    }
     float head[HEAD];
-    put_measured(put_measured(head, trained), base);
+    put_measured(put_measured(head, trained->last, share), trained->base, share_of(trained->base));
     fwrite(head, sizeof *head, HEAD, out);
+    write_changes(out, all, share, 0, 1);
+    /* A private total is longer by one number, so that no other can be added to it. */
+    if (trained->is_private) fwrite(&(float){0}, sizeof(float), 1, out);
 }
 
-static void write_changes(FILE *out, const layer *l, double share) {
-    float *row = allocate(l->inputs > l->outputs ? l->inputs : l->outputs, sizeof *row, "a row of the total");
-    for (size_t o = 0; o < l->outputs; o++) {
-        row[o] = (float)(share * ((double)l->bias.values[o] - l->bias_before[o]));
+static void add_metrics(total_table *table, enum entry_kind kind, metrics result, size_t weight) {
+    if (weight == 0 || result.judged_by == NULL) return;
+    add_entry(table, kind, "loss", weight, result.loss);
+    add_entry(table, kind, result.judged_by, weight, result.judgement);
+}
+
+/* Adds the index of the first tensor whose weighted change is above `low` and below `high`. */
+static bool flag_tensor(total_table *table, enum entry_kind kind, const changes *all, size_t weight,
+                        double low, double high) {
+    for (size_t t = 0; t < all->count; t++) {
+        double change = (double)weight * all->tensors[t].largest;
+        if (change <= low || change >= high) continue;
+        char index[NAME_SIZE];
+        snprintf(index, sizeof index, "%zu", t);
+        add_entry(table, kind, index, 1, 0);
+        return true;
     }
-    fwrite(row, sizeof *row, l->outputs, out);
-    for (size_t o = 0; o < l->outputs; o++) {
-        size_t at = weight_at(l, o, 0);
-        for (size_t k = 0; k < l->inputs; k++, at += PANEL) {
-            row[k] = (float)(share * ((double)l->weights.values[at] - l->weights_before[at]));
-        }
-        fwrite(row, sizeof *row, l->inputs, out);
-    }
-    free(row);
+    return false;
+}
+
+static void write_extension(FILE *out, const changes *all, const training *trained, size_t devices) {
+    devices = devices < MIN_DEVICES ? MIN_DEVICES : devices < MAX_DEVICES ? devices : MAX_DEVICES;
+    int bits = 31;
+    for (; devices > 0; devices /= 2) bits--;
+    int limbs = (MIN_BITS + 1 + bits) / (bits + 1), width = limbs * (bits + 1) - 1;
+    double top = power_of_two(MIN_TOP + (width - MIN_BITS) / 2);
+    size_t samples = trained->last.num_samples;
+    size_t weight = samples < max_samples() ? samples : max_samples();
+    write_changes(out, all, (double)weight / top, power_of_two(bits), (size_t)limbs);
+
+    total_table *table = new_table();
+    if (!trained->is_private) add_metrics(table, METRIC, trained->last, weight);
+    if (trained->steps > 0) add_entry(table, METRIC, "steps", weight, (double)trained->steps);
+    add_metrics(table, BASE_METRIC, trained->base, trained->base.num_samples);
+    double smallest = top / power_of_two(width - PRECISION_BITS);
+    total_trailer trailer = {.bits = bits, .is_capped = samples > weight, .samples = weight,
+                             .base_samples = trained->base.num_samples};
+    trailer.has_overflow = flag_tensor(table, TOO_LARGE, all, weight, top, INFINITY);
+    trailer.has_underflow = flag_tensor(table, TOO_SMALL, all, weight, 0, smallest);
+    write_table(out, table, trailer);
+}
+
+static void write_file(const changes *all, const training *trained) {
+    size_t devices = setting("SUM_DEVICES");
+    FILE *out = open_to_write(path);
+    write_in_blocks(out);
+    write_compact(out, all, trained, devices > 0);
+    if (devices > 0) write_extension(out, all, trained, devices);
+    close_written(out, path);
 }
 
 /* Tensors come in the order of their names, in which layer 10 is before layer 2. */
 static int by_name(const void *a, const void *b) {
-    char first[DIGITS], second[DIGITS];
+    char first[NAME_SIZE], second[NAME_SIZE];
     snprintf(first, sizeof first, "%zu.", *(const size_t *)a);
     snprintf(second, sizeof second, "%zu.", *(const size_t *)b);
     return strcmp(first, second);
 }
 
-static FILE *open_total(void) {
-    FILE *out = open_to_write(path);
-    write_in_blocks(out);
-    return out;
-}
-
-/* A private total is longer by one number, so that no other can be added to it. */
-static void close_total(FILE *out, bool is_private) {
-    if (is_private) fwrite(&(float){0}, sizeof(float), 1, out);
-    close_written(out, path);
-}
-
 void write_total(const model *m, training trained) {
-    FILE *out = open_total();
     size_t order[MAX_DEPTH_OF_NETWORK];
     for (size_t i = 0; i < m->net.depth; i++) order[i] = i;
     qsort(order, m->net.depth, sizeof *order, by_name);
-    write_head(out, trained.last, trained.base);
-    for (size_t i = 0; i < m->net.depth; i++) {
-        write_changes(out, &m->net.layers[order[i]], share_of(trained.last));
+    changes all = {.count = 2 * m->net.depth};
+    for (size_t t = 0; t < all.count; t++) {
+        all.tensors[t].of = &m->net.layers[order[t / 2]];
+        all.tensors[t].is_bias = t % 2 == 0;
+        all.tensors[t].largest = largest_change(all.tensors[t].of, all.tensors[t].is_bias);
     }
-    close_total(out, trained.is_private);
+    write_file(&all, &trained);
 }
 
 void write_measured_total(metrics result, bool is_private) {
-    FILE *out = open_total();
-    write_head(out, (metrics){0}, result);
-    close_total(out, is_private);
+    write_file(&(changes){0}, &(training){.base = result, .is_private = is_private});
 }

@@ -169,6 +169,7 @@ def test_a_round_reads_only_the_sum_of_updates(site: Site, roost: Roost) -> None
     ran = roost("round", "start", "--update-type", "sum", *site.at)
     assert ran.code == 0, ran
     assert "4 of the 5 devices must be online at the end to open the total" in ran.err
+    assert "compact encoding" not in ran.out
     told = re.search(r"from 5 updates .* accuracy ([\d.]+)", ran.out)
     assert told is not None, ran
     assert float(told[1]) > 0.8

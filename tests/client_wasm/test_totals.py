@@ -7,6 +7,9 @@ import pytest
 import safetensors.numpy
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.totals import as_differences, read_total
+from roost.train.totals import Contribution
+
+from tests.round_protocol.secure_mean import encode, mean_changes, secure_sum
 
 from .runner import IDS, Job, json_model, mount, random_layers, run, safetensors_model
 
@@ -54,3 +57,41 @@ def test_who_only_measures_hands_in_ten_numbers() -> None:
     assert (found.share, found.base_share, found.parameters) == (0, np.float32(0.4), 0)
     assert (list(told.files), told.stdout) == (["total"], b"")
     assert set(found.evaluation) == {"loss", "accuracy"}
+
+
+@pytest.mark.parametrize(("devices", "lr"), [(3, 0.1), (3, 1e-5), (300, 300.0)])
+def test_the_guest_and_a_script_add_up_to_the_plain_update(devices, lr, tmp_path):
+    """A huge learning rate gives a loss above 16 and changes above 1 (UPDATE-020, UPDATE-021)."""
+    model, how = safetensors_model(random_layers((3, 5, 2), 1)), {**HOW, "lr": lr}
+    env = {**IDS, "STEPS": "3"}
+    plain = run(Job(model, mount(X, Y), how, env=env)).update
+    env |= {"UPDATE_TYPE": "sum", "SUM_DEVICES": str(devices)}
+    part = run(Job(model, mount(X, Y), how, env=env)).files["total"]
+    before, after = safetensors.numpy.load(model), safetensors.numpy.load(plain["update"])
+    metrics, evaluation = plain["metrics"], plain["metrics"].pop("base")
+    result = Contribution(plain["num_samples"], metrics, evaluation, before, after)
+    script = encode(tmp_path, result, devices)
+    assert len(part) == len(script)
+    total = secure_sum(tmp_path, [part, part, script], devices // 3)
+    found = read_total(total)
+    assert found.share == devices * plain["num_samples"]
+    assert found.metrics == pytest.approx(metrics)
+    assert {**found.evaluation, "num_samples": found.base_share / devices} == pytest.approx(
+        evaluation
+    )
+    assert found.extension == read_total(secure_sum(tmp_path, [script], devices)).extension
+    assert read_total(part).metrics == pytest.approx(metrics)
+    for name, change in mean_changes(total, before).items():
+        expected = after[name].astype("f8") - before[name]
+        assert np.abs(change - expected).max() <= 1e-5 * np.abs(expected).max()
+
+
+def test_the_extension_follows_the_released_guests_bytes():
+    """So both guests can be in one sum (UPDATE-019)."""
+    model = safetensors_model(random_layers((3, 4, 2), 1))
+    compact, extended = (
+        run(Job(model, mount(X, Y), HOW, env=env)).files["total"]
+        for env in (SUM, {**SUM, "SUM_DEVICES": "3"})
+    )
+    assert extended.startswith(compact)
+    assert len(extended) >= 4 * len(compact)

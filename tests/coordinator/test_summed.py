@@ -7,6 +7,7 @@ from roost.coordinator.core.effects import Average, FetchTotal
 from roost.coordinator.core.events import SumEnded, TotalArrived, TotalOffered
 from roost.coordinator.core.summed_updates import Summed
 from roost.protocol.round.messages import OnTimeout, RoundStatus, UpdateType
+from roost.protocol.round.total_extension import Extension, OutOfRange
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 
@@ -159,3 +160,54 @@ def test_fewer_may_do_at_the_deadline() -> None:
     total(world)
     end(world, ("d",))
     assert world.outcome().outcome is RoundStatus.COMPLETED
+
+
+def extended_outcome(**reported):
+    world = opened()
+    world.spools["r/total.1"] = "all"
+    extension = Extension(28, 1_140_000, 7, **reported)
+    told = Summed("r/total.1", 1_140_000.0, 7.0, 2, {"mae": 3.0}, {}, 48, extension=extension)
+    world.happen(TotalArrived(world.now, "r", told))
+    world.restart()
+    world.connect()
+    world.see(*WHO)
+    world.index()
+    end(world)
+    return world.outcome()
+
+
+def test_an_extended_total_has_exact_counts_and_no_warning():
+    done = extended_outcome()
+    assert (done.samples, done.base_evaluation) == (1_140_000, {"num_samples": 7})
+    assert (done.metrics, done.message) == ({"mae": 3.0}, None)
+
+
+@pytest.mark.parametrize(
+    ("reported", "warning"),
+    [
+        ({"capped": 2}, "2 devices had more samples than max_samples"),
+        ({"underflow": OutOfRange(1, (0,))}, "on 1 device, 'w' changed so little"),
+        ({"excluded": {"loss": 1}}, "too large values of loss on 1 device"),
+        ({"has_omitted": True}, "some metrics are missing"),
+    ],
+)
+def test_a_difference_from_the_plain_round_is_reported(reported, warning):
+    """The round completes with a warning (UPDATE-023)."""
+    done = extended_outcome(**reported)
+    assert done.outcome is RoundStatus.COMPLETED
+    assert warning in done.message
+
+
+def test_a_clipped_change_fails_the_round_and_names_the_tensor():
+    done = extended_outcome(overflow=OutOfRange(3, (0,)))
+    assert done.reason == "no_sum"
+    assert "on 3 devices, 'w' changed by more than secure aggregation can hold" in done.message
+
+
+@pytest.mark.parametrize(("older", "named"), [(("c",), "roost.train on c,"), ((), "every device")])
+def test_the_compact_encoding_is_reported_with_its_limits(older, named):
+    world = opened()
+    world.happen(SumEnded(world.now, "r", unextended=older))
+    total(world)
+    assert named in world.outcome().message
+    assert "at most 100 samples" in world.outcome().message

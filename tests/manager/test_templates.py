@@ -117,3 +117,10 @@ def test_each_element_has_a_value_of_its_own(message: Mapping[str, object], resu
     """Or the default; a dot in its name leads nowhere (BIND-024)."""
     assert filled("{a[each]}", message, defaults={"a": "by default"}, each="p.1") == result
     assert parse("{a[each]}", "f.toml:7").needs_each
+
+
+def test_a_list_can_be_counted():
+    """Anything else is rejected with the binding's line (BIND-025)."""
+    assert filled("{a.b[count]}", {"a": {"b": ["x", "y"]}}) == "2"
+    with pytest.raises(Refused, match=r"'a' must be a list \(f.toml:7 counts it\)"):
+        filled("{a[count]}", {"a": "xy"})

@@ -347,3 +347,14 @@ def test_its_owner_reads_what_left(device: Device) -> None:
     (device.data / NAME).write_text((device.data / NAME).read_text().replace("#", "out"))
     assert device.run(f"print('x' * {INLINE_LIMIT})", outputs=[plain]).reason is REFUSED
     assert len(device.noted) == 1
+
+
+def test_an_extension_is_dropped_to_meet_the_owners_count(device: Device):
+    """A rule written for the output without its extension keeps working (SUM-017)."""
+    device.plan(limit=1e12)
+    device.rule("sum_of = 3\nnumbers = 2")
+    output = {**NUMBERS, "sum": {**SUM, "limit": 1e12, "extension_factor": 1_000}}
+    assert device.run("print('1234' * 2 + '123')", outputs=[output]).reason is not None
+    assert device.run("print('1234' * 50 + '123')", outputs=[output]).reason is None
+    head, _, numbers = device.transport.sent[-1].payload.partition(b"\n")
+    assert (b'"count":2,' in head, len(numbers)) == (True, 8)

@@ -8,7 +8,7 @@ import pytest
 from roost.protocol.round.tensorfile import Entry, read_layout, view
 from roost.protocol.round.totals import HEAD, as_differences, cap_of, read_total
 from roost.sums.numbers import steps
-from roost.train.totals import share_of, write_total
+from roost.train.totals import Contribution, write_total
 from roost.wire.refusal import Refused
 
 from tests.sums.program import run
@@ -65,9 +65,8 @@ def test_the_mean_is_as_exact_as_without_a_sum(
     news = [(base + common + draw.normal(0, 0.02, base.size)).astype("f4") for _ in samples]
     parts = []
     for number, new in zip(samples, news, strict=True):
-        write_total(
-            tmp_path / "total", (share_of(number, {}), 0.0), {}, {}, {"w": base}, {"w": new}
-        )
+        result = Contribution(int(number), base={"w": base}, new={"w": new})
+        write_total(tmp_path / "total", result, {})
         parts.append((tmp_path / "total").read_bytes())
     fine = steps(1.0, devices)
     files = [f"f32:1.0:{fine!r}:/in/{number}" for number in range(devices)]

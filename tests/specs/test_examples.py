@@ -116,7 +116,7 @@ def test_what_a_training_guest_gets(
     assert tasks[0].env == {
         "ROUND_ID": "r-1", "MODEL_URI": "fl/models/global_model_v0", "PROPLET_ID": "p1",
         "HYPERPARAMS": text, "TIMEOUT_S": "30", "UPDATE_TYPE": "F32",
-        "MAX_SAMPLES": "1000000000", "STEPS": "", "UPDATE_SCALE": "",
+        "MAX_SAMPLES": "1000000000", "SUM_DEVICES": "2", "STEPS": "", "UPDATE_SCALE": "",
     }  # fmt: skip
     assert tasks[0].mounts == (mount,)
     assert tasks[0].deadline_s == 30

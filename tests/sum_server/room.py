@@ -153,7 +153,7 @@ class Room:
                 _, offset, file = step.split(":", 2)
                 part = self.files[file][int(offset) :]
                 numbers = [
-                    int.from_bytes(part[n : n + 4], "little") for n in range(0, len(part), 4)
+                    int.from_bytes(part[n : n + 4], "little") for n in range(0, 4 * len(total), 4)
                 ]
                 total = [(a + b) % 2**32 for a, b in zip(total, numbers, strict=True)]
             else:

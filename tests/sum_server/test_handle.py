@@ -212,3 +212,23 @@ def test_phones_do_not_make_up_for_boards() -> None:
         room.hand_in(number)
     room.end(0, succeeded=False)
     assert "4 of 5 devices handed in; 2 of them have cards, 3 are needed" in str(room.last.message)
+
+
+@pytest.mark.parametrize("short", [(), (1,), (0, 1, 2, 4)])
+def test_extended_parts_are_added_up_to_the_end_of_the_shortest(short):
+    """The masks of the common prefix cancel, whoever sent more (SUM-017)."""
+    room = Room()
+    room.order(extension_factor=2)
+    for number in range(5):
+        room.hand_in(number, (1, 2) if number in short else (1, 2, 3, 4, 5))
+    assert room.total == ([5, 10] if short else [5, 10, 15, 20, 25])
+    assert room.last.unextended == (tuple(f"device-{n}" for n in short) or None)
+    assert (room.last.missing, room.last.message) == ((), None)
+
+
+def test_a_slightly_longer_part_is_no_extension():
+    room = Room()
+    room.order(extension_factor=2)
+    for number, count in enumerate((2, 3, 2, 4, 4)):
+        room.hand_in(number, range(1, count + 1))
+    assert (room.total, room.last.missing) == ([4, 8], ("device-1",))

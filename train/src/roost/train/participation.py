@@ -33,7 +33,7 @@ from roost.train.repeats import Repeats
 from roost.train.seeds import seed_all, seed_of
 from roost.train.steps import METRIC
 from roost.train.tasks import Task
-from roost.train.totals import share_of, write_total
+from roost.train.totals import Contribution, write_total
 from roost.train.unchanged import in_words, unchanged
 
 Measure = Callable[[], Mapping[str, Any]]
@@ -187,12 +187,13 @@ class Participation:
         }
         steps = self._task.steps
         steps.check_taken(is_summed=self._is_summed)
-        metrics: dict[str, Any] = {**self.metrics, **({METRIC: steps.taken} if steps.taken else {})}
+        trained = {**self.metrics, **({METRIC: steps.taken} if steps.taken else {})}
+        metrics: dict[str, Any] = dict(trained)
         if self._measured:
             metrics["base"] = self._measured
         typed = in_types_of(self._base, steps.scaled(self._base, new, fixed))
         if self._is_summed:
-            self._write_total(typed)
+            self._write_total(typed, trained)
             self._kept.write(own)
             return
         sent, said = self._in_update_type(typed, fixed)
@@ -205,15 +206,12 @@ class Participation:
         """Whether only the sum of many devices may become readable."""
         return self._task.env.get("UPDATE_TYPE") == "sum"
 
-    def _write_total(self, new: Mapping[str, Array]) -> None:
-        trained = self._samples if new else 0
-        counts = (trained, self._measured.get(_NUM_SAMPLES, 0))
-        shares = (share_of(counts[0], self._task.env), share_of(counts[1], self._task.env))
-        file = self._task.outputs / "total"
-        is_private = self._task.privacy is not None
-        write_total(
-            file, shares, self.metrics, self._measured, self._base, new, is_private=is_private
-        )
+    def _write_total(
+        self, new: Mapping[str, Array], metrics: Mapping[str, float] | None = None
+    ) -> None:
+        samples, is_private = self._samples if new else 0, self._task.privacy is not None
+        result = Contribution(samples, metrics or {}, self._measured, self._base, new, is_private)
+        write_total(self._task.outputs / "total", result, self._task.env)
 
     def end(self) -> None:
         """End the round, whether or not anything was handed in."""

@@ -1,55 +1,223 @@
-"""What a device hands in to a private sum: numbers that only together mean something."""
+"""Encoding of a device's input to secure aggregation (rules UPDATE-015 to UPDATE-023).
 
-from collections.abc import Mapping
+The file starts with the compact encoding, which every release writes. If the task sets
+`SUM_DEVICES`, the extension follows: wide fixed-point changes, a table of metrics and a trailer.
+`roost.protocol.round.totals` decodes the sum of these files.
+"""
+
+import math
+import operator
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import BinaryIO
 
 import numpy as np
+from roost.train.errors import Misused
 from roost.train.files import Array, Tensors
 
-_NOT_NAMED = 1_000_000_000
-_USUAL_CAP = 65_536
-_MEASURED = (("loss", 16.0), ("accuracy", 1.0))
-"""What is told of a training, and by what it is divided to be below 1."""
+_MAX_SAMPLES = 1_000_000_000
+_COMPACT_CAP = 65_536
+_COMPACT_METRICS = (("loss", 16.0), ("accuracy", 1.0))
+"""The metrics of the compact encoding, each with its largest value."""
+_NUM_SAMPLES = "num_samples"
+_CHUNK = 32_768
+
+_MAX_DEVICES = 2_000
+_MIN_BITS = 71
+"""Bits from 10 million rows times a change of 1e4 down to 1e-5 of 10 rows times 1e-6."""
+_MIN_TOP = 37
+_PRECISION_BITS = 17
+"""A value of at least 2**17 steps is rounded by less than 1e-5 of itself."""
+
+_DIGIT_BITS = 13
+"""The sum of 2,000 digits is below 2**24, so float32 holds it exactly."""
+_COUNT_DIGITS = 3
+_FIELD_DIGITS = (1, 1, _COUNT_DIGITS, 12, 44)
+"""A cell's fields: entries, excluded entries, weight, weighted value and key."""
+_MAX_METRICS = 64
+_VALUE_FRACTION_BITS = 66
+_MAX_VALUE = 2.0**82
+_NAME_BYTES = 64
+_BANKS, _CELLS_PER_BANK = 4, 24
+_MAGIC = (7_919, 1_093, 5_417)
+_METRIC, _BASE_METRIC, _OVERFLOW, _UNDERFLOW = b"m", b"b", b"o", b"u"
 
 
-def share_of(samples: float, environ: Mapping[str, str]) -> float:
-    """Return how much a device counts: its samples, by the cap that the round has on them."""
-    wanted = int(environ.get("MAX_SAMPLES") or _NOT_NAMED)
-    return min(1.0, samples / (_USUAL_CAP if wanted >= _NOT_NAMED else wanted))
+@dataclass(frozen=True, slots=True)
+class Contribution:
+    """One device's result of a round.
+
+    Attributes:
+        samples: The number of training samples; 0 if the device only evaluates.
+        metrics: Training metrics by name.
+        evaluation: Metrics of the base model by name, with `num_samples`; empty if not evaluated.
+        base: The round's model.
+        new: The trained model; empty if the device only evaluates.
+        is_private: Whether it was made with differential privacy.
+    """
+
+    samples: int
+    metrics: Mapping[str, float] = field(default_factory=dict)
+    evaluation: Mapping[str, float] = field(default_factory=dict)
+    base: Tensors = field(default_factory=dict)
+    new: Tensors = field(default_factory=dict)
+    is_private: bool = False
+
+    @property
+    def base_samples(self) -> int:
+        """The number of samples on which the base model was evaluated."""
+        return min(int(self.evaluation.get(_NUM_SAMPLES, 0)), _MAX_SAMPLES)
+
+    def changes(self, name: str) -> Iterator[Array]:
+        """Yield the change of a tensor as flat float64 chunks."""
+        before, after = self.base[name].reshape(-1), self.new[name].reshape(-1)
+        for start in range(0, after.size, _CHUNK):
+            chunk = slice(start, start + _CHUNK)
+            yield np.subtract(after[chunk], before[chunk], dtype=np.float64)
 
 
-def write_total(
-    file: Path,
-    shares: tuple[float, float],
-    metrics: Mapping[str, float],
-    measured: Mapping[str, float],
-    base: Tensors,
-    new: Tensors,
-    *,
-    is_private: bool = False,
-) -> None:
-    """Write what training measured, and by how much it changed each parameter.
+def write_total(file: Path, result: Contribution, environ: Mapping[str, str]) -> None:
+    """Write a device's input to the secure sum.
 
     Args:
-        file: Where to.
-        shares: How much the device counts with what it trains on, and with what it holds out.
-        metrics: Numbers by name.
-        measured: The same of the base model.
-        base: The round's model.
-        new: The numbers after training; none where the device only measures.
-        is_private: Whether all of it has its noise, which one more number at the end says.
+        file: The output file.
+        result: What to encode.
+        environ: The task's variables, of which `MAX_SAMPLES` and `SUM_DEVICES` are read.
+
+    Raises:
+        Misused: If a change exceeds the compact encoding and the task allows no extension.
     """
+    max_samples = int(environ.get("MAX_SAMPLES") or _MAX_SAMPLES)
+    devices = int(environ.get("SUM_DEVICES") or 0)
+    cap = _COMPACT_CAP if max_samples >= _MAX_SAMPLES else max_samples
+    largest = {
+        name: max((float(np.abs(chunk).max()) for chunk in result.changes(name)), default=0.0)
+        for name in sorted(result.new)
+    }
+    share = min(1.0, result.samples / cap)
+    for name, change in largest.items():
+        if share * change <= 1:
+            continue
+        if not devices:
+            raise Misused(
+                f"{name!r} changed by {change:.3g}, and this server's secure aggregation holds at "
+                f"most {1 / share:.3g}: upgrade Roost and federated-learning.toml on the server, "
+                f"or leave the tensor on the device with keep=[{name!r}]"
+            )
+        share = 1 / change  # Only rounds with older devices use it, and they report this limit.
+    with file.open("wb") as out:
+        _write_compact(out, result, share, min(1.0, result.base_samples / cap))
+        if devices:
+            _write_extension(out, result, largest, max_samples, devices)
+
+
+def _write_compact(out: BinaryIO, result: Contribution, share: float, base_share: float) -> None:
     head: list[float] = []
-    for share, told in zip(shares, (metrics, measured), strict=True):
-        head.append(share)
-        for name, most in _MEASURED:
-            value = told.get(name, -1.0)
-            is_told = 0 <= value <= most
-            head += [share, share * value / most] if is_told else [0.0, 0.0]
-    changes = (_change(base[name], new[name]) * shares[0] for name in sorted(new))
-    numbers = [np.array(head), *(each.ravel() for each in changes), np.zeros(int(is_private))]
-    np.concatenate(numbers).astype("<f4").tofile(file)
+    for weight, metrics in ((share, result.metrics), (base_share, result.evaluation)):
+        head.append(weight)
+        for name, limit in _COMPACT_METRICS:
+            value = metrics.get(name, -1.0)
+            head += [weight, weight * value / limit] if 0 <= value <= limit else [0.0, 0.0]
+    _write(out, np.array(head))
+    for name in sorted(result.new):
+        for chunk in result.changes(name):
+            _write(out, chunk * share)
+    _write(out, np.zeros(int(result.is_private)))
 
 
-def _change(before: Array, now: Array) -> Array:
-    return np.subtract(now, before, dtype=np.float64)
+def _write_extension(
+    out: BinaryIO,
+    result: Contribution,
+    largest: Mapping[str, float],
+    max_samples: int,
+    devices: int,
+) -> None:
+    weight = min(result.samples, max_samples)
+    bits = 31 - min(max(devices, 3), _MAX_DEVICES).bit_length()
+    limbs = -(-(_MIN_BITS + 1) // (bits + 1))
+    width = limbs * (bits + 1) - 1
+    top = 2.0 ** (_MIN_TOP + (width - _MIN_BITS) // 2)
+    for name in largest:
+        for chunk in result.changes(name):
+            _write(out, _split(chunk * (weight / top), bits, limbs))
+
+    weighted = [weight * change for change in largest.values()]
+    smallest = top * 2.0 ** (_PRECISION_BITS - width)
+    overflow = [index for index, change in enumerate(weighted) if change > top]
+    underflow = [index for index, change in enumerate(weighted) if 0 < change < smallest]
+    table = _Table()
+    for kind, indexes in ((_OVERFLOW, overflow), (_UNDERFLOW, underflow)):
+        if indexes:
+            table.add(kind, str(indexes[0]), 1, 0.0)
+    for name, value in result.metrics.items() if weight else ():
+        table.add(_METRIC, name, weight, value)
+    for name, value in result.evaluation.items() if result.base_samples else ():
+        if name != _NUM_SAMPLES:
+            table.add(_BASE_METRIC, name, result.base_samples, value)
+    flags = (result.samples > weight, table.has_omitted, bool(overflow), bool(underflow))
+    counts = [*_digits(weight, _COUNT_DIGITS), *_digits(result.base_samples, _COUNT_DIGITS)]
+    digits = np.array([*table.digits(), *_MAGIC, 1, bits, *flags, *counts])
+    _write(out, digits / 2**_DIGIT_BITS)
+
+
+def _split(values: Array, bits: int, limbs: int) -> Array:
+    """Split values into limbs between -1 and 1 that a secure sum adds without rounding."""
+    rest = np.clip(values, -1.0, 1.0)
+    split = np.empty((rest.size, limbs), "<f4")
+    for limb in range(limbs):
+        rest *= 2.0**bits
+        steps = np.rint(rest)
+        split[:, limb] = steps * 2.0**-bits
+        rest -= steps
+        rest *= 2
+    return split
+
+
+class _Table:
+    """An invertible Bloom lookup table: the sum of several tables still lists every name."""
+
+    def __init__(self) -> None:
+        self.has_omitted = False
+        self._cells = [[0] * len(_FIELD_DIGITS) for _ in range(_BANKS * _CELLS_PER_BANK)]
+        self._entries = Counter[bytes]()
+
+    def add(self, kind: bytes, name: str, weight: int, value: float) -> None:
+        """Add a weighted value; one that cannot be represented is only counted."""
+        text = name.encode(errors="replace")
+        if len(text) > _NAME_BYTES or b"\0" in text or self._entries[kind] == _MAX_METRICS:
+            self.has_omitted = True
+            return
+        self._entries[kind] += 1
+        key = kind + text.ljust(_NAME_BYTES, b"\0")
+        checksum = zlib.crc32(key)
+        fits = abs(weight * value) < _MAX_VALUE  # False for NaN
+        entry = (
+            1,
+            int(not fits),
+            weight if fits else 0,
+            int(math.ldexp(weight * value, _VALUE_FRACTION_BITS)) if fits else 0,
+            int.from_bytes(key + checksum.to_bytes(4, "little"), "little"),
+        )
+        for bank in range(_BANKS):
+            checksum, index = divmod(checksum, _CELLS_PER_BANK)
+            cell = self._cells[bank * _CELLS_PER_BANK + index]
+            cell[:] = map(operator.add, cell, entry)
+
+    def digits(self) -> Iterator[int]:
+        """Yield the table, cell by cell."""
+        for cell in self._cells:
+            for number, count in zip(cell, _FIELD_DIGITS, strict=True):
+                yield from _digits(number, count)
+
+
+def _digits(number: int, count: int) -> list[int]:
+    """Return a number's digits, least significant first, each with the number's sign."""
+    sign, size = -1 if number < 0 else 1, abs(number)
+    return [sign * ((size >> _DIGIT_BITS * index) % 2**_DIGIT_BITS) for index in range(count)]
+
+
+def _write(out: BinaryIO, numbers: Array) -> None:
+    out.write(numbers.astype("<f4", copy=False).tobytes())

@@ -30,7 +30,7 @@ from roost.protocol.round.tensorfile import (
     shapes_digest,
     view,
 )
-from roost.protocol.round.totals import HEAD, as_differences, read_total
+from roost.protocol.round.totals import as_differences, differences_header, read_total
 from roost.protocol.round.update import Update, parse_update
 
 _WORKING: Final = ".working"
@@ -137,14 +137,16 @@ class Spool:
             found.metrics,
             found.evaluation,
             len(payload),
+            extension=found.extension,
         )
 
     def as_update(self, name: str, share: float, base: Layout) -> None:
         """Make of a total an update as all others: done again it changes nothing."""
         path = self._folder / name
         with mapped(path) as content:
-            if len(content) > 4 * (HEAD + sum(each.size for each in base.entries) + 1):
-                return  # the header of an update is longer than that of a total
+            header = differences_header(base.entries)
+            if content[: len(header)] == header:
+                return
             update = as_differences(content, share, base.entries)
         write_whole(path, update, at=self._clock())
 

@@ -81,11 +81,13 @@ class SumEnded(Event):
         round_id: The round, if it is one.
         missing: Who is not in it.
         problem: Why there is no total.
+        unextended: The devices that sent no extension, if others did.
     """
 
     round_id: str
     missing: tuple[str, ...] = ()
     problem: str | None = None
+    unextended: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

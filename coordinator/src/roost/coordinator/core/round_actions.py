@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer
-from roost.coordinator.core import model_versioning, spending, work
+from roost.coordinator.core import model_versioning, spending, sum_limits, work
 from roost.coordinator.core.effects import Average, DropOutgoing, FetchModel, SpooledUpdate
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_tasks import (
@@ -66,7 +66,8 @@ def _publishing(_context: RoundContext) -> None:
 def _completed(context: RoundContext) -> None:
     publication, index = context.round.publication, context.index
     if context.round.measures:
-        context.change(message=not_finite(context), ended_at=context.at)
+        notes = (not_finite(context), *sum_limits.warnings(context))
+        context.change(message=". ".join(filter(None, notes)) or None, ended_at=context.at)
         return
     assert publication is not None
     assert index is not None
@@ -75,6 +76,7 @@ def _completed(context: RoundContext) -> None:
     listed = {"version": version.version, "model_topic": version.topic}
     decline = find_decline(context)
     doubts = [decline.message if decline else None, nothing_learned(context), not_finite(context)]
+    doubts += sum_limits.warnings(context)
     message = ". ".join(each for each in (*doubts, work.doubts(context)) if each) or None
     told = {"message": message, "worse_than": decline and decline.better}
     context.change(**listed, **told, ended_at=context.at)

@@ -137,7 +137,7 @@ def _total_offered(context: RoundContext, event: TotalOffered) -> None:
 
 
 def _sum_ended(context: RoundContext, event: SumEnded) -> None:
-    learn_end(context.changes, context.round.round_id, event.missing, event.problem)
+    learn_end(context.changes, event.round_id, event.missing, event.problem, event.unextended)
     check_by(context, context.at + FIRST_CHECK_S)
     _count_summed(context)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypeAlias
 
-from roost.coordinator.core import lineages, model_versioning
+from roost.coordinator.core import lineages, model_versioning, sum_limits
 from roost.coordinator.core.round_context import RoundContext
 from roost.coordinator.core.round_outcome import absences, base_evaluation, troubles
 from roost.protocol.round.messages import ModelVersion, RoundStatus
@@ -218,6 +218,8 @@ def _judge_total(context: RoundContext, numbers: int) -> Transition | None:
     round_, mark = context.round, int(context.round.policy.dp_sgd is not None)
     if not round_.measures and not context.base_tensors:
         return None  # until the base was read
+    if overflow := sum_limits.overflow_problem(context):
+        return Transition(Trigger.NO_SUM, NO_SUM, overflow)
     wanted = sum(math.prod(shape) for _, shape in context.base_tensors)
     if numbers == wanted + mark or (round_.measures and not mark):
         return _judge_count(context)

@@ -8,6 +8,7 @@ from typing import Final
 
 from roost.coordinator.core.changes import Changes
 from roost.protocol.round.messages import Evaluation
+from roost.protocol.round.total_extension import Extension
 from roost.protocol.round.totals import cap_of
 from roost.protocol.round.update import NUM_SAMPLES
 
@@ -20,7 +21,7 @@ class Summed:
 
     Attributes:
         spool: The total's file; empty: it has not come.
-        share: Sum of the devices' shares, each its samples by the cap on them.
+        share: The sum of the devices' weights: samples with an extension, else samples / cap.
         base_share: The same of the samples that they hold out.
         parameters: How many numbers the total has of parameters.
         metrics: Means of what devices measured while they trained.
@@ -29,6 +30,8 @@ class Summed:
         ended: Whether the sum server said how it ended.
         missing: Who is not in it.
         problem: Why there is no total.
+        extension: None if the total has only the compact encoding.
+        unextended: The devices that sent no extension, if others did.
     """
 
     spool: str = ""
@@ -41,6 +44,8 @@ class Summed:
     ended: bool = False
     missing: tuple[str, ...] = ()
     problem: str | None = None
+    extension: Extension | None = None
+    unextended: tuple[str, ...] = ()
 
     @property
     def is_whole(self) -> bool:
@@ -54,12 +59,16 @@ class Summed:
 
     def samples(self, max_samples: int) -> int:
         """Return on how many samples the devices trained."""
-        return round(self.share * cap_of(max_samples))
+        return round(self.share * self._unit(max_samples))
 
     def base_evaluation(self, max_samples: int) -> Evaluation:
         """Return how good the devices find the base model, and on how many samples."""
-        samples = round(self.base_share * cap_of(max_samples))
+        samples = round(self.base_share * self._unit(max_samples))
         return {**self.evaluation, NUM_SAMPLES: samples} if samples else {}
+
+    def _unit(self, max_samples: int) -> int:
+        """Return the number of samples that a weight of 1 stands for."""
+        return cap_of(max_samples) if self.extension is None else 1
 
 
 def summed(changes: Changes, round_id: str) -> Summed | None:
@@ -73,15 +82,19 @@ def learn_total(changes: Changes, round_id: str, total: Summed) -> bool:
     known = summed(changes, round_id) or Summed()
     if known.spool:
         return False
-    changes.put(
-        SUMMED,
-        round_id,
-        replace(total, ended=known.ended, missing=known.missing, problem=known.problem),
-    )
+    total = replace(total, ended=known.ended, missing=known.missing, problem=known.problem)
+    changes.put(SUMMED, round_id, replace(total, unextended=known.unextended))
     return True
 
 
-def learn_end(changes: Changes, round_id: str, missing: tuple[str, ...], why: str | None) -> None:
+def learn_end(
+    changes: Changes,
+    round_id: str,
+    missing: tuple[str, ...],
+    why: str | None,
+    unextended: tuple[str, ...],
+) -> None:
     """Note how a sum has ended."""
     known = summed(changes, round_id) or Summed()
-    changes.put(SUMMED, round_id, replace(known, ended=True, missing=missing, problem=why))
+    ended = replace(known, ended=True, missing=missing, problem=why, unextended=unextended)
+    changes.put(SUMMED, round_id, ended)

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "fe25bddcd06d384d8bb0283a4bf5cae682c84dd4d16be9e5e6aeaf44b64ee429";
+    return "506c91c78b7d616abf8da47c0f61d78777e3b1c5045b86392dbe528be7359a0a";
 }

@@ -2,6 +2,7 @@
 #define ROOST_MAIN roost_training_main
 #include "../../CRoost/redirect.h"
 
+#define add_entry roost_training_add_entry
 #define add_gradients roost_training_add_gradients
 #define add_layer roost_training_add_layer
 #define add_noise roost_training_add_noise
@@ -50,6 +51,7 @@
 #define load_table roost_training_load_table
 #define make_workspace roost_training_make_workspace
 #define names_of_columns roost_training_names_of_columns
+#define new_table roost_training_new_table
 #define next_random roost_training_next_random
 #define no_samples roost_training_no_samples
 #define npy_integer roost_training_npy_integer
@@ -62,6 +64,7 @@
 #define padded roost_training_padded
 #define parse_hyperparams roost_training_parse_hyperparams
 #define parse_steps roost_training_parse_steps
+#define power_of_two roost_training_power_of_two
 #define prepare_steps roost_training_prepare_steps
 #define put_json_string roost_training_put_json_string
 #define put_metrics roost_training_put_metrics
@@ -105,6 +108,7 @@
 #define write_moments roost_training_write_moments
 #define write_safetensors roost_training_write_safetensors
 #define write_summary roost_training_write_summary
+#define write_table roost_training_write_table
 #define write_total roost_training_write_total
 #define write_update roost_training_write_update
 #define yes_or_no roost_training_yes_or_no

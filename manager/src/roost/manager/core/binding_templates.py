@@ -1,4 +1,4 @@
-"""Templates of workload bindings: ``text {field} {outer.inner} {table[each]} {{literal}}``.
+"""Templates of workload bindings: ``text {field} {a.b} {table[each]} {list[count]} {{literal}}``.
 
 There is no code in a template: a field is looked up in the launching message, else among the
 binding's defaults, and written as text (``roost.wire.json.as_text``). Anything else is refused when
@@ -16,6 +16,7 @@ from roost.wire.refusal import Refused
 
 EACH: Final = "each"
 _OF_EACH: Final = f"[{EACH}]"
+_COUNT: Final = "[count]"
 _NAME: Final = r"[A-Za-z_][A-Za-z0-9_-]*"
 _FIELD: Final = re.compile(rf"{_NAME}(?:\.{_NAME})*")
 _TOKEN: Final = re.compile(r"\{\{|\}\}|\{[^{}]*\}|[{}]|[^{}]+")
@@ -90,7 +91,7 @@ def is_field(name: str) -> bool:
 
 def _field_name(token: str) -> str:
     name = token[1:-1]
-    if not is_field(name.removesuffix(_OF_EACH)):
+    if not any(is_field(name.removesuffix(suffix)) for suffix in (_OF_EACH, _COUNT)):
         raise TemplateError(f"'{token}' names no field; use letters, digits, _ and - as in {{a.b}}")
     return name
 
@@ -110,8 +111,12 @@ def fill(template: Template, source: Source) -> str:
 def _text_of(field: str, template: Template, source: Source) -> str:
     if field == EACH and source.each is not None:
         return source.each
-    name = field.removesuffix(_OF_EACH)
+    name = field.removesuffix(_OF_EACH).removesuffix(_COUNT)
     found, value = look_up(source.message, name)
+    if field.endswith(_COUNT):
+        if not isinstance(value, list):
+            raise Refused(LAUNCH_FIELD, f"'{name}' must be a list ({template.where} counts it)")
+        return str(len(value))
     if found and name != field:
         members = value if isinstance(value, Mapping) else {}
         found, value = source.each in members, members.get(source.each or "")

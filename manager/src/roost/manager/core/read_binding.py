@@ -37,7 +37,7 @@ _REPLACED: Final = ("task_id", "v")
 """Fields of a task request that its table's name and the manager's own version stand for."""
 
 TEXT, NUMBER = "text", "number"
-_SUM: Final = {"at_least": NUMBER, "enough": NUMBER, "limit": NUMBER}
+_SUM: Final = {"at_least": NUMBER, "enough": NUMBER, "limit": NUMBER, "extension_factor": NUMBER}
 _OUTPUT: Final = {"file": TEXT, "topic": TEXT, "keep_s": NUMBER, "sum": _SUM}
 # The task request as templates; a test compares it with the request's own fields.
 SHAPE: Final[Mapping[str, Any]] = {

@@ -88,6 +88,7 @@ def begin(
         at_least=output.sum.at_least,
         enough=output.sum.enough,
         limit=output.sum.limit,
+        extension_factor=output.sum.extension_factor,
         topic=output.topic,
         keep_s=output.keep_s,
         within_s=max(0.0, left_s),

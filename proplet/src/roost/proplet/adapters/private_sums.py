@@ -128,6 +128,11 @@ class PrivateSums:
         if rest or not count:
             raise NotAddable(f"'{output.file}' cannot be added: it has no whole float32 numbers")
         found = count if limit is not None else count // WORDS
+        is_extensible = limit is not None and output.sum and output.sum.extension_factor
+        # Drop an extension that the owner's count does not allow for. The threshold is fixed:
+        # with the task's own factor, a requester could search for the output's length.
+        if is_extensible and counts and found >= 2 * min(counts):
+            count = found = min(counts)
         if any(found != each for each in counts):
             must = " and ".join(map(str, sorted(counts)))
             raise NotSummed(

@@ -39,6 +39,13 @@ class PrivateSum(Part):
         description="the output is little-endian float32, no number beyond this; absent: it is "
         "text, numbers with white space between them",
     )
+    extension_factor: int | None = Field(
+        default=None,
+        ge=2,
+        le=1_000,
+        description="an output that is at least this many times as long as another extends it: "
+        "both are added, up to the end of the shorter one; absent: all must be equally long",
+    )
     id: DerivedId | None = Field(default=None, description="which sum; the manager fills it in")
 
 
@@ -49,6 +56,7 @@ class OrderSum(Message):
     at_least: int = Field(ge=LEAST, le=MOST)
     enough: int | None = Field(default=None, ge=LEAST, le=MOST)
     limit: float | None = Field(default=None, gt=0)
+    extension_factor: int | None = Field(default=None, ge=2, le=1_000)
     topic: TopicName = Field(description="where the total goes")
     keep_s: float | None = Field(default=None, gt=0, le=604_800)
     within_s: Seconds = Field(description="seconds until the tasks' deadline")
@@ -186,6 +194,9 @@ class SumState(Message):
     devices: Count = Field(description="how many it was planned with")
     parts: Count = Field(default=0, description="how many have handed in")
     missing: tuple[Id, ...] = Field(default=(), description="those that have not")
+    unextended: tuple[Id, ...] | None = Field(
+        default=None, description="devices whose shorter output truncated the total; absent: none"
+    )
     topic: TopicName = Field(description="where the total goes")
     reason: str | None = None
     message: ShortText | None = None

@@ -4,10 +4,13 @@ A device writes float32 numbers, each multiplied by its share: its samples by th
 say what it measured, the others by how much it changed each parameter. The sum of several such
 files has the same form, and divided by the sum of shares it is the weighted mean. A device that
 trained with noise writes one number more at the end, so that no other file can be added to its own.
+
+That is the compact encoding. Current devices append an extension (see `total_extension`), which
+is in the total only if all of them wrote it, and then takes precedence.
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -15,7 +18,8 @@ import numpy as np
 import numpy.typing as npt
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation
 from roost.protocol.round.refusals import BAD_UPDATE
-from roost.protocol.round.tensorfile import DIFFERENCES, Entry, make_header
+from roost.protocol.round.tensorfile import DIFFERENCES, Entry, blocks, make_header
+from roost.protocol.round.total_extension import FIXED_WORDS, Extension, read_extension
 from roost.wire.refusal import Refused
 
 HEAD: Final = 10
@@ -25,6 +29,7 @@ USUAL_CAP: Final = 65_536
 _MEASURED: Final = (("loss", 16.0), ("accuracy", 1.0))
 """What is measured, and by what devices divide it, since no number may be beyond 1."""
 _BASE_AT: Final = HEAD // 2
+_BLOCK: Final = 65_536
 
 
 def cap_of(max_samples: int) -> int:
@@ -37,11 +42,12 @@ class Total:
     """What many devices learned, together.
 
     Attributes:
-        share: Sum of their shares.
-        base_share: Sum of the shares that they hold out.
-        parameters: How many there are.
+        share: The sum of their weights: shares, or samples if there is an extension.
+        base_share: The same for the samples that they hold out.
+        parameters: How many there are, plus 1 with differential privacy.
         metrics: Means of what they measured while they trained.
         evaluation: How good they find the base model.
+        extension: None if the total has only the compact encoding.
     """
 
     share: float
@@ -49,6 +55,7 @@ class Total:
     parameters: int
     metrics: dict[str, float] = field(default_factory=dict)
     evaluation: Evaluation = field(default_factory=dict)
+    extension: Extension | None = None
 
 
 def read_total(payload: bytes | memoryview) -> Total:
@@ -62,6 +69,14 @@ def read_total(payload: bytes | memoryview) -> Total:
     head = np.frombuffer(payload, "<f4", HEAD).astype(np.float64)
     if not np.isfinite(head).all():
         raise Refused(BAD_UPDATE, "a total of numbers that are not finite")
+    if extended := read_extension(np.frombuffer(payload, "<f4")):
+        extension, metrics, evaluation = extended
+        words = len(payload) // 4 - HEAD - FIXED_WORDS
+        parameters, mark = divmod(words, 1 + extension.limbs)
+        if words < 0 or mark > 1:
+            raise Refused(BAD_UPDATE, "the total's length does not match its extension")
+        weights = float(extension.samples), float(extension.base_samples)
+        return Total(*weights, parameters + mark, metrics, evaluation, extension)
     return Total(
         float(head[0]),
         float(head[_BASE_AT]),
@@ -79,17 +94,27 @@ def _means(told: npt.NDArray[np.float64]) -> Iterable[tuple[str, float]]:
             yield name, float(value / share * scale)
 
 
-def as_differences(payload: bytes | memoryview, share: float, base: Iterable[Entry]) -> bytes:
+def as_differences(payload: bytes | memoryview, share: float, base: Sequence[Entry]) -> bytes:
     """Return a total as an update whose tensors are differences from the base model.
 
     Args:
         payload: The total.
-        share: The sum of shares in it.
+        share: The sum of the weights in it, as `read_total` returns it.
         base: The base model's tensors, in the order of their names.
     """
+    words, count = np.frombuffer(payload, "<f4"), sum(math.prod(each.shape) for each in base)
+    extension = read_total(payload).extension
+    width = 1 if extension is None else extension.limbs
+    first = HEAD if extension is None else len(words) - FIXED_WORDS - width * count
+    means = np.empty(count, "<f4")
+    for start, stop in blocks(count, _BLOCK):
+        block = words[first + width * start : first + width * stop]
+        sums = block.astype(np.float64) if extension is None else extension.join(block)
+        means[start:stop] = sums / share
+    return b"".join((differences_header(base), means.data))
+
+
+def differences_header(base: Iterable[Entry]) -> bytes:
+    """Return the bytes with which the result of `as_differences` starts."""
     entries = [(each.name, "<f4", each.shape) for each in base]
-    header, _ = make_header(entries, {DIFFERENCES: "true"})
-    count = sum(math.prod(shape) for _, _, shape in entries)
-    sums = np.frombuffer(payload, "<f4", count, offset=4 * HEAD)
-    means = np.divide(sums, share, out=np.empty_like(sums), dtype=np.float64, casting="same_kind")
-    return b"".join((header, means.data))
+    return make_header(entries, {DIFFERENCES: "true"})[0]

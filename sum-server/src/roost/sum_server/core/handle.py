@@ -121,6 +121,7 @@ def _begin(changes: Changes, event: SumOrdered) -> None:
     order, at = event.order, event.at
     known = {each: keys for each in order.devices if (keys := changes.get(KEYS, each)) is not None}
     begun = Sum(event.sum_id, "", order.topic, order.keep_s, at + order.within_s, order.enough)
+    begun = replace(begun, extension_factor=order.extension_factor)
     if len(known) < order.at_least:
         without = names([each for each in order.devices if each not in known])
         why = f"{len(known)} devices have keys for it, {order.at_least} are needed"
@@ -218,8 +219,9 @@ def _close(changes: Changes, told: Sum, at: float) -> None:
     """Fix which devices are in the sum, and ask members to sign that."""
     plan, parts = plan_of(told), _parts(changes, told)
     counts = Counter(part.count for part in parts.values())
-    usual = max(counts, key=lambda count: (counts[count], count)) if counts else 0
-    present = [place for place, part in parts.items() if part.count == usual]
+    addable = {count: _addable(told, parts, count) for count in counts}
+    usual = max(counts, key=lambda count: (len(addable[count]), count), default=0)
+    present = fitting = addable.get(usual, [])
     while alone := [
         each
         for each in present
@@ -242,7 +244,8 @@ def _close(changes: Changes, told: Sum, at: float) -> None:
         _end(changes, told, at, (TOO_FEW, text))
         return
     apart = None
-    if odd := [_name(plan, part) for part in parts.values() if part.count != usual]:
+    shortest = tuple(each for each in present if parts[each].count == usual)
+    if odd := [_name(plan, part) for place, part in parts.items() if place not in fitting]:
         others = _printed(plan, parts[present[0]])
         apart = f"{names(odd)} handed in more or fewer numbers than the others, who gave {others}"
     closed = replace(
@@ -252,10 +255,21 @@ def _close(changes: Changes, told: Sum, at: float) -> None:
         until=at + OPENED_WITHIN_S,
         asked=0,
         apart=apart,
+        unextended=shortest if len(shortest) < len(present) else (),
     )
     changes.emit(SetTimer(_until(closed), closed.until))
     changes.emit(state_message(closed))
     _ask(changes, closed, at)
+
+
+def _addable(told: Sum, parts: Mapping[int, Part], count: int) -> list[int]:
+    """Return the devices whose parts have this many numbers, or extend such a part."""
+    factor = told.extension_factor
+    return [
+        place
+        for place, part in parts.items()
+        if part.count == count or (factor is not None and part.count >= factor * count)
+    ]
 
 
 def _name(plan: Plan, part: Part) -> str:
@@ -345,7 +359,7 @@ def add_again(told: Sum, parts: Mapping[int, Part]) -> Add:
     limit = plan.says.limit
     scale = None if limit is None else steps(limit, len(plan.says.devices))
     todo = (*files, *(mask.step for mask in left))
-    return Add(told.id, told.topic, told.keep_s, chosen[0].count, todo, scale)
+    return Add(told.id, told.topic, told.keep_s, min(part.count for part in chosen), todo, scale)
 
 
 def _added(changes: Changes, event: Added) -> None:

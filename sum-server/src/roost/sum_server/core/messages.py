@@ -106,6 +106,7 @@ def state_message(told: Sum, problem: tuple[str, str] | None = None) -> Publish:
         devices=len(places),
         parts=len(inside),
         missing=tuple(absent),
+        unextended=tuple(name for name, n in places.items() if n in told.unextended) or None,
         topic=told.topic,
         reason=problem and problem[0],
         message=told.apart if problem is None else problem[1],

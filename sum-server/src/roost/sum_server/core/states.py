@@ -43,6 +43,8 @@ class Sum:
         asked: How often members, or devices without a part, were asked.
         ended_at: When it ended.
         kept: Whether its total is here, to be sent again.
+        extension_factor: How many times as long a part must be to extend another; None: none does.
+        unextended: Numbers of the devices whose shorter parts truncate the total.
     """
 
     id: str
@@ -63,6 +65,8 @@ class Sum:
     asked: int = 0
     ended_at: float | None = None
     kept: bool = False
+    extension_factor: int | None = None
+    unextended: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,31 @@
+/* The end of a total's extension: the table of named values and the trailer (UPDATE-021 f.). */
+#ifndef ROOST_TOTAL_TABLE_H
+#define ROOST_TOTAL_TABLE_H
+
+#include <stdio.h>
+
+#include "common.h"
+
+/* An invertible Bloom lookup table: the sum of several tables still lists every name. */
+typedef struct total_table total_table;
+
+enum entry_kind { METRIC = 'm', BASE_METRIC = 'b', TOO_LARGE = 'o', TOO_SMALL = 'u' };
+
+typedef struct {
+    int bits; /* fraction bits of a limb */
+    bool is_capped, has_overflow, has_underflow;
+    size_t samples, base_samples;
+} total_trailer;
+
+total_table *new_table(void);
+
+/* Adds a weighted value; one that cannot be represented is only counted. A name has at most 64
+ * bytes, and a table at most 64 names of each kind. */
+void add_entry(total_table *table, enum entry_kind kind, const char *name, size_t weight, double value);
+
+void write_table(FILE *out, const total_table *table, total_trailer trailer);
+
+/* 2^exponent, for an exponent of at least 0. */
+double power_of_two(int exponent);
+
+#endif

@@ -1,0 +1,185 @@
+"""Decoding of a total's extension: wide fixed-point changes, exact counts and named metrics.
+
+Rules UPDATE-019 to UPDATE-022 define the layout. `roost.train.totals` and the training guest write
+it, so none of these constants can change without a new magic number.
+"""
+
+import zlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import accumulate, pairwise
+from typing import Final, NamedTuple
+
+import numpy as np
+import numpy.typing as npt
+from roost.protocol.round.update import MAX_METRICS
+
+_MIN_BITS, _MIN_TOP = 71, 37
+_LIMB_BITS: Final = range(20, 30)
+_DIGIT_BITS: Final = 13
+_FIELD_DIGITS: Final = (1, 1, 3, 12, 44)
+_TRAILER_DIGITS: Final = (1, 1, 1, 1, 1, 1, 1, 1, 1, 3, 3)
+_VALUE_FRACTION_BITS: Final = 66
+_KEY_BYTES, _CHECKSUM_BYTES = 65, 4
+_BANKS, _CELLS_PER_BANK = 4, 24
+_MAGIC: Final = (7_919, 1_093, 5_417)
+_METRIC, _BASE_METRIC, _OVERFLOW, _UNDERFLOW = b"m", b"b", b"o", b"u"
+_TRAILER_WORDS: Final = sum(_TRAILER_DIGITS)
+FIXED_WORDS: Final = _BANKS * _CELLS_PER_BANK * sum(_FIELD_DIGITS) + _TRAILER_WORDS
+"""The number of float32 values in the table and the trailer together."""
+
+
+@dataclass(frozen=True, slots=True)
+class OutOfRange:
+    """Changes that the fixed-point encoding could not represent.
+
+    Attributes:
+        devices: The number of devices that had one.
+        tensors: The first such tensor of each device, as an index in name order.
+    """
+
+    devices: int = 0
+    tensors: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Extension:
+    """The exact counts of a total, and the ways in which it differs from a plain round.
+
+    Attributes:
+        bits: The fraction bits of a limb, which depend on the number of participants.
+        samples: The number of training samples.
+        base_samples: The number of samples on which the base model was evaluated.
+        capped: The number of devices with more samples than `max_samples`.
+        overflow: Changes that were too large, and so were clipped.
+        underflow: Changes that were too small to keep five digits.
+        excluded: By metric, the number of values that were NaN, infinite or too large.
+        has_omitted: Whether some metrics are missing, because of their names or their number.
+    """
+
+    bits: int
+    samples: int
+    base_samples: int = 0
+    capped: int = 0
+    overflow: OutOfRange = OutOfRange()
+    underflow: OutOfRange = OutOfRange()
+    excluded: dict[str, int] = field(default_factory=dict)
+    has_omitted: bool = False
+
+    @property
+    def limbs(self) -> int:
+        """The number of float32 values per parameter."""
+        return -(-(_MIN_BITS + 1) // (self.bits + 1))
+
+    @property
+    def limit(self) -> float:
+        """The largest product of a device's samples and a change."""
+        return 2.0 ** (_MIN_TOP + (self.limbs * (self.bits + 1) - 1 - _MIN_BITS) // 2)
+
+    def join(self, limbs: npt.NDArray[np.float32]) -> npt.NDArray[np.float64]:
+        """Return the sample-weighted sums of the changes that these limbs encode."""
+        columns = limbs.reshape(-1, self.limbs)
+        sums = np.zeros(len(columns))
+        for limb in reversed(range(self.limbs)):
+            sums *= 2.0 ** -(self.bits + 1)
+            sums += columns[:, limb]
+        return sums * self.limit
+
+
+class _Entry(NamedTuple):
+    """The sum of all entries with one key."""
+
+    kind: bytes
+    name: str
+    excluded: int
+    weight: int
+    value: int
+
+
+def read_extension(
+    words: npt.NDArray[np.float32],
+) -> tuple[Extension, dict[str, float], dict[str, float]] | None:
+    """Return a total's extension with the means of its training and base metrics.
+
+    Returns:
+        None if the total has only the compact encoding.
+    """
+    tail = words[-FIXED_WORDS:]
+    if len(tail) < FIXED_WORDS or not np.isfinite(tail).all():
+        return None
+    digits = [int(digit) for digit in tail.astype(np.float64) * 2**_DIGIT_BITS]
+    *magic, devices, bits, capped, omitted, overflows, underflows, samples, base_samples = _fields(
+        digits[-_TRAILER_WORDS:], _TRAILER_DIGITS
+    )
+    if devices < 1 or magic != [devices * number for number in _MAGIC]:
+        return None
+    if bits % devices or bits // devices not in _LIMB_BITS:
+        return None
+    size = sum(_FIELD_DIGITS)
+    starts = range(0, FIXED_WORDS - _TRAILER_WORDS, size)
+    cells = [_fields(digits[start : start + size], _FIELD_DIGITS) for start in starts]
+    entries = sorted(_peel(cells))
+    excluded: dict[str, int] = {}
+    for entry in entries:
+        if entry.excluded:
+            excluded[entry.name] = max(entry.excluded, excluded.get(entry.name, 0))
+    extension = Extension(
+        bits // devices,
+        samples,
+        base_samples,
+        capped,
+        OutOfRange(overflows, _tensors(entries, _OVERFLOW)),
+        OutOfRange(underflows, _tensors(entries, _UNDERFLOW)),
+        excluded,
+        has_omitted=bool(omitted) or any(map(any, cells)),
+    )
+    return extension, _means(entries, _METRIC), _means(entries, _BASE_METRIC)
+
+
+def _fields(digits: list[int], sizes: Iterable[int]) -> list[int]:
+    return [
+        sum(digit << _DIGIT_BITS * index for index, digit in enumerate(digits[start:stop]))
+        for start, stop in pairwise(accumulate(sizes, initial=0))
+    ]
+
+
+def _peel(cells: list[list[int]]) -> Iterator[_Entry]:
+    """Remove and yield entries for as long as some cell holds a single key."""
+    pending = set(range(len(cells)))
+    for _ in cells:  # Each entry empties one cell, which bounds the work on a corrupt table.
+        key = None
+        while pending and key is None:
+            cell = cells[pending.pop()].copy()
+            key = _single_key(cell)
+        if key is None:
+            break
+        checksum = zlib.crc32(key)
+        for bank in range(_BANKS):
+            checksum, index = divmod(checksum, _CELLS_PER_BANK)
+            index += bank * _CELLS_PER_BANK
+            cells[index] = [left - right for left, right in zip(cells[index], cell, strict=True)]
+            pending.add(index)
+        yield _Entry(key[:1], key[1:].rstrip(b"\0").decode(errors="replace"), *cell[1:4])
+
+
+def _single_key(cell: list[int]) -> bytes | None:
+    """Return the key of a cell whose entries all have the same one."""
+    count, *_, keys = cell
+    size = _KEY_BYTES + _CHECKSUM_BYTES
+    if count < 1 or keys % count or not 0 <= keys // count < 256**size:
+        return None
+    content = (keys // count).to_bytes(size, "little")
+    key, checksum = content[:_KEY_BYTES], int.from_bytes(content[_KEY_BYTES:], "little")
+    return key if zlib.crc32(key) == checksum else None
+
+
+def _tensors(entries: Iterable[_Entry], kind: bytes) -> tuple[int, ...]:
+    names = (entry.name for entry in entries if entry.kind == kind)
+    return tuple(sorted(int(name) for name in names if name.isdecimal()))
+
+
+def _means(entries: Iterable[_Entry], kind: bytes) -> dict[str, float]:
+    """Return the weighted means; of too many, those with most samples, as in a plain round."""
+    counted = [entry for entry in entries if entry.kind == kind and entry.weight > 0]
+    heaviest = sorted(counted, key=lambda entry: -entry.weight)[:MAX_METRICS]
+    return {e.name: e.value / (e.weight << _VALUE_FRACTION_BITS) for e in sorted(heaviest)}

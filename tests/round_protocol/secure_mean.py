@@ -1,0 +1,35 @@
+"""Secure aggregation without masks, which cancel: the devices' encoder and the real adder."""
+
+import io
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+import numpy as np
+from roost.protocol.round.tensorfile import Entry, read_layout, view
+from roost.protocol.round.totals import as_differences, read_total
+from roost.sums.adder import Floats, add
+from roost.sums.numbers import steps
+from roost.train.totals import Contribution, write_total
+
+
+def encode(folder: Path, result: Contribution, devices: int, **env: str) -> bytes:
+    """Return what a script writes; with 0 devices, the compact encoding of earlier releases."""
+    write_total(folder / "total", result, {"SUM_DEVICES": str(devices), **env})
+    return (folder / "total").read_bytes()
+
+
+def secure_sum(folder: Path, parts: Sequence[bytes], copies: int = 1) -> bytes:
+    """Return the total of devices of which `copies` send each of these parts."""
+    scale, files, total = steps(1.0, len(parts) * copies), [], io.BytesIO()
+    for index, part in enumerate(parts):
+        (folder / f"part-{index}").write_bytes(part)
+        files += [Floats(folder / f"part-{index}", 1.0, scale)] * copies
+    add(total, min(map(len, parts)) // 4, files, [], scale)
+    return total.getvalue()
+
+
+def mean_changes(total: bytes, base: Mapping[str, np.ndarray]) -> dict[str, np.ndarray]:
+    """Return the update that the coordinator makes of a total."""
+    entries = [Entry(name, "<f4", base[name].shape, 0, 0) for name in sorted(base)]
+    update = as_differences(total, read_total(total).share, entries)
+    return {entry.name: view(update, entry) for entry in read_layout(update).entries}
