@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+import pytest
 from roost.chassis.received import Received
 from roost.cli.checks import fleet
 from roost.cli.fleet import screen, told
@@ -103,6 +104,17 @@ def test_a_board_that_is_back_says_for_a_day_why_it_went() -> None:
     assert back_text(row, BACK_S) == f"was away from {went} until {came}: it lost power"
     assert back_text(row, BACK_S + 2 * 86_400) is None
     assert away_text(row) is None
+
+
+@pytest.mark.parametrize("left_at", [BACK, "2026-01-06T05:39:59+00:00"])
+def test_an_outage_without_length_is_not_reported(left_at):
+    """After a server restart the last will and the presence arrive together."""
+    site = Site()
+    tell(site, PRESENCE, card())
+    times = {"since": BACK, "away_since": left_at}
+    tell(site, PROPLET_STATE, PropletState(proplet_id="roof", status=ONLINE, card=card(), **times))
+    (row,) = proplet_rows(site)
+    assert back_text(row, BACK_S) is None
 
 
 def test_two_boards_with_one_name_are_named() -> None:

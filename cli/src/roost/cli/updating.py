@@ -30,7 +30,8 @@ from roost.protocol.task.request import Restart, TaskInput, TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.topics import LAUNCH, STATE
-from roost.protocol.task.update import UpdatePolicy
+from roost.protocol.task.update import UpdatePolicy, UpdateState
+from roost.wire.names import some
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
@@ -40,6 +41,7 @@ _WELL_WITHIN_S = 3600.0
 _TELLS_WITHIN_S = 60.0
 _MONITOR_S = 5.0
 _THEN_AT_ONCE = 10
+_SHOWN = 50
 
 
 def roll_out(
@@ -49,6 +51,8 @@ def roll_out(
     signing = _signing_key(key, folder or call.state.broker)
     with call.wire() as wire:
         boards = _boards(wire, names)
+        if not names:
+            _note_unable(call, wire, boards)
         release = _offer(call, wire, set(boards.values()))
         is_kept = _is_kept(call, wire, boards)
     order = _order(release, signing, tuple(sorted(boards)))
@@ -99,6 +103,22 @@ def _boards(wire: Wire, names: tuple[str, ...]) -> dict[str, str]:
     return {name: able[name] for name in names or able}
 
 
+def _note_unable(call: Call, wire: Wire, boards: Collection[str]) -> None:
+    """List the devices that a rollout to all leaves out, except phones and this machine's."""
+    local = call.state.known_proplets()
+    unable = [
+        name
+        for name, proplet in sorted(by_name(wire, ()).items())
+        if name not in boards and name not in local and proplet.labels.get("kind") != "phone"
+    ]
+    if unable:
+        call.out.note(
+            f"warning: not updated: {some(unable, _SHOWN)}. Their Roost is too old for this "
+            "command, they are not enrolled Linux devices, or their owners forbid it "
+            "(ROOST_SITE_KEYS); upgrade Roost on each of them by hand"
+        )
+
+
 def _offer(call: Call, wire: Wire, kinds: set[str]) -> Release:
     """Make the version, and publish its packages; `roost up` does so again after a restart."""
     from roost.cli.releases import build_release  # noqa: PLC0415 - not for other commands
@@ -141,8 +161,24 @@ def _is_kept(call: Call, wire: Wire, boards: Collection[str]) -> bool:
     found = kept_state(wire, UPDATE)
     if found is None or found.state.final:
         return False
-    if {each.proplet for each in task_states(wire) if each.group == UPDATE} == set(boards):
+    members = {
+        state.task_id.partition(":")[2]
+        for state in task_states(wire)
+        if state.group == UPDATE and not state.state.final
+    }
+    if members == set(boards):
         return True
+    status, dropped = found.update, sorted(members - set(boards))
+    is_unfinished = (
+        status is not None
+        and status.state is not UpdateState.ROLLED_BACK
+        and status.updated < status.devices
+    )
+    if is_unfinished and dropped:
+        call.out.note(
+            f"warning: this ends the unfinished rollout to {some(dropped, _SHOWN)}; each keeps the "
+            "release that it runs now. Run `roost proplet update` without names to include them"
+        )
     cancel_task(wire, UPDATE, "other boards", call.timeout_s)
     return False
 

@@ -38,6 +38,8 @@ _OF_ROUNDS = {
 #: States in which a task is at a device.
 _AT_DEVICE = (TaskStatus.DISPATCHED, TaskStatus.RUNNING)
 
+#: After a server restart, a device's last will and its presence arrive within this many seconds.
+_NO_OUTAGE_S = 1.0
 #: So long it is told that a device was away.
 _RECENT_S = 86_400.0
 
@@ -100,6 +102,9 @@ def back_text(row: Row, now: float) -> str | None:
     if row["status"] != PresenceStatus.ONLINE or not (row["since"] and row["away_since"]):
         return None
     if now - unix_seconds(str(row["since"])) > _RECENT_S:
+        return None
+    left_at, back_at = (unix_seconds(str(row[name])) for name in ("away_since", "since"))
+    if back_at - left_at <= _NO_OUTAGE_S:
         return None
     went, came = (local_time(str(row[name])) for name in ("away_since", "since"))
     return f"was away from {went} until {came}: {row['why']}"

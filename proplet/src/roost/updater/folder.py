@@ -83,13 +83,13 @@ class Updates:
             sqlite3.Error: as above, or it cannot be read.
         """
         if self.state.exists():
-            copy = self._copy_of(release)
+            copy = self.saved_state(release)
             copy.parent.mkdir(exist_ok=True)
             self._replace(copy, lambda partial: _copy(self.state, partial))
 
     def fit_state(self, release: str | None) -> None:
         """Put back the state that a version left, if it cannot read the present one."""
-        copy = self._copy_of(release)
+        copy = self.saved_state(release)
         if copy.exists() and self.state.exists():
             before, now = _form(copy), _form(self.state)
             if any(mine < theirs for mine, theirs in zip(before, now, strict=True)):
@@ -103,7 +103,8 @@ class Updates:
                 if found.name not in names:
                     shutil.rmtree(found) if found.is_dir() else found.unlink()
 
-    def _copy_of(self, release: str | None) -> Path:
+    def saved_state(self, release: str | None) -> Path:
+        """Return the path of the state as a release left it."""
         return self.root / "states" / (release or INSTALLED)
 
     @staticmethod

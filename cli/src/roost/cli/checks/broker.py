@@ -4,10 +4,11 @@ import ipaddress
 import re
 import shutil
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from roost.chassis.sighting import BROKER, Sighting
 from roost.cli import success
 from roost.cli.broker import parse_url
 from roost.cli.checks import room
@@ -193,13 +194,39 @@ def _is_certificate(file: Path) -> bool:
 def network() -> Iterator[Finding]:
     """Brokers and bridges that say on the local network that they are there."""
     try:
-        found = [seen_text(each) for each in seen()]
+        sightings = seen()
     except CliError as problem:
         level = PROBLEM if isinstance(problem, UsageProblem) else WARNING
         yield Finding("local network", level, str(problem))
         return
+    if rivals := _rival_servers(sightings):
+        yield fault(
+            "local network",
+            f"another server uses this site's name: {'; '.join(map(seen_text, rivals))}",
+            "permanently stop all but one of them, then restart the devices that stay offline; do "
+            "not revoke those",
+            why="a restored backup and its original both run, so devices connect to either one",
+        )
+        return
+    found = [seen_text(each) for each in sightings]
     none = "no broker is advertised; `roost up --listen` does that"
     yield ok("local network", success.LOCAL_NETWORK, found="; ".join(found) or none)
+
+
+def _rival_servers(sightings: Sequence[Sighting]) -> list[Sighting]:
+    """Return the brokers that share their site name and certificate authority with another."""
+    brokers = [sighting for sighting in sightings if sighting.kind == BROKER]
+    return [
+        one
+        for one in brokers
+        if any(
+            one.site == other.site
+            and not set(one.authorities).isdisjoint(other.authorities)
+            and (one.port != other.port or set(one.addresses).isdisjoint(other.addresses))
+            for other in brokers
+            if other is not one
+        )
+    ]
 
 
 def upstream(call: Call) -> Iterator[Finding]:

@@ -1,6 +1,7 @@
 """`roost backup` and `roost restore`: the state of a whole Roost in one file."""
 
 import shutil
+import sqlite3
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -16,7 +17,7 @@ from roost.cli.errors import CliError, UsageProblem
 from roost.cli.options import Call, local
 from roost.cli.upkeep import lost_models, series
 from roost.cli.upkeep.archive import FORM, Label, pack, unpack
-from roost.cli.upkeep.restoring import refuse_newer_states
+from roost.cli.upkeep.restoring import cancel_rollouts, refuse_newer_states
 from roost.cli.upkeep.snapshot import snapshot
 
 _AGAIN_S = 600.0
@@ -148,7 +149,12 @@ def restore(call: Call, file: Path) -> None:
             f"{root} is not empty: name a new folder with --state, or move this one away. A "
             f"restore never overwrites a state"
         )
-    label = _restore(file, root)
+    label, had_rollout = _restore(file, root)
+    if had_rollout:
+        call.out.note(
+            "devices keep the release of Roost that they run now; the rollout in the backup is "
+            "cancelled, and `roost proplet update` starts a new one"
+        )
     missing = "" if label.with_data else "; the backup has no private data"
     call.out.result(
         {"state": str(root), "made_at": label.made_at.isoformat(), "with_data": label.with_data},
@@ -156,20 +162,27 @@ def restore(call: Call, file: Path) -> None:
     )
 
 
-def _restore(file: Path, root: Path) -> Label:
-    """Fill a folder beside the state folder, then let it take its name: all or nothing."""
+def _restore(file: Path, root: Path) -> tuple[Label, bool]:
+    """Fill a folder beside the state folder, then let it take its name: all or nothing.
+
+    Returns:
+        The backup's label, and whether it held a rollout of Roost to devices.
+    """
     partial = root.with_name(f".{root.name}.restoring")
     shutil.rmtree(partial, ignore_errors=True)  # what a killed one left
     try:
         partial.mkdir(mode=0o700, parents=True)
         label = unpack(file, partial)
         refuse_newer_states(partial)
+        had_rollout = cancel_rollouts(partial)
         partial.rename(root)
     except StateNewer as problem:
         told = str(problem).replace(str(partial), str(file))
         raise UsageProblem(f"{told}; nothing was restored") from problem
+    except sqlite3.Error as problem:
+        raise UsageProblem(f"cannot restore to {root}: {problem}") from problem
     except OSError as problem:
         raise UsageProblem(f"cannot restore to {root}: {problem.strerror}") from problem
     finally:
         shutil.rmtree(partial, ignore_errors=True)
-    return label
+    return label, had_rollout

@@ -22,8 +22,9 @@ def update(
     """Give boards the version of Roost that is installed here; all of them, or those in NAMES.
 
     One board gets it first, over the broker. The others follow, ten at a time, when that one has
-    joined again and ended a test task. A board that does not within ten minutes goes back by
-    itself, and then all do. Boards that are away get it when they are back. Run this command on the
+    reconnected and its services and programs still work. A board that fails this check within ten
+    minutes rolls back, and then all do. Boards that are offline get it when they are back, unless a
+    later command names only other boards. Run this command on the
     broker's machine.
     """
     from roost.cli.updating import roll_out  # noqa: PLC0415 - boards have no part of it

@@ -1,6 +1,8 @@
-"""Whether what a backup holds can be gone on from by the services of this Roost."""
+"""Prepares the state in a backup for the services of this Roost to continue from."""
 
+import sqlite3
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
@@ -8,7 +10,10 @@ from roost.chassis.core import Migration
 from roost.chassis.schema import refuse_newer
 from roost.cli.upkeep.contents import databases
 from roost.manager.core.migrations import MIGRATIONS as MANAGERS
+from roost.manager.core.rollouts import RESTORED_TIMER
+from roost.manager.core.states import TASK
 from roost.proplet.core.migrations import MIGRATIONS as PROPLETS
+from roost.protocol.task.release import UPDATE
 
 #: What makes older states of a service present ones, by its folder. Who is not here has none yet.
 MIGRATIONS: Final[Mapping[str, Sequence[Migration]]] = {"manager": MANAGERS, "proplets": PROPLETS}
@@ -23,3 +28,24 @@ def refuse_newer_states(folder: Path) -> None:
     for path in databases(folder):
         parts = path.relative_to(folder).parts
         refuse_newer(path, MIGRATIONS.get(parts[2] if parts[0] == "teams" else parts[0], ()))
+
+
+def cancel_rollouts(folder: Path) -> bool:
+    """Make each manager in a restored state folder cancel its rollout of Roost when it starts.
+
+    Returns:
+        Whether there was a rollout.
+
+    Raises:
+        sqlite3.Error: If a manager's database cannot be changed.
+    """
+    has_rollout = False
+    for path in databases(folder):
+        if path.parent.name != "manager":
+            continue
+        with closing(sqlite3.connect(path)) as database, database:
+            query = "SELECT 1 FROM entities WHERE kind=? AND id=?"
+            if database.execute(query, (TASK, UPDATE)).fetchone():
+                database.execute("INSERT OR REPLACE INTO timers VALUES (?,0)", (RESTORED_TIMER,))
+                has_rollout = True
+    return has_rollout

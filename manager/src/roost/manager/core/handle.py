@@ -22,6 +22,7 @@ from roost.manager.core import (
     images,
     known_proplets,
     orders,
+    rollouts,
     schedules,
     service_updates,
     services,
@@ -85,6 +86,7 @@ class ManagerCore:
     def handle(self, event: Any, view: View) -> Decision:
         """Decide what one event changes."""
         changes = Changes(view, *self._settings)
+        rollouts.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)
         dispatch.fill(changes)
         _tell_ends(changes, event.at)

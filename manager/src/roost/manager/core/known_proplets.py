@@ -10,11 +10,14 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer
 from roost.manager.core.changes import Changes
 from roost.manager.core.proplet import Proplet, quiet_since
-from roost.manager.core.states import HEARD, KNOWN, THE, KnownProplet
+from roost.manager.core.service_update import Update
+from roost.manager.core.states import HEARD, KNOWN, THE, UPDATE, KnownProplet
 from roost.protocol.task.calendar import in_words
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_state import PropletState
+from roost.protocol.task.release import UPDATE as ROLLOUT
 from roost.protocol.task.topics import PROPLET_STATE
+from roost.wire.ids import derive
 
 TIMER: Final = "known"
 LOOK_EVERY_S: Final = 60.0
@@ -29,6 +32,7 @@ _STARTS: Final = 4
 _LOST_KEPT: Final = 8
 _LOST_CHARS: Final = 200
 _STOPPED: Final = "it was stopped, or its device was shut down"
+_UPDATING: Final = "it is restarting to change its release of Roost"
 _LOST: Final = "it went without a goodbye: no network, no power, or a crash"
 
 
@@ -44,7 +48,16 @@ def follow(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> No
         drained_since = _drained_since(after, card, at)
         lost = _lost(after, card, at)
         after = replace(_told(after, card, at), drained_since=drained_since, lost=lost)
+        if after.why == _STOPPED and _is_updating(changes, proplet.id):
+            after = replace(after, why=_UPDATING)
     _keep(changes, after, known)
+
+
+def _is_updating(changes: Changes, proplet_id: str) -> bool:
+    """Return whether a proplet was given a release of Roost and has not proven it yet."""
+    update: Update | None = changes.get(UPDATE, ROLLOUT)
+    given = None if update is None else update.given.get(derive(ROLLOUT, proplet_id))
+    return given is not None and not given.proven
 
 
 def kept_by_broker(changes: Changes, card: Presence) -> None:
@@ -194,6 +207,8 @@ def _why_away(known: KnownProplet, card: Presence) -> str:
         card.device_boot_id == before.device_boot_id  # an older Roost does not tell it
     ):
         why = "its proplet was stopped" if before.stopped else "its proplet ended and began anew"
+        if known.why == _UPDATING:
+            why = "it restarted to change its release of Roost"
     elif before.stopped:
         why = "its device was shut down, or restarted"
     else:

@@ -11,14 +11,15 @@ from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.manager.core.changes import Changes
 from roost.manager.core.dispatch import place_or_wait, why_refused
 from roost.manager.core.images import ask, may_move, reaches
-from roost.manager.core.proplet import ONLINE_S, is_away
+from roost.manager.core.proplet import ONLINE_S, Proplet, is_away, quiet_since
 from roost.manager.core.service_update import Device, Given, Next, Update, go_on
 from roost.manager.core.states import TASK, UPDATE, Resolving
 from roost.manager.core.task import Replaced, Task
 from roost.manager.core.task_effects import state_of
 from roost.protocol.task.calendar import in_words
-from roost.protocol.task.health import Health
+from roost.protocol.task.health import Health, end_reason
 from roost.protocol.task.refusals import LAUNCH_TASK
+from roost.protocol.task.release import UPDATE as ROLLOUT
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.state import Launch, TaskStatus
 from roost.protocol.task.update import UpdateState, UpdateStatus
@@ -27,6 +28,8 @@ from roost.wire.refusal import Refused
 TIMER: Final = "update "
 AWAITS_TIMER: Final = "awaits "
 """For devices that may be away for weeks: it costs no commit."""
+RESTART_S: Final = 600.0
+"""Seconds to wait for a device that exited to start another release of Roost."""
 _NAMED: Final = 20
 _PLACES: Final = ("proplet", "proplets", "selector")
 
@@ -147,9 +150,11 @@ def _device(changes: Changes, update: Update, task: Task, at: float) -> Device:
         is_well = task.status is TaskStatus.RUNNING and (
             service is None or service.health in (None, Health.HEALTHY)
         )
-        problem = (task.message or "it has ended") if ended else None
+        problem = end_reason(task.message or "it has ended") if ended else None
         heard_at = (proplet.seen_at if proplet is not None else None) or 0.0
-        gone = proplet is None or is_away(proplet, changes.link, at)
+        gone = proplet is None or (
+            is_away(proplet, changes.link, at) and not _is_restarting(changes, task, proplet, at)
+        )
         return Device(
             task.id, name, is_away=gone, is_well=is_well, heard_at=heard_at, problem=problem
         )
@@ -163,6 +168,12 @@ def _device(changes: Changes, update: Update, task: Task, at: float) -> Device:
         can_get=image is not None and reaches(changes, image, name, at),
         problem=why_refused(changes, update.request, proplet, at),
     )
+
+
+def _is_restarting(changes: Changes, task: Task, proplet: Proplet, at: float) -> bool:
+    """Return whether a device that got a release of Roost has exited cleanly to start it."""
+    has_exited = task.group == ROLLOUT and proplet.presence is not None and proplet.presence.stopped
+    return has_exited and at < quiet_since(proplet, changes.link) + RESTART_S
 
 
 def _give(changes: Changes, update: Update, found: Next, at: float) -> dict[str, Given]:
@@ -226,7 +237,12 @@ def _left_out(changes: Changes, update: Update) -> str | None:
     failed = [each.failed for each in update.given.values() if each.failed is not None]
     told = [f"{why}: it has the version before" for why in failed[:_NAMED]]
     told += [f"{name} gets it when it is back" for name in away[:_NAMED]]
-    left = len(away) + len(failed) - len(told)
+    lost = [id_.rpartition(":")[2] for id_, given in update.given.items() if given.away]
+    told += [
+        f"{name} went offline during the update, and is checked when it is back"
+        for name in lost[:_NAMED]
+    ]
+    left = len(away) + len(failed) + len(lost) - len(told)
     return "; ".join([*told, *([f"and {left} more"] if left else [])]) or None
 
 

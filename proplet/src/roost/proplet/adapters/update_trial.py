@@ -1,7 +1,9 @@
-"""Ends the trial of a new version of Roost: once it has joined the broker and ended a test task."""
+"""Commits a new release of Roost once it has connected and runs what ran before the update."""
 
+import sqlite3
 import tempfile
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -10,9 +12,12 @@ from typing import Final
 
 from roost.chassis.logs import get_logger
 from roost.chassis.service import Background
+from roost.proplet.adapters.trial_programs import ProgramCheck
+from roost.proplet.adapters.trial_services import ServiceCheck, read_services
 from roost.proplet.guest import GuestRun, ModuleCache, run_guest
 from roost.updater.folder import Updates
 from roost.updater.launch import other_release, settle
+from roost.updater.record import Record
 
 _AGAIN_S: Final = 5.0
 _TEST_S: Final = 60.0
@@ -36,6 +41,9 @@ class UpdateTrial(Background):
         modules: For the test task; None: this device runs no guests.
         restart: Ends this process.
         joined_s: So long the connection must have stood.
+        programs: Probes the allowed programs; None skips that check.
+        poll_s: Seconds between two looks at the services.
+        clock: Monotonic seconds.
     """
 
     updates: Updates
@@ -43,6 +51,9 @@ class UpdateTrial(Background):
     modules: ModuleCache | None
     restart: Callable[[], None]
     joined_s: float = 2.0
+    programs: ProgramCheck | None = None
+    poll_s: float = 0.5
+    clock: Callable[[], float] = time.monotonic
     thread: threading.Thread | None = None
     _over: threading.Event = field(default_factory=threading.Event)
 
@@ -57,7 +68,8 @@ class UpdateTrial(Background):
         self._over.set()
 
     def _watch(self) -> None:
-        if (running := other_release(self.updates.read())) is not None:
+        record = self.updates.read()
+        if (running := other_release(record)) is not None:
             self._reject(f"did not start: {running} runs instead")
             return
         while not self._has_joined():
@@ -68,6 +80,9 @@ class UpdateTrial(Background):
             get_logger().error("update.failed", why=f"its test task failed: {problem}")
             self.restart()
             return
+        if (regression := self._find_regression(record)) is not None:
+            self._reject(regression)
+            return
         while not self._over.is_set():
             try:
                 record = settle(self.updates)
@@ -77,6 +92,28 @@ class UpdateTrial(Background):
             else:
                 get_logger().info("update.settled", release=record.runs)
                 return
+
+    def _find_regression(self, record: Record) -> str | None:
+        """Return what worked before the update and no longer does, waiting for the services."""
+        assert record.trial is not None
+        if self.programs is not None and (failure := self.programs.failure(record.trial.order)):
+            return failure
+        try:
+            check = ServiceCheck(read_services(self.updates.saved_state(record.before)))
+        except sqlite3.Error as error:
+            get_logger().warning("update.services_unchecked", why=str(error))
+            return None
+        logged: list[str] = []
+        while check.before and not self._over.wait(self.poll_s):
+            with suppress(sqlite3.Error):  # The next look may succeed.
+                check.observe(read_services(self.updates.state), self.clock())
+                if check.failure is not None or not check.waiting_for:
+                    break
+            if logged != check.waiting_for:  # If the trial times out, this is its reason.
+                logged = check.waiting_for
+                why = f"services that ran before do not run yet: {', '.join(logged)}"
+                get_logger().info("update.waiting", why=why)
+        return check.failure
 
     def _reject(self, problem: str) -> None:
         """Roll back. If that cannot be recorded, the trial's own timeout still applies."""

@@ -12,10 +12,12 @@ from roost.images.signature import TrustedKey
 from roost.proplet.adapters.device import own_python
 from roost.proplet.adapters.executor import Executor
 from roost.proplet.adapters.idle_watch import IdleWatch
+from roost.proplet.adapters.trial_programs import ProgramCheck
 from roost.proplet.adapters.update_trial import UpdateTrial
 from roost.proplet.guest import ModuleCache
 from roost.proplet.runtimes.own.runtime import OwnUpdate
 from roost.proplet.runtimes.port import Runnable
+from roost.proplet.runtimes.program.runtime import Programs
 from roost.proplet.runtimes.signed import trusted_keys
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.release import UPDATE
@@ -63,6 +65,9 @@ class Upkeep:
         updates, programs = versions_here(settings), dict[str, Runnable]()
         background, settled = list[Background](), set[str]()
         if updates is not None:
+            runtime = executor.runtimes.program
+            assert isinstance(runtime, Programs)
+            check = ProgramCheck(runtime, updates.root / "programs.json")
             own = OwnUpdate(
                 updates,
                 f"{own_python()} {platform.machine()}",
@@ -71,6 +76,7 @@ class Upkeep:
                 executor.is_busy,
                 context.restart,
                 settings.fetch_timeout_s,
+                before_switch=check.record_baseline,
             )
             programs, settled = {UPDATE: own}, own.settled
             guests = ModuleCache(settings.images, settings.max_image_bytes)
@@ -79,6 +85,7 @@ class Upkeep:
                 lambda: context.session.connected,
                 guests if settings.guests else None,
                 context.restart,
+                programs=check,
             )
             background.append(trial)
         # Whoever asks for metrics needs it awake.

@@ -10,7 +10,7 @@ from roost.agent.reports import about
 from roost.agent.task import HeldTask, Identity, Phase
 from roost.chassis.effects import SetTimer, note
 from roost.proplet.core.events import HealthChecked
-from roost.protocol.task.health import Health, ServiceStatus
+from roost.protocol.task.health import Health, ServiceStatus, restart_message
 from roost.wire.backoff import backoff
 
 FIRST_PAUSE_S: Final = 1.0
@@ -46,7 +46,7 @@ def _rest(held: HeldTask, event: GuestEnded, me: Identity) -> Step:
         tries=tries,
         resting=True,
         service=_status(held, Health.UNHEALTHY, restarts),
-        said=f"started again {pause_s:g} s after its last end: {why}",
+        said=restart_message(pause_s, why),
     )
     return Step(
         resting,

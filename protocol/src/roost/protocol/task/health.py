@@ -1,5 +1,6 @@
 """Whether a service is well: how its device finds out, and what it says."""
 
+import re
 from enum import StrEnum
 from typing import Final
 
@@ -41,6 +42,20 @@ class Health(StrEnum):
 
 ENDS_APART_S: Final = 3600.0
 """Ends of a service that are nearer to each other are one trouble."""
+
+
+_RESTARTED: Final = re.compile(r"started again \S+ s after its last end: ")
+
+
+def restart_message(pause_s: float, reason: str) -> str:
+    """Return the message of a service that has exited and is restarted after a pause."""
+    return f"started again {pause_s:g} s after its last end: {reason}"
+
+
+def end_reason(message: str) -> str:
+    """Return a service's message without the part about its restart, for display."""
+    found = _RESTARTED.match(message)
+    return message if found is None else message[found.end() :]
 
 
 class ServiceStatus(Part):

@@ -48,6 +48,7 @@ class OwnUpdate:
         restart: Ends this process, so that it is started again.
         patience_s: How long to wait for a package.
         settled: The tasks that only keep the board on the version that runs.
+        before_switch: Called with the request's name before this release exits for it.
     """
 
     updates: Updates
@@ -58,6 +59,7 @@ class OwnUpdate:
     restart: Callable[[], None]
     patience_s: float
     settled: set[str] = field(default_factory=set)
+    before_switch: Callable[[str], None] = lambda _order: None
 
     @property
     def identity(self) -> str:
@@ -96,6 +98,7 @@ class OwnUpdate:
         if record.runs != wanted:
             if release is not None:
                 stage(self.updates, release, self.kind, self.transport, self.patience_s)
+            self.before_switch(order)
             self._wait_for_quiet(stopper)
             self.updates.write(self.updates.read().wanting(wanted, order))
             get_logger().info("update.begun", to=wanted or INSTALLED)

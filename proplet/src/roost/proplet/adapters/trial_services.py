@@ -1,0 +1,115 @@
+"""Checks that the services which ran before an update also run with the new release.
+
+The baseline is the copy of the proplet's state that the launcher made at the switch. It is read as
+plain JSON, because another release wrote it.
+"""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from roost.agent.task import Phase
+from roost.chassis.store import reading
+from roost.proplet.core.migrations import TASK
+from roost.protocol.task.health import Health, end_reason
+from roost.protocol.task.release import UPDATE
+
+STEADY_S: Final = 15.0
+"""Seconds that each service must run without an exit."""
+STARTING_S: Final = 300.0
+"""Seconds after which a service passes although its health check is still in its start period."""
+MAX_EXITS: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """The state of one service on this device.
+
+    Attributes:
+        attempt: Changes when the service is replaced by another version.
+        is_running: Whether its program runs.
+        restarts: The number of times that it has exited.
+        health: The result of its health check; None if it has none.
+        quick_exits: The length of its last series of exits without a long run between them.
+        reason: Why it last exited or failed its health check; empty if it never has.
+    """
+
+    attempt: int
+    is_running: bool
+    restarts: int = 0
+    health: str | None = None
+    quick_exits: int = 0
+    reason: str = ""
+
+
+def read_services(state: Path) -> dict[str, Service]:
+    """Return the services in a proplet's state file by task id, without the rollout itself.
+
+    Raises:
+        sqlite3.Error: If the file exists but cannot be read.
+    """
+    if not state.exists():
+        return {}
+    with reading(state) as database:
+        rows = database.execute("SELECT body FROM entities WHERE kind=?", (TASK,)).fetchall()
+    return {
+        task["task_id"]: Service(
+            task["attempt"],
+            task["phase"] == Phase.RUNNING,
+            task["service"].get("restarts") or 0,
+            task["service"].get("health"),
+            task.get("tries", 0),
+            end_reason(task.get("said") or ""),
+        )
+        for task in (json.loads(body) for (body,) in rows)
+        if task.get("service") is not None
+        and Phase(task["phase"]).present
+        and task["task_id"].partition(":")[0] != UPDATE
+    }
+
+
+@dataclass
+class ServiceCheck:
+    """Compares the services under the new release with those before the update.
+
+    Attributes:
+        before: The services when the previous release exited.
+        failure: Why the release has failed; None while it has not.
+        waiting_for: The services that have not passed yet.
+    """
+
+    before: Mapping[str, Service]
+    failure: str | None = None
+    waiting_for: list[str] = field(default_factory=list)
+    _running_since: dict[tuple[str, int], float] = field(default_factory=dict)
+
+    def observe(self, services: Mapping[str, Service], now: float) -> None:
+        """Update the verdict with the services' state at `now`, in seconds."""
+        self.waiting_for = []
+        for name, before in self.before.items():
+            service = services.get(name)
+            if service is None or not _is_comparable(before, service):
+                continue
+            if service.restarts >= before.restarts + MAX_EXITS:
+                self.failure = f"broke the service {name}, which ran before: {service.reason}"
+            if not self._has_passed(name, service, now):
+                self.waiting_for.append(name)
+
+    def _has_passed(self, name: str, service: Service, now: float) -> bool:
+        if not service.is_running or service.health == Health.UNHEALTHY:
+            return False
+        since = self._running_since.setdefault((name, service.restarts), now)
+        return now - since >= (STARTING_S if service.health == Health.STARTING else STEADY_S)
+
+
+def _is_comparable(before: Service, service: Service) -> bool:
+    """Return whether a service worked before, so that a failure now is due to the release."""
+    worked = before.is_running and before.health in (None, Health.HEALTHY)
+    exits_as_before = (
+        before.quick_exits > 1
+        and service.restarts > before.restarts
+        and service.reason == before.reason
+    )
+    return worked and service.attempt == before.attempt and not exits_as_before
