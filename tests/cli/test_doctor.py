@@ -731,7 +731,7 @@ def test_what_was_put_right_is_no_trouble(name: str, site: list[dict[str, str]])
 )  # fmt: skip
 def test_crash_loops_and_lost_data_are_problems(what, level, site):
     """Only a problem sets the exit code."""
-    assert [each["level"] for each in site if each["what"] == what] == [level]
+    assert [finding["level"] for finding in site if finding["what"] == what] == [level]
 
 
 @pytest.mark.system
@@ -1161,7 +1161,7 @@ def test_a_board_that_is_well(joined: Joined, roost: Roost) -> None:
 
 
 def findings(roost: Roost) -> str:
-    return "\n".join(each["found"] for each in roost("doctor", "--json").json)
+    return "\n".join(finding["found"] for finding in roost("doctor", "--json").json)
 
 
 def advertise(board: Joined, url: str) -> None:
@@ -1187,7 +1187,7 @@ def test_login_is_tested_at_the_address_that_answers(joined, roost):
     """The server moved while the proplet was stopped."""
     advertise(joined, joined.hub.site.url)
     joined.set(broker=f"mqtts://127.0.0.1:{free_port()}")
-    levels = {each["what"]: each["level"] for each in roost("doctor", "--json").json}
+    levels = {finding["what"]: finding["level"] for finding in roost("doctor", "--json").json}
     assert levels.get("broker") == "ok"
 
 
@@ -1237,7 +1237,7 @@ def test_device_exits_with_1_on_a_crash_loop_or_lost_data(seed, expected, joined
     seed(joined)
     joined.kept.callback(os.close, lock_state(joined.state))
     doctor = roost("doctor", "--json")
-    (problem,) = [each["found"] for each in doctor.json if each["level"] == "problem"]
+    (problem,) = [finding["found"] for finding in doctor.json if finding["level"] == "problem"]
     assert expected in problem
     assert doctor.code == 1
 
