@@ -81,6 +81,11 @@ static double squared_row(float z, float target, float weight, float *gradient, 
     return (double)distance * (double)distance;
 }
 
+static double sigmoid(float z) {
+    double small = (double)exp_of(-fabsf(z));
+    return (z >= 0 ? 1 : small) / (1 + small);
+}
+
 /* Loss of the batch, and, when training, `weight` times its gradient with respect to the scores. */
 static void judge(const network *net, workspace *w, size_t rows, bool numbers, float weight,
                   score *total) {
@@ -91,6 +96,9 @@ static void judge(const network *net, workspace *w, size_t rows, bool numbers, f
         float *gradient = w->gradients[net->depth] == NULL ? NULL : w->gradients[net->depth] + row;
         bool correct = false;
         double error = 0;
+        if (!numbers && gradient == NULL && classes(net) == 2) {
+            total->probability += sigmoid(last->outputs == 1 ? z[0] : z[1] - z[0]);
+        }
         if (numbers) {
             total->loss += squared_row(*z, w->targets[r], weight, gradient, &error);
         } else if (last->outputs == 1) {

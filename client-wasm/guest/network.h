@@ -36,6 +36,7 @@ typedef struct {
     size_t correct; /* samples whose label scores highest */
     double error; /* distances from the targets, summed */
     size_t count;
+    double probability; /* of the second of two classes, summed; only when evaluating */
 } score;
 
 /* Appends a layer of zeros; `inputs` and `outputs` are at least 1. */

@@ -1,6 +1,7 @@
 #include "private.h"
 
 #include <math.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "chance.h"
@@ -15,7 +16,13 @@ static const double margin = 0.999;
 /* Scores are cut to these: the loss, and the distance from a target after scaling. */
 static const double largest_loss = 4, largest_error = 2;
 /* What one sample adds to the sums of scores at most; the squares add up to less than 1. */
-static const double of_count = 0.5, of_judgement = 0.75, of_loss = 0.43;
+static const double of_count = 0.5;
+typedef struct {
+    double judgement, loss, label, probability;
+} score_weights;
+static const score_weights of_regression = {0.75, 0.43, 0, 0};
+static const score_weights of_two_classes = {0.62, 0.36, 0.35, 0.33};
+static const score_weights of_more_classes = {0.62, 0.36, 0.48, 0}; /* it adds to one label's sum */
 /* A measurement is told if its count is so many times its noise. */
 static const double clear = 5;
 
@@ -57,13 +64,29 @@ static double uncentred(double value, double largest) {
     return (fmin(fmax(value, -1), 1) + 1) / 2 * largest;
 }
 
+/* Turns the counts of the classes into shares of `count`, with noise of `deviation` on each sum. */
+static void add_noisy_shares(metrics *result, chance *c, double *counts, size_t classes,
+                             double count, double deviation) {
+    if (classes == 2) { /* one sum, to which a sample adds -1 or 1 */
+        counts[1] = uncentred(with_noise(c, counts[1] - counts[0], deviation) / count, 1);
+    } else {
+        for (size_t k = 0; k < classes; k++) {
+            counts[k] = fmin(fmax(with_noise(c, counts[k], deviation) / count, 0), 1);
+        }
+    }
+    add_label_shares(result, counts, classes);
+}
+
 /* Adds up what `steps` noised sums would, so that it costs what training costs. */
 static metrics measure(model *m, const dataset *data, const samples *s, const dp_sgd *dp,
                        chance *c) {
     if (dp->steps == 0) return (metrics){0};
     workspace w = make_workspace(&m->net, 1, false);
     bool numbers = data->targets != NULL;
-    double count = 0, judgement = 0, loss = 0, best = numbers ? largest_error : 1;
+    size_t kinds = classes(&m->net);
+    score_weights of = numbers ? of_regression : kinds == 2 ? of_two_classes : of_more_classes;
+    double count = 0, judgement = 0, loss = 0, probability = 0, best = numbers ? largest_error : 1;
+    double *labels = allocate(kinds, sizeof *labels, "the label shares");
     for (size_t i = 0; i < s->count; i++) {
         double drawn = 0;
         for (size_t step = 0; step < dp->steps; step++) drawn += by_chance(c, dp->rate);
@@ -73,15 +96,27 @@ static metrics measure(model *m, const dataset *data, const samples *s, const dp
         count += drawn;
         judgement += drawn * centred(numbers ? one.error : (double)one.correct, best);
         loss += drawn * centred(one.loss, largest_loss);
+        probability += drawn * centred(one.probability, 1);
+        if (!numbers) labels[data->labels[s->order[i]]] += drawn;
     }
     double deviation = dp->noise * sqrt((double)dp->steps);
     count = with_noise(c, count, deviation / of_count);
-    judgement = with_noise(c, judgement, deviation / of_judgement);
-    loss = with_noise(c, loss, deviation / of_loss);
-    if (count < clear * deviation / of_count) return (metrics){0};
-    return (metrics){uncentred(loss / count, largest_loss), numbers ? "mae" : "accuracy",
-                     uncentred(judgement / count, best) * (numbers ? data->unit : 1),
-                     as_count(count / (dp->rate * (double)dp->steps))};
+    judgement = with_noise(c, judgement, deviation / of.judgement);
+    loss = with_noise(c, loss, deviation / of.loss);
+    metrics result = {0};
+    if (count >= clear * deviation / of_count) {
+        result.loss = uncentred(loss / count, largest_loss);
+        result.judged_by = numbers ? "mae" : "accuracy";
+        result.judgement = uncentred(judgement / count, best) * (numbers ? data->unit : 1);
+        result.num_samples = as_count(count / (dp->rate * (double)dp->steps));
+        if (of.label > 0) add_noisy_shares(&result, c, labels, kinds, count, deviation / of.label);
+        if (of.probability > 0) {
+            probability = with_noise(c, probability, deviation / of.probability);
+            add_extra(&result, "mean_probability", uncentred(probability / count, 1));
+        }
+    }
+    free(labels);
+    return result;
 }
 
 /* Draws a batch, and adds its gradients to `sums`. In pieces, so that no batch is too large. */

@@ -139,6 +139,9 @@ static void add_metrics(total_table *table, enum entry_kind kind, metrics result
     if (weight == 0 || result.judged_by == NULL) return;
     add_entry(table, kind, "loss", weight, result.loss);
     add_entry(table, kind, result.judged_by, weight, result.judgement);
+    for (size_t i = 0; i < result.extra_count; i++) {
+        add_entry(table, kind, result.extras[i].name, weight, result.extras[i].value);
+    }
 }
 
 /* Adds the index of the first tensor whose weighted change is above `low` and below `high`. */

@@ -1,6 +1,7 @@
 #include "training.h"
 
 #include <math.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "checkpoint.h"
@@ -9,6 +10,43 @@
 #include "text.h"
 
 enum { EVALUATION_BATCH = 256, REPORTS = 100 };
+/* A secure sum has room for about 50 metrics. */
+enum { MAX_CLASS_SHARES = 32 };
+
+void add_extra(metrics *result, const char *name, double value) {
+    if (result->extras == NULL) {
+        result->extras = allocate(MAX_CLASS_SHARES, sizeof *result->extras, "the metrics");
+    }
+    named_value *extra = &result->extras[result->extra_count++];
+    snprintf(extra->name, sizeof extra->name, "%s", name);
+    extra->value = value;
+}
+
+void add_label_shares(metrics *result, const double *shares, size_t classes) {
+    if (classes == 2) {
+        add_extra(result, "positive_label_share", shares[1]);
+    } else if (classes <= MAX_CLASS_SHARES) {
+        for (size_t k = 0; k < classes; k++) {
+            char name[sizeof result->extras->name];
+            snprintf(name, sizeof name, "class_share_%u", (unsigned)k);
+            add_extra(result, name, shares[k]);
+        }
+    } else {
+        double largest = 0;
+        for (size_t k = 0; k < classes; k++) largest = shares[k] > largest ? shares[k] : largest;
+        add_extra(result, "baseline_accuracy", largest);
+    }
+}
+
+static void count_labels(metrics *result, const model *m, const dataset *data, const samples *s) {
+    if (data->targets != NULL) return;
+    size_t count = classes(&m->net);
+    double *shares = allocate(count, sizeof *shares, "the label shares");
+    for (size_t i = 0; i < s->count; i++) shares[data->labels[s->order[i]]]++;
+    for (size_t k = 0; k < count; k++) shares[k] /= (double)s->count;
+    add_label_shares(result, shares, count);
+    free(shares);
+}
 
 samples no_samples(size_t room) {
     return (samples){allocate(room, sizeof(uint32_t), "the order of samples"), 0};
@@ -39,27 +77,34 @@ static void split(size_t count, double share, samples *learned, samples *held) {
 static metrics mean(score total, const dataset *data) {
     double count = (double)total.count;
     if (data->targets == NULL) {
-        return (metrics){total.loss / count, "accuracy", (double)total.correct / count,
-                         total.count};
+        return (metrics){.loss = total.loss / count, .judged_by = "accuracy",
+                         .judgement = (double)total.correct / count, .num_samples = total.count};
     }
-    return (metrics){total.loss / count, "mae", total.error / count * data->unit, total.count};
+    return (metrics){.loss = total.loss / count, .judged_by = "mae",
+                     .judgement = total.error / count * data->unit, .num_samples = total.count};
 }
 
-static metrics run_all(model *m, workspace *w, const dataset *data, const samples *s,
-                       size_t batch_size, const step_rule *rule) {
+static score run_all(model *m, workspace *w, const dataset *data, const samples *s,
+                     size_t batch_size, const step_rule *rule) {
     score total = {0};
     for (size_t start = 0, rows; start < s->count; start += rows) {
         size_t left = s->count - start;
         rows = left < batch_size ? left : batch_size;
         run_batch(&m->net, w, data, s->order + start, rows, rule, &total);
     }
-    return mean(total, data);
+    return total;
 }
 
 static metrics measure(model *m, const dataset *data, const samples *s) {
     size_t batch_size = s->count < EVALUATION_BATCH ? s->count : EVALUATION_BATCH;
     workspace w = make_workspace(&m->net, batch_size, false);
-    return run_all(m, &w, data, s, batch_size, NULL);
+    score total = run_all(m, &w, data, s, batch_size, NULL);
+    metrics result = mean(total, data);
+    count_labels(&result, m, data, s);
+    if (data->targets == NULL && classes(&m->net) == 2 && isfinite(total.probability)) {
+        add_extra(&result, "mean_probability", total.probability / (double)total.count);
+    }
+    return result;
 }
 
 /* Room for velocities and a copy of the base parameters, where the rule uses them. */
@@ -87,6 +132,11 @@ void put_metrics(FILE *out, metrics result) {
     double_text(result.loss, loss);
     double_text(result.judgement, judgement);
     fprintf(out, "\"loss\":%s,\"%s\":%s", loss, result.judged_by, judgement);
+    for (size_t i = 0; i < result.extra_count; i++) {
+        char value[NUMBER_TEXT];
+        double_text(result.extras[i].value, value);
+        fprintf(out, ",\"%s\":%s", result.extras[i].name, value);
+    }
 }
 
 static void report(metrics result, size_t epoch, size_t epochs) {
@@ -150,13 +200,16 @@ training train(model *m, const dataset *data, const hyperparams *h, uint64_t see
         samples taken = learned;
         /* The first epoch is the short one, so that the last one measures on all samples. */
         if (epoch == 1 && h->steps % batches != 0) taken.count = h->steps % batches * batch_size;
-        result.last = run_all(m, &w, data, &taken, batch_size, &rule);
+        result.last = mean(run_all(m, &w, data, &taken, batch_size, &rule), data);
         check_finite(m, result.last.loss, h, epoch);
         if (epoch % report_every != 0 && epoch < epochs) continue;
         if (epoch < epochs) save_if_due(&saved, epoch);
         report(result.last, epoch, epochs);
     }
     result.last.num_samples = learned.count; /* the update's weight, however few were taken */
+    /* With nothing held out, the training accuracy is the only one that needs a baseline. A JSON
+     * update keeps its two metrics. */
+    if (held.count == 0 && m->form == SAFETENSORS) count_labels(&result.last, m, data, &learned);
     result.steps = h->steps;
     if (h->update_scale != 1) {
         scale_update(&m->net, h->update_scale);

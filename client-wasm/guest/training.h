@@ -6,12 +6,24 @@
 #include "model.h"
 
 typedef struct {
+    char name[24];
+    double value;
+} named_value;
+
+typedef struct {
     double loss; /* mean per sample: cross-entropy in nats, or the squared error after scaling */
     const char *judged_by; /* "accuracy", 0 .. 1; or "mae", the mean error in the label's unit;
                               NULL where samples were only counted */
     double judgement;
     size_t num_samples;
+    named_value *extras; /* of a classifier: its label shares and mean predicted probability */
+    size_t extra_count;
 } metrics;
+
+void add_extra(metrics *result, const char *name, double value);
+
+/* Adds what the coordinator needs for the majority-class baseline, given each class's share. */
+void add_label_shares(metrics *result, const double *shares, size_t classes);
 
 typedef struct {
     metrics base; /* of the model as it came, on the samples held out; without any: zeros */
@@ -40,7 +52,7 @@ metrics evaluate(model *m, const dataset *data);
 /* On the samples that training holds out; without any: zeros. */
 metrics evaluate_held_out(model *m, const dataset *data, const hyperparams *h);
 
-/* `"loss":..,"accuracy":..`, or `mae` in its place */
+/* `"loss":..,"accuracy":..`, or `mae` in its place; then the extras */
 void put_metrics(FILE *out, metrics result);
 
 #endif

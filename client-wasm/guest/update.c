@@ -39,6 +39,15 @@ static void put_scores(FILE *out, metrics result) {
     put_real(out, result.loss);
     put_text(out, result.judged_by);
     put_real(out, result.judgement);
+    for (size_t i = 0; i < result.extra_count; i++) {
+        put_text(out, result.extras[i].name);
+        put_real(out, result.extras[i].value);
+    }
+}
+
+static void put_map(FILE *out, size_t entries) {
+    if (entries < 16) fputc(0x80 | (int)entries, out);
+    else put_big_endian(out, 0xDE, entries, 2);
 }
 
 static void write_msgpack(FILE *out, const update_header *u, const model *m) {
@@ -60,7 +69,8 @@ static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     put_text(out, "num_samples");
     put_big_endian(out, 0xCE, last.num_samples, 4);
     put_text(out, "metrics");
-    fputc((is_private ? 0x80 : 0x82) + (base.num_samples > 0) + (u->trained.steps > 0), out);
+    put_map(out, (is_private ? 0 : 2 + last.extra_count) + (base.num_samples > 0) +
+                     (u->trained.steps > 0));
     if (!is_private) put_scores(out, last);
     if (u->trained.steps > 0) {
         put_text(out, "steps");
@@ -68,7 +78,7 @@ static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     }
     if (base.num_samples > 0) {
         put_text(out, "base");
-        fputc(0x83, out);
+        put_map(out, 3 + base.extra_count);
         put_scores(out, base);
         put_text(out, "num_samples");
         put_big_endian(out, 0xCE, base.num_samples, 4);

@@ -174,9 +174,9 @@ def test_scores_have_the_noise_of_training() -> None:
     found = [measured(one, "all") for _ in range(120)]
     deviation = 30 * 2 / 8000
     for name, mean, wanted in (
-        ("accuracy", 0.5, deviation / 0.75 / 2),
+        ("accuracy", 0.5, deviation / 0.62 / 2),
         ("num_samples", 2000, deviation / 0.5 * 2000),
-        ("loss", 0.813, deviation * 2 * math.hypot(1 / 0.43, 0.59 / 0.5)),
+        ("loss", 0.813, deviation * 2 * math.hypot(1 / 0.36, 0.59 / 0.5)),
     ):
         numbers = np.array([each[name] for each in found])
         assert numbers.mean() == pytest.approx(mean, abs=wanted * 0.6), name

@@ -5,8 +5,8 @@ from typing import Any
 import numpy as np
 from roost.train.errors import Misused
 
-_MAX_CLASSES = 48
-"""A round has room for 64 metrics."""
+_MAX_CLASSES = 32
+"""A secure sum has room for about 50 metrics."""
 
 
 def class_shares(labels: Any, *, classes: int) -> dict[str, float]:

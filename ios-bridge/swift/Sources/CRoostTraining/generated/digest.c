@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "506c91c78b7d616abf8da47c0f61d78777e3b1c5045b86392dbe528be7359a0a";
+    return "51c530aad1efe8e46e087f8ff547c388e0a9ba3fec9fd35dd4d3d2fd0ef2a25c";
 }

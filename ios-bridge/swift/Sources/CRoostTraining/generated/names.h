@@ -3,7 +3,9 @@
 #include "../../CRoost/redirect.h"
 
 #define add_entry roost_training_add_entry
+#define add_extra roost_training_add_extra
 #define add_gradients roost_training_add_gradients
+#define add_label_shares roost_training_add_label_shares
 #define add_layer roost_training_add_layer
 #define add_noise roost_training_add_noise
 #define all_finite roost_training_all_finite
