@@ -75,10 +75,21 @@ def test_a_fixed_width_table_is_read_by_position(tmp_path: Path, text: str) -> N
             "n             time k\n1 1970-01-02 12:00 x\n2 1970-01-03 00:00 y\n",
             {"n": [1, 2], "time": [1.5, 2]},
         ),
+        # As DataFrame.to_string(index=False) writes it.
+        ("  n   s k\n1.0 a b x\n2.5   c y\n", {"n": [1, 2.5], "s": ["a b", "c"]}),
         ("a  b  k\n1  2  x\n100  2000  y\n", {"a": [1, 100], "b": [2, 2000]}),
         ("# a b k\n1 2 x\n3 4 y\n", {"a": [1, 3], "b": [2, 4]}),
     ],
-    ids=["blank", "aligned words", "name", "right-aligned", "timestamps", "unaligned", "comment"],
+    ids=[
+        "blank",
+        "aligned words",
+        "name",
+        "right-aligned",
+        "timestamps",
+        "tight",
+        "unaligned",
+        "comment",
+    ],
 )
 def test_space_separated_cells_stay_in_their_columns(
     tmp_path: Path, text: str, expected: dict[str, list[object]]
@@ -122,6 +133,18 @@ def test_stray_quotes_are_part_of_their_cells(
     rows = [("n", "remark", "k"), *((str(n), text, "xy"[n % 2]) for n, text in enumerate(remarks))]
     done = taken(tmp_path, "".join(separator.join(row) + "\n" for row in rows), "k")
     assert cells(tmp_path, done)["remark"] == remarks
+
+
+def test_a_line_that_overflows_its_column_drops_no_rows(tmp_path: Path) -> None:
+    """It is not taken for the end of the header."""
+    text = "town    n  k\nReno    1  a\nSanta Rosa Beach  2  b\nTulsa   3  b\n"
+    with pytest.raises(TableProblem, match="line 3"):
+        taken(tmp_path, text, "k")
+
+
+def test_a_header_above_row_names_is_found_without_numbers(tmp_path: Path) -> None:
+    """Every row of data is fuller than the header."""
+    assert taken(tmp_path, ",c,k\nr1,red,u\nr2,blue,v\n", "k").rows == 2
 
 
 def test_a_quoted_cell_may_still_span_lines(tmp_path: Path) -> None:

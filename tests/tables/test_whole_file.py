@@ -173,3 +173,25 @@ def test_every_dropped_column_is_named_when_no_feature_is_left(tmp_path: Path) -
     """Each with its reason."""
     with pytest.raises(TableProblem, match=r"a is left out: it is empty.*b is left out: as"):
         taken(tmp_path, table([""] * 4), "k", leave_out=frozenset("b"))
+
+
+@pytest.mark.parametrize(
+    ("text", "note"),
+    [
+        ("a,k\npending,z\n1,x\n2,y\n", "read as units, but has 'z' in column 'k'"),
+        ("a,k\nred,x\nblue,y\na,k\nred,y\n", "header seems to be repeated"),
+        ("a,k\n" + "1,x\n" * LATE + "2,x\0\0", "a letter is damaged"),
+        ("visit_date,k\n46082,x\n46090,y\n", "'visit_date' may be spreadsheet dates"),
+    ],
+    ids=["units", "header", "zeros", "serial dates"],
+)
+def test_a_possible_misreading_gets_a_note(tmp_path: Path, text: str, note: str) -> None:
+    assert any(note in each.text for each in taken(tmp_path, text, "k").notes)
+
+
+def test_dates_that_contradict_the_usual_order_offer_the_other(tmp_path: Path) -> None:
+    text = table(["03.04.2026"] * LATE + ["03.14.2026"])
+    with pytest.raises(OpenQuestions, match="--dates month"):
+        taken(tmp_path, text, "k")
+    taken(tmp_path, text, "k", dates="month")
+    assert features(tmp_path)[0, 0] == day(2026, 3, 4)

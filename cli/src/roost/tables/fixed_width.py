@@ -101,7 +101,22 @@ def _owner(span: _Span, spans: Sequence[_Span], rows: Sequence[str]) -> _Span | 
     if span is spans[0]:  # row names are distinct, unlike the first words of right-aligned values
         is_index = len({row[: span.end] for row in rows}) == len(rows)
         return None if is_index else right
-    return None if left and right and right.named else left or right
+    if left and right and right.named:
+        return _nearer(span, left, right, rows)
+    return left or right
+
+
+def _nearer(span: _Span, left: _Span, right: _Span, rows: Sequence[str]) -> _Span | None:
+    """Return the neighbor that the words in `span` continue, or None if it could be either."""
+    filled = [row for row in rows if row[span.start : span.end].strip()]
+    touches_left = all(row[left.end - 1 : span.start + 1].count(" ") == 1 for row in filled)
+    touches_right = all(row[span.end - 1 : right.start + 1].count(" ") == 1 for row in filled)
+    before = [row[left.start : left.end].strip() for row in filled]
+    if len(filled) < len(rows) and all(is_number(cell) or is_date(cell) for cell in before):
+        touches_left = False  # only a unit follows a number, and it would be in every row
+    if touches_left == touches_right:
+        return None
+    return left if touches_left else right
 
 
 def _is_plausible(layout: FixedWidth, lines: Sequence[str]) -> bool:

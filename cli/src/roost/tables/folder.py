@@ -219,13 +219,13 @@ class _Writer:
             self.left_out[name] = "as asked for"
         elif column.kind == "empty" or at in self._all_missing:
             if column.name:
-                where = "" if column.kind == "empty" else f" in all rows with a {self.wanted!r}"
+                where = "" if column.kind == "empty" else " in all labeled rows"
                 self.left_out[name] = f"it is empty{where}"
                 self.empty.append(name)
         elif column.kind == "text":
             self.left_out[name] = (
-                f"it has more than {MOST_WORDS:,} distinct values, and free text is not supported "
-                "as a feature; derive numbers or categories from it"
+                f"it has more than {MOST_WORDS:,} distinct values, like an identifier or free "
+                "text, and free text is not supported as a feature"
             )
         elif what := self._verdict(form, at):
             self.left_out[name] = what

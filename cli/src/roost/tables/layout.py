@@ -170,7 +170,7 @@ def find_header(
             (at for at, row in enumerate(rows) if _is_data(row, width, values, is_value)), first + 1
         )
     else:  # words alone: the first full row names them
-        data = 1 + max(range(first, len(rows)), key=lambda at: (sum(map(bool, rows[at])), -at))
+        data = 1 + max(range(first, len(rows)), key=lambda at: (_filled(rows[at], width), -at))
     if header is False or (header is None and data == first):
         data = _first_row(rows, range(first, data), width, values)
         names = tuple(str(at) for at in range(1, width + 1))
@@ -186,6 +186,8 @@ def find_header(
             at for at in below if any(is_value(rows[at][n]) for n in values if n < len(rows[at]))
         )
         data = _end_of_header(rows, names_at, next(odd, data), values)
+    else:
+        data = names_at + 1
     named = rows[names_at]
     if separator == " ":
         named, width = _spaced_names(named, width)
@@ -199,6 +201,12 @@ def find_header(
         joined = zip(names, units, *more, strict=True)  # pandas' names of several levels
         names, units = tuple(" ".join(filter(None, each)) for each in joined), ("",) * width
     return Layout(separator, names, units, data)
+
+
+def _filled(row: Sequence[str], width: int) -> int:
+    """Return how many columns a row fills; the cell above row names may be blank."""
+    is_corner_blank = width > _TOO_FEW and len(row) >= width and all(row[1:width])
+    return width if is_corner_blank else min(width, sum(map(bool, row)))
 
 
 def _first_row(

@@ -24,6 +24,9 @@ _EXACT: Final = 1e-9
 _DAY: Final = re.compile(
     r"(?:19|20)\d\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])(?:(?:[01]\d|2[0-4])(?:[0-5]\d){0,2})?"
 )
+_DATE_HEADER: Final = re.compile(r"(?i)(?<![a-z])(?:date|day|time|dob|fecha)(?![a-z])|datum")
+#: The years 1927 to 2064 as spreadsheets store them: days since 1899-12-30.
+_SERIAL_DAYS: Final = (10_000, 60_000)
 #: What loggers write where they have no value.
 _NO_VALUE: Final = (-99.0, -999.0, -999.9, -9999.0, -99999.0)
 
@@ -36,7 +39,7 @@ def notes_of(features: Sequence[Column], label: Column, encoding: str) -> Iterat
         if shown := next((text for text in texts if not text.isascii()), None):
             yield Note(f"not UTF-8, so read as {page.name}, a guess: {shown!r}", "--encoding NAME")
     texts = (text for each in columns for text in (each.name, *each.words))
-    if broken := next((text for text in texts if DAMAGED in text), None):
+    if broken := next((text for text in texts if DAMAGED in text or "\0" in text), None):
         yield Note(f"a letter is damaged in {broken!r}", "--encoding NAME")
     for column in columns:
         yield from _spellings(column)
@@ -44,6 +47,7 @@ def notes_of(features: Sequence[Column], label: Column, encoding: str) -> Iterat
         yield from _about(column)
         yield from _exposure(column, f"--leave-out {column.name!r}")
     yield from _exposure(label)
+    yield from _header_doubts(columns)
     if len(label.words) > _MANY_CLASSES and (why := why_no_number(label.words)):
         yield Note(f"the label {label.name!r} is taken as classes: {why}")
     yield from _no_values(columns)
@@ -75,11 +79,32 @@ def _about(column: Column) -> Iterator[Note]:
     if column.kind == "number" and _are_days(column):
         told = f"dates such as {column.least:.0f} in column {name!r} are taken as plain numbers"
         yield Note(told, leave_out)
+    if column.kind == "number" and _are_serial_dates(column):
+        told = (
+            f"numbers such as {column.least:.0f} in column {name!r} may be spreadsheet dates; "
+            "format them as dates to match the tables of other devices"
+        )
+        yield Note(told)
     if column.missing:
         fill = "no word" if column.kind == "words" else "the mean of all devices"
         some, whose = ("value is", "its") if column.missing == 1 else ("values are", "their")
         told = f"{column.missing} {some} missing in column {name!r}: {fill} takes {whose} place"
         yield Note(told)
+
+
+def _header_doubts(columns: Sequence[Column]) -> Iterator[Note]:
+    """Yield signs that a row of data was read as part of the header, or the reverse."""
+    if column := next((each for each in columns if each.words and each.unit), None):
+        yield Note(
+            f"the line below the header is read as units, but has {column.unit!r} in column "
+            f"{column.name!r}, which holds categories; if it is data, move it further down"
+        )
+    if all(each.words.get(each.name) for each in columns):
+        name = columns[-1].name
+        yield Note(
+            f"the header seems to be repeated among the rows: column {name!r} holds {name!r}",
+            f"--missing {f'{name}={name}'!r}",
+        )
 
 
 def _exposure(column: Column, option: str = "") -> Iterator[Note]:
@@ -132,6 +157,12 @@ def _are_days(column: Column) -> bool:
     """Tell whether numbers are days without signs between their fields."""
     values = column.edges.counts
     return len(values) > 1 and all(map(_DAY.fullmatch, (f"{value:.15g}" for value in values)))
+
+
+def _are_serial_dates(column: Column) -> bool:
+    """Return whether a column is named like a date and holds a spreadsheet's day numbers."""
+    first, last = _SERIAL_DAYS
+    return bool(_DATE_HEADER.search(column.name)) and first <= column.least <= column.most <= last
 
 
 def _mostly_digits(words: Collection[str]) -> bool:

@@ -22,7 +22,7 @@ from typing import Final, Literal, Protocol, cast
 
 from roost.tables.column_types import ColumnTypes
 from roost.tables.columns import MOST_WORDS, CellReader, Column, key_reader, reader
-from roost.tables.dates import Order, is_order_guessed
+from roost.tables.dates import ORDERS, Order, is_order_guessed
 from roost.tables.findings import OpenQuestions, Question, TableProblem
 from roost.tables.formats import check_text
 from roost.tables.layout import (
@@ -311,7 +311,14 @@ def _date_order(
     odd = {name: types.no_days(at, order) for at, name in columns.items()}
     begin = f"dates that begin with the {order}"
     odd = {name: each for name, each in odd.items() if each}
-    return order, [_mixed(begin, odd, ("--words", "--leave-out"), "")] if odd else []
+    if not odd:
+        return order, []
+    others = (
+        f"--dates {other}"
+        for other in ORDERS
+        if not any(types.no_days(at, other) for at in columns)
+    )
+    return order, [_mixed(begin, odd, ("--words", "--leave-out"), "", *others)]
 
 
 def _column(
