@@ -334,3 +334,13 @@ def test_mosquitto_is_the_real_one(mosquitto: str) -> None:
     """The broker of these tests is mosquitto itself."""
     said = subprocess.run([mosquitto, "-h"], capture_output=True, text=True, check=False)
     assert "mosquitto version" in said.stdout + said.stderr
+
+
+def test_the_sum_server_may_publish_the_total_of_a_scheduled_sum(tmp_path: Path):
+    (tmp_path / "a.toml").write_text(
+        '[[schedule]]\nname = "n"\ncron = "@daily"\n[schedule.task]\nimage = "program:x"\n'
+        'proplets = "all"\noutputs = [{ file = "o", topic = "warm", sum = { at_least = 3 } }]\n'
+    )
+    acl = mosquitto_acl(topics_of(load(tmp_path)), proplets=["p"])
+    assert "topic write warm" in _section(acl, "sum-server")
+    assert "topic write warm" not in _section(acl, "p")

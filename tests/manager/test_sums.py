@@ -3,6 +3,7 @@
 from typing import Any
 
 import pytest
+from roost.manager.core.handle import ManagerCore
 
 from .world import World, make_world, starts
 
@@ -123,3 +124,51 @@ def test_devices_that_cannot_be_in_a_sum_do_not_count() -> None:
     world.launch("warm", proplets="all", outputs=[OUTPUT])
     assert starts(world) == []
     assert "and 2 can be in it: update Roost on room-1, room-3" in world.state("warm")["message"]
+
+
+NIGHTLY = """
+[[launch]]
+topic = "any/start"
+key = "{id}"
+[launch.task]
+proplets = "all"
+image = "file:x"
+outputs = [{ file = "numbers", topic = "{to}", sum = { at_least = 3 } }]
+
+[[schedule]]
+name = "nightly"
+cron = "@daily"
+[schedule.task]
+proplets = "all"
+image = "file:x"
+outputs = [{ file = "numbers", topic = "nightly/total", sum = { at_least = 3 } }]
+"""
+
+
+def secured_rooms():
+    world = rooms(EACH, NIGHTLY)
+    world.core = ManagerCore(generated_acl=True)
+    return world
+
+
+@pytest.mark.parametrize("way", ["launch", "binding", "schedule"])
+@pytest.mark.parametrize("topic", ["building/warm", "outputs/room-1/warm"])
+def test_a_total_that_the_acl_forbids_is_rejected_before_any_device_runs(way, topic):
+    """The broker would refuse it only after every device had been charged (SUM-018)."""
+    world, outputs = secured_rooms(), [{**OUTPUT, "topic": topic}]
+    if way == "launch":
+        world.launch("warm", proplets="all", outputs=outputs)
+    elif way == "binding":
+        world.receive("any/start", {"id": "warm", "to": topic})
+    else:
+        task = {"image": "file:x", "proplets": "all", "outputs": outputs}
+        world.receive("tasks/schedules/warm/set", {"cron": "@daily", "task": task})
+    assert starts(world) == []
+    assert "use a topic below outputs/sum-server/" in str(world.shown()["last_refusal"])
+
+
+@pytest.mark.parametrize("topic", ["outputs/sum-server/warm", "warm/today", "nightly/total"])
+def test_a_total_that_the_acl_allows_is_launched(topic):
+    world = secured_rooms()
+    world.launch("warm", proplets="all", outputs=[{**OUTPUT, "topic": topic}])
+    assert len(starts(world)) == 4

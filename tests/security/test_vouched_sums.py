@@ -33,6 +33,10 @@ def test_a_device_nobody_vouches_for_is_refused_by_name(tmp_path: Path) -> None:
             await_online("attic", *at)
             told = answer(*add)
             assert (told["sum"], told["vouched"]) == ([3.0], True)
+            with command(*add, "--out", "numbers=building/warm") as forbidden:
+                assert "use a topic below outputs/sum-server/" in "".join(
+                    filter(None, forbidden.communicate(timeout=DEADLINE_S))
+                )
         for file in (board / "state/sums").glob("*.pem"):
             file.unlink()
         (board / "state/sums/public.json").unlink()

@@ -269,6 +269,8 @@ class BrokerFolder:
             found["ROOST_CA_FILE"] = str(self.paths.authority)
         if site.prefix:
             found["ROOST_TOPIC_PREFIX"] = site.prefix
+        if name == MANAGER:
+            found["ROOST_GENERATED_ACL"] = "true"
         return found
 
     def _with_everyone(self, site: Site) -> Users:

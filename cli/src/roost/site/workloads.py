@@ -80,7 +80,9 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
                 ),
             ]
         ),
-        totals=totals,
+        totals=_once(
+            [*totals, *(each.topic for task in planned for each in task.outputs if each.sum)]
+        ),
     )
 
 
@@ -94,7 +96,7 @@ def _read_by(task: TaskRequest) -> Iterator[str]:
 
 
 def _printed_by(task: TaskRequest) -> Iterator[str]:
-    yield from (each.topic for each in task.outputs)
+    yield from (each.topic for each in task.outputs if each.sum is None)
     yield from () if task.stream is None else (task.stream.to,)
 
 

@@ -26,6 +26,11 @@ class ManagerSettings(RegistrySettings, ServiceSettings):
     max_tasks: int = Field(
         default=MAX_TASKS, ge=1, description="tasks that may be open at once; more are refused"
     )
+    generated_acl: bool = Field(
+        default=False,
+        description="the broker enforces the ACL that Roost generates, so reject a secure sum "
+        "whose total it would refuse; `roost up --listen` and `roost broker setup` set it",
+    )
     alert_command: str | None = Field(
         default=None,
         description="command for the shell that tells a person of a board that is away or has "

@@ -117,7 +117,10 @@ def build(context: Context, settings: ManagerSettings, bindings: Bindings) -> Wi
     control = [topic.filter for topic in CONTROL if not topic.retained]
     return Wiring(
         core=ManagerCore(
-            settings.max_tasks, _counted_from(settings, context.clock()), _alert_after_s(settings)
+            settings.max_tasks,
+            _counted_from(settings, context.clock()),
+            _alert_after_s(settings),
+            generated_acl=settings.generated_acl,
         ),
         decode=decode,
         subscriptions=[*(topic.filter for topic in CONTROL), *topics],

@@ -42,6 +42,7 @@ class Changes(changes.Changes):
         max_tasks: How many tasks may be open at once.
         counted_from: What attempts are counted from that begin now.
         alert_after_s: How long a board is away before a person is told; None: nobody is told.
+        generated_acl: Whether the broker enforces the ACL that Roost generates.
         freed: Proplets that may have room for tasks that wait, and since when.
     """
 
@@ -51,9 +52,11 @@ class Changes(changes.Changes):
         max_tasks: int = MAX_TASKS,
         counted_from: int = 0,
         alert_after_s: float | None = None,
+        *,
+        generated_acl: bool = False,
     ) -> None:
         super().__init__(view)
-        self.alert_after_s = alert_after_s
+        self.alert_after_s, self.generated_acl = alert_after_s, generated_acl
         self.max_tasks, self.counted_from = max_tasks, counted_from
         self.freed: dict[str, float] = {}
         self._all_proplets: AllProplets | None = None

@@ -71,7 +71,12 @@ class ManagerCore:
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(
-        self, max_tasks: int = MAX_TASKS, counted_from: int = 0, alert_after_s: float | None = None
+        self,
+        max_tasks: int = MAX_TASKS,
+        counted_from: int = 0,
+        alert_after_s: float | None = None,
+        *,
+        generated_acl: bool = False,
     ) -> None:
         """Begin a process.
 
@@ -80,12 +85,14 @@ class ManagerCore:
             counted_from: More than any earlier process reached: proplets remember attempts that
                 this manager may not, since its state is a copy of an older one, or lost.
             alert_after_s: How long a board is away before a person is told; None: nobody is told.
+            generated_acl: Whether the broker enforces the ACL that Roost generates.
         """
         self._settings = max_tasks, counted_from, alert_after_s
+        self._generated_acl = generated_acl
 
     def handle(self, event: Any, view: View) -> Decision:
         """Decide what one event changes."""
-        changes = Changes(view, *self._settings)
+        changes = Changes(view, *self._settings, generated_acl=self._generated_acl)
         rollouts.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)
         dispatch.fill(changes)

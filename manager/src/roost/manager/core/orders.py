@@ -264,6 +264,7 @@ def _launch_new(
         _refuse_taken(changes, request)
     refuse_unknown(changes, requests)
     sums.refuse_small(requests)
+    sums.refuse_forbidden_topic(changes, key, requests[0])
     if requests[0].proplets is None and requests[0].is_summed:  # a binding launched them together
         devices = [request.proplet or "" for request in requests]
         sums.begin(changes, key, requests[0], devices, requests[0].deadline_s)

@@ -18,6 +18,7 @@ from roost.manager.core.images import look_up
 from roost.manager.core.proplet import is_away
 from roost.manager.core.schedule import Now, Run, Schedule, due, plan, read_schedule
 from roost.manager.core.states import CLOCK, SCHEDULE, TASK, THE
+from roost.manager.core.sums import refuse_forbidden_topic
 from roost.manager.core.task import CancelAsked, Task
 from roost.protocol.task import calendar
 from roost.protocol.task.refusals import SCHEDULE_INVALID, UNKNOWN_SCHEDULE
@@ -53,7 +54,9 @@ def on_order(changes: Changes, order: Ordered) -> None:
 
 
 def _set(changes: Changes, order: Ordered, schedule_id: str) -> None:
-    _keep(changes, read_schedule(schedule_id, order.payload))
+    schedule = read_schedule(schedule_id, order.payload)
+    refuse_forbidden_topic(changes, schedule_id, schedule.request)
+    _keep(changes, schedule)
 
 
 def _keep(changes: Changes, schedule: Schedule) -> None:

@@ -1,19 +1,22 @@
 """Tasks whose outputs leave their devices only inside a sum: the sum server is told of them."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import ceil
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.manager.core.binding import Bindings, totals_written
 from roost.manager.core.changes import Changes
 from roost.protocol.task.refusals import LAUNCH_TASK
 from roost.protocol.task.request import TaskOutput, TaskRequest
 from roost.protocol.task.sums import MOST, ORDER_KEPT_S, OrderSum
-from roost.protocol.task.topics import SUM_ORDER
+from roost.protocol.task.topics import SUM_ORDER, SUM_SERVER
 from roost.wire.names import some
 from roost.wire.refusal import Refused
+from roost.wire.topic import matches
 
 _NAMED: Final = 20
+_TOTALS: Final = f"outputs/{SUM_SERVER}"
 
 
 def refuse_small(requests: Sequence[TaskRequest]) -> None:
@@ -36,6 +39,41 @@ def refuse_small(requests: Sequence[TaskRequest]) -> None:
         )
     if devices is not None and devices > MOST:
         raise Refused(LAUNCH_TASK, f"{text}, which has at most {MOST} devices")
+
+
+def refuse_forbidden_topic(changes: Changes, name: str, request: TaskRequest) -> None:
+    """Reject a sum whose total the broker would refuse after all devices have done the work.
+
+    Args:
+        changes: The current state.
+        name: The id of the launch or schedule, by which clients recognize the rejection.
+        request: The task.
+
+    Raises:
+        Refused: launch_task.
+    """
+    output = _summed(request)
+    if output is None or not changes.generated_acl:
+        return
+    if not any(matches(allowed, output.topic) for allowed in _total_topics(changes.bindings)):
+        raise Refused(
+            LAUNCH_TASK,
+            f"'{name}': this site's broker does not let the sum server publish to "
+            f"'{output.topic[:200]}'; use a topic below {_TOTALS}/, or name the topic in a "
+            "workload binding",
+        )
+
+
+def _total_topics(bindings: Bindings) -> Iterator[str]:
+    """Yield the topic filters that the generated ACL opens to the sum server."""
+    yield f"{_TOTALS}/#"
+    for rule in bindings.launches:
+        for topic in totals_written(rule.task):
+            text = "".join(part if isinstance(part, str) else "+" for part in topic.template.parts)
+            if text.strip("+/"):  # The ACL has no entry for a topic without a fixed part.
+                yield "/".join("+" if "+" in level else level for level in text.split("/"))
+    for scheduled in bindings.schedules:
+        yield from (each.topic for each in scheduled.schedule.request.outputs if each.sum)
 
 
 def too_few(changes: Changes, request: TaskRequest, devices: Sequence[str]) -> str | None:
