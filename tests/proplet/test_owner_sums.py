@@ -1,6 +1,7 @@
 """What an owner lets out only inside a sum leaves the device by no other way."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +21,7 @@ from roost.proplet.adapters.mounts import Mounts
 from roost.proplet.adapters.outputs import Outputs
 from roost.proplet.adapters.sent_log import Sent
 from roost.proplet.guest import ModuleCache, Stopper
+from roost.proplet.guest.folders import remove
 from roost.protocol.task.health import HealthCheck
 from roost.protocol.task.logs import ReadLog
 from roost.protocol.task.outcome import Outcome
@@ -358,3 +360,25 @@ def test_an_extension_is_dropped_to_meet_the_owners_count(device: Device):
     assert device.run("print('1234' * 50 + '123')", outputs=[output]).reason is None
     head, _, numbers = device.transport.sent[-1].payload.partition(b"\n")
     assert (b'"count":2,' in head, len(numbers)) == (True, 8)
+
+
+@pytest.mark.parametrize("new_plan", [False, True])
+def test_a_sum_that_was_already_sent_is_refused_before_the_program_runs(device: Device, new_plan):
+    """A restored server repeats a sum's id, and running again would spend budget (SUM-054)."""
+    device.executor = replace(device.executor, check_sums=device.sums["p1"].check_unused)
+    assert device.run("print(1)").reason is None
+    remove(device.folders.attempt("t:1", 2).root)
+    if new_plan:
+        device.plan(limit=5.0)
+    device.posted.clear()
+    refused = device.run("print(2)")
+    assert (refused.reason, device.posted) == (REFUSED, [])
+    assert "restored from a backup" in refused.message
+    assert "new id" in refused.message
+
+
+def test_a_sum_that_was_not_sent_can_be_tried_again(device: Device):
+    device.executor = replace(device.executor, check_sums=device.sums["p1"].check_unused)
+    assert device.run("print('x')").reason is FailureReason.OUTPUT_REFUSED
+    remove(device.folders.attempt("t:1", 2).root)
+    assert device.run("print(1)").reason is None

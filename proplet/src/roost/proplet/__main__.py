@@ -11,6 +11,7 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 
 from roost.chassis.quick_imports import quick_imports
@@ -159,10 +160,11 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
     folders = TaskFolders(settings.state_dir / "tasks")
     programs = programs_of(settings, mounts.guarded)
     sent = SentLog(settings.state_dir, context.clock)
+    sums, *helping = _sums(settings, context, transport)
     executor = _executor(settings, context, transport, folders, mounts, programs, sent)
+    executor = replace(executor, check_sums=sums.check_unused)
     offers = Offers(transport, folders.lists, context.blobs)
     log = executor.printed
-    sums, *helping = _sums(settings, context, transport)
     outputs = Outputs(settings.proplet_id, folders, mounts, offers, context.clock, sums, sent.add)
     folders.finish_removals()
     found = tuple(folders.all())

@@ -50,7 +50,7 @@ from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.health import Health, HealthCheck
 from roost.protocol.task.outcome import Outcome
 from roost.protocol.task.report import FailureReason
-from roost.protocol.task.request import TaskSpec
+from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.protocol.task.runtimes import COMPILE_ONLY
 from roost.protocol.task.topics import REPORT
 
@@ -88,6 +88,7 @@ class Executor:
         note: Hears what is about to leave.
         slowdown: Lets this device play a slower one.
         meter: Measures the energy of runs.
+        check_sums: Rejects outputs for a secure sum that was used up; gets the attempt's folder.
     """
 
     folders: TaskFolders
@@ -106,6 +107,7 @@ class Executor:
     note: Callable[[Sent], None] = nobody
     slowdown: Slowdown = field(default_factory=Slowdown)
     meter: Meter = field(default_factory=Meter)
+    check_sums: Callable[[Iterable[TaskOutput], Path], None] = lambda _outputs, _folder: None
     _warned: Warned = field(default_factory=Warned)
     _guard: threading.Lock = field(default_factory=threading.Lock)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -284,6 +286,7 @@ class Executor:
         folder = self.folders.attempt(effect.task_id, effect.attempt)
         folder.root.mkdir(parents=True, exist_ok=True)
         self._enter(spec)  # what would be refused anyway is not fetched first
+        self.check_sums(spec.outputs, folder.root)
         found = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
         if interrupt.has_come:  # its folder may be gone, and is not made anew
             raise TaskStopped("stopped while its image was fetched")

@@ -42,6 +42,11 @@ class Once:
                 sync(self.file)
             return before in (None, value)
 
+    def recorded(self, what: str) -> bytes | None:
+        """Return the SHA-256 digest of how something was done, or None if it was not done."""
+        with self._lock:
+            return self._find(sha256(what.encode()).digest())
+
     def _find(self, key: bytes) -> bytes | None:
         if not self.file.exists() or self.file.stat().st_size == 0:
             return None

@@ -1,7 +1,7 @@
 """Hides an output in a private sum: from here on no server can read it alone."""
 
 import os
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -52,6 +52,26 @@ class PrivateSums:
     def has_part(folder: Path) -> bool:
         """Tell whether the part of an attempt is there already, so that its output need not be."""
         return (folder / _PART).exists()
+
+    def check_unused(self, outputs: Iterable[TaskOutput], folder: Path) -> None:
+        """Reject a task whose sum this device has contributed to, before it reads any data.
+
+        Args:
+            outputs: The task's outputs.
+            folder: The attempt's folder; a part that is still there would be sent again.
+
+        Raises:
+            DataRefused: If the sum's id was used before.
+        """
+        for wanted in (output.sum for output in outputs if output.sum is not None):
+            plan = self.once.recorded(f"sum {wanted.id}")
+            if plan and self.once.recorded(f"part {plan.hex()}") and not self.has_part(folder):
+                raise DataRefused(
+                    f"this device already contributed to the secure sum '{wanted.id}', and a "
+                    "second contribution could reveal its data, so nothing was run. If the server "
+                    "was restored from a backup, start the work again with a new id",
+                    cure="",
+                )
 
     def part(
         self,
