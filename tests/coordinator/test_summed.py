@@ -211,3 +211,34 @@ def test_the_compact_encoding_is_reported_with_its_limits(older, named):
     total(world)
     assert named in world.outcome().message
     assert "at most 100 samples" in world.outcome().message
+
+
+def one_drops_out(**more):
+    world = opened(**more)
+    for who in "abc":
+        world.task(who, TaskStatus.SUCCEEDED)
+    return world
+
+
+@pytest.mark.parametrize("how", ["its task expires", "no sum comes", "the sum closes without it"])
+def test_only_the_device_that_dropped_out_is_blamed(how):
+    """The message gives the option with which the round would have completed (UPDATE-024)."""
+    world = one_drops_out()
+    if how == "its task expires":
+        world.task("d", TaskStatus.EXPIRED)
+    elif how == "the sum closes without it":
+        total(world)
+        end(world, ("d",))
+    world.pass_time(200)
+    done = world.outcome()
+    assert done.message.startswith("3 of 4 ")
+    assert "d: " in done.message
+    assert "--at-least 3" in done.message
+    assert not any(done.verdicts[who].startswith("missing") for who in "abc")
+
+
+def test_at_least_is_not_suggested_if_the_sum_would_be_too_small():
+    world = one_drops_out(sum_of=4)
+    world.task("d", TaskStatus.EXPIRED)
+    world.pass_time(200)
+    assert "--at-least" not in world.outcome().message

@@ -8,7 +8,7 @@ from roost.client.connection import Wire
 from roost.client.faults import some
 from roost.client.retained import proplets
 from roost.client.rule import has_rule
-from roost.protocol.round.messages import ExperimentStart, RoundStart, UpdateType
+from roost.protocol.round.messages import ExperimentStart, OnTimeout, RoundStart, UpdateType
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.sums import LEAST
 from roost.sums.plan import MOST_MEMBERS, needed
@@ -57,13 +57,20 @@ def tell_needed(out: Output, order: RoundStart | ExperimentStart, given: Mapping
     each = order.participants_per_round if isinstance(order, ExperimentStart) else None
     size = each or len(order.participants)
     if isinstance(order, ExperimentStart) and order.at_least and not each:
-        out.note("a private sum: nobody reads one device's update, and most must stay to open it")
+        out.note("a private sum: each update is masked, and most devices must stay to open it")
         return
     if size < LEAST:
         return  # it will be refused
     members = min(size, MOST_MEMBERS)
     of_whom = f"the {size} devices" if members == size else f"{members} devices drawn by lot"
     out.note(
-        f"a private sum: nobody reads one device's update, and {needed(members)} of {of_whom} must "
+        f"a private sum: each update is masked, and {needed(members)} of {of_whom} must "
         "be online at the end to open the total"
     )
+    least = max(order.sum_of or LEAST, needed(size))
+    tolerates_dropouts = order.at_least or order.on_timeout is OnTimeout.AGGREGATE
+    if least < size <= order.k_of_n and not tolerates_dropouts:
+        out.note(
+            f"all {size} devices must send an update; to continue without devices that drop out, "
+            f"use --at-least {least}"
+        )

@@ -13,7 +13,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import ID_PATTERN
 from roost.wire.names import some as some  # noqa: PLC0414 - programs have it from here
 
-_NO_FAULT = ("accepted", "missing", "not_asked")
+_NO_FAULT = ("accepted", "missing", "masked", "not_asked")
 #: Participants whose tasks are looked up; a round may have invited thousands.
 _LOOKED_UP = 20
 _NAMED = 8

@@ -23,7 +23,16 @@ _NEARLY = 0.9
 #: In so many rounds in a row it is no chance.
 _OFTEN = 2
 #: How verdicts begin that tell of no failure: others were quicker, or the device was away.
-_NO_FAILURE = ("accepted", "missing", "not_asked", "duplicate", "late", "expired", "cancelled")
+_NO_FAILURE = (
+    "accepted",
+    "missing",
+    "masked",
+    "not_asked",
+    "duplicate",
+    "late",
+    "expired",
+    "cancelled",
+)
 
 
 class _End(NamedTuple):

@@ -338,7 +338,7 @@ def _sum_state(received: Received, at: float, sum_id: str) -> SumEnded | None:
     if state is None or not state.state.final:
         return None
     problem = None if state.state is SumStatus.ADDED else state.message or state.reason
-    return SumEnded(at, sum_id, state.missing, problem)
+    return SumEnded(at, sum_id, state.missing, problem, state.unextended or ())
 
 
 def _detail(state: TaskState) -> str | None:

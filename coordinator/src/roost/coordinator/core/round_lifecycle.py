@@ -8,7 +8,13 @@ from typing import Final, TypeAlias
 
 from roost.coordinator.core import lineages, model_versioning, sum_limits
 from roost.coordinator.core.round_context import RoundContext
-from roost.coordinator.core.round_outcome import absences, base_evaluation, troubles
+from roost.coordinator.core.round_outcome import (
+    absences,
+    base_evaluation,
+    masked,
+    order_fields,
+    troubles,
+)
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.refusals import (
     NO_SUM,
@@ -23,6 +29,7 @@ from roost.protocol.round.refusals import (
     UNREACHABLE_QUORUM,
     WRONG_SHAPE,
 )
+from roost.protocol.task.sums import LEAST
 from roost.wire.names import some
 from roost.wire.refusal import Refusal
 
@@ -209,7 +216,8 @@ def _guard_summed(context: RoundContext) -> Transition | None:
     if found is not None and found.is_whole:
         return _judge_total(context, found.parameters)
     if context.at >= round_.deadline:
-        return _time_up(context, ["no sum came; is the sum server running?"])
+        absent = _first({**troubles(context), **absences(context)})
+        return _time_up(context, ["no sum came; is the sum server running?", *absent])
     return _not_launched(context) or _out_of_reach(context)
 
 
@@ -235,6 +243,7 @@ def _judge_count(context: RoundContext) -> Transition:
         return Transition(Trigger.QUORUM)
     why = "; ".join(_first({**troubles(context), **absences(context)}))
     message = f"{round_.updates} of {round_.policy.k} updates are in the sum: {why}"
+    message += _dropout_hint(context)
     return Transition(Trigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
 
 
@@ -246,8 +255,32 @@ def _out_of_reach(context: RoundContext) -> Transition | None:
     if count >= policy.fewest:
         return Transition(Trigger.SETTLED)
     why = "; ".join(_first(troubles(context)))
-    message = f"{count} of {policy.k} updates, too few participants are left to send one: {why}"
-    return Transition(Trigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
+    message = f"{_progress(context)}, too few participants are left to send one: {why}"
+    return Transition(Trigger.UNREACHABLE, UNREACHABLE_QUORUM, message + _dropout_hint(context))
+
+
+def _progress(context: RoundContext) -> str:
+    """Return how many updates were sent, out of the quorum."""
+    round_ = context.round
+    if sent := len(masked(context)):
+        return f"{sent} of {round_.policy.k} masked updates"
+    return f"{round_.updates} of {round_.policy.k} updates"
+
+
+def _dropout_hint(context: RoundContext) -> str:
+    """Return the option with which a secure round tolerates the devices it lost, if any does."""
+    round_ = context.round
+    if not round_.policy.is_summed:
+        return ""
+    # Before the deadline, devices that have neither sent nor failed may still be training.
+    is_early = context.at < round_.deadline and not round_.updates
+    left = round_.invited - round_.out if is_early else round_.updates + len(masked(context))
+    sum_of = (order_fields(context.start) or {}).get("sum_of")
+    # More than two thirds of the devices must help to unmask the sum.
+    least = max(sum_of if isinstance(sum_of, int) else LEAST, 2 * round_.invited // 3 + 1)
+    if not least <= left < round_.policy.fewest:
+        return ""
+    return f". To continue without devices that drop out, start again with --at-least {left}"
 
 
 def _at_deadline(context: RoundContext) -> Transition | None:
@@ -261,10 +294,10 @@ def _at_deadline(context: RoundContext) -> Transition | None:
 
 def _time_up(context: RoundContext, awaited: list[str]) -> Transition:
     round_ = context.round
-    count, policy = round_.updates, round_.policy
-    head = f"{count} of {policy.k} updates within {policy.timeout_s:g} s"
+    head = f"{_progress(context)} within {round_.policy.timeout_s:g} s"
     more = [round_.message] if round_.message else []
-    return Transition(Trigger.TIME_UP, TIMED_OUT, "; ".join([head, *more, *awaited]))
+    message = "; ".join([head, *more, *awaited]) + _dropout_hint(context)
+    return Transition(Trigger.TIME_UP, TIMED_OUT, message)
 
 
 def _guard_aggregating(context: RoundContext) -> Transition | None:

@@ -30,6 +30,7 @@ UNINVITED: Final = "(uninvited)"
 ACCEPTED: Final = "accepted"
 MISSING: Final = "missing"
 NOT_ASKED: Final = "not_asked"
+MASKED: Final = "masked: it sent its masked update, but the round ended without the sum"
 MISSING_YET: Final = f"{MISSING}: it still trained at the end, and may count in a later round"
 MISSING_SHOWN: Final = 50
 # A short copy of a model has one byte for the four of most numbers.
@@ -128,7 +129,8 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
     round_ = context.round
     final = round_.status.final
     is_measured = round_.measures and round_.status in (_S.PUBLISHING, _S.COMPLETED)
-    missing = tuple(who for who, _ in islice(context.missing(), MISSING_SHOWN))
+    sent = set(masked(context))
+    missing = tuple(islice((who for who, _ in context.missing() if who not in sent), MISSING_SHOWN))
     state = RoundState(
         round_id=round_.round_id,
         state=round_.status,
@@ -268,6 +270,7 @@ def log_event(context: RoundContext) -> Note:
 def verdicts(context: RoundContext) -> dict[str, str]:
     """Return what became of each participant, in the order of the start."""
     absent = absences(context) if context.round.status is RoundStatus.FAILED else {}
+    absent |= dict.fromkeys(masked(context), MASKED)
     absent = {each.who: MISSING for each in context.round.called} | absent
     other = MISSING_YET if context.round.max_staleness else MISSING
     said = {
@@ -276,6 +279,13 @@ def verdicts(context: RoundContext) -> dict[str, str]:
     }
     others = context.round.uninvited
     return {**said, **({UNINVITED: f"{others} refused"} if others else {})}
+
+
+def masked(context: RoundContext) -> list[str]:
+    """Return the participants whose masked updates wait for a secure sum that is not open yet."""
+    if not context.round.policy.is_summed or (context.summed and context.summed.is_whole):
+        return []
+    return [who for who, each in context.missing() if each.succeeded and each.trouble is None]
 
 
 def troubles(context: RoundContext) -> dict[str, str]:
@@ -289,7 +299,8 @@ def troubles(context: RoundContext) -> dict[str, str]:
 
 def absences(context: RoundContext) -> dict[str, str]:
     """Explain, for each participant without update or failure, why it is missing."""
-    absent = (who for who, participant in context.missing() if participant.trouble is None)
+    sent = set(masked(context))
+    absent = (who for who, each in context.missing() if each.trouble is None and who not in sent)
     return {
         who: _absence(context, who, in_full=number < TOLD_IN_FULL)
         for number, who in enumerate(absent)
