@@ -147,6 +147,7 @@ def test_no_canary_leaves_a_device(fleet, roost, mode):
     study = Study(fleet, mode)
     answer, first = study.train(roost, *MODES[mode])
     assert "each device sends in the clear the names" in answer.err
+    assert "rare categories too" not in answer.err
     schema = schema_of(fleet, mode)
     assert (schema.inputs[0].words, schema.output.classes) == (
         ("asthma", "zoster"),

@@ -8,6 +8,7 @@ import httpx
 import numpy as np
 import pytest
 from roost.client import connect
+from roost.client.guests import earlier_guests
 from roost.tables import Answers, PublicColumn, import_table
 from safetensors.numpy import save_file
 
@@ -132,6 +133,33 @@ def test_a_plain_request_can_take_rare_categories(fleet, roost):
         answer = roost("model", "init", "--data", "small", "--name", name, *options, *fleet.at)
         assert ("does not use diagnosis" in answer.err) == (not options)
         assert schema_of(fleet, name).sizes == (inputs, 2)
+    url = f"{fleet.ready['dashboard']}/api/v1/models"
+    response = httpx.post(url, json={"name": "by-api", "data": "small"}, timeout=60)
+    assert "does not use diagnosis" in " ".join(response.json()["notes"])
+
+
+def test_a_test_device_keeps_its_statistics_and_rare_classes(fleet, roost):
+    give(fleet, "tested", table(), table(), table("120,80,kuru,secret"))
+    with recording(fleet) as traffic:
+        answer = train(fleet, roost, "tested", "--epsilon", 3, "--test-on", "proplet-3")
+    assert "on 40 samples of proplet-3" in answer.out
+    assert not [m.topic for m in traffic if b"secret" in m.payload or b"kuru" in m.payload]
+    [reply] = [m.payload for m in traffic if re.fullmatch("fl/tables/.*/proplet-3", m.topic)]
+    assert b'"sum"' not in reply
+
+
+def test_an_owner_who_allows_only_a_released_guest_gets_no_private_query(fleet, roost):
+    give(fleet, "pinned", table("120,80,kuru,ill"))
+    image = f"sha256:{next(iter(earlier_guests())).rpartition('/')[2]}"
+    where = ["--proplet", "proplet-1", "--mount", "pinned", "--image", image]
+    assert roost("data", "allow", *where, "--topic", "fl/#", *fleet.at).code == 0
+    with recording(fleet) as traffic:
+        answer = train(fleet, roost, "pinned", "--epsilon", 3, "--participants", "proplet-1")
+    assert "roost model init --table" in answer.err.splitlines()[-1]
+    assert not [m.topic for m in traffic if m.topic.startswith("fl/tables/")]
+    answer = roost("model", "init", "--data", "pinned", "--name", "pinned", *fleet.at)
+    assert answer.code == 0, answer.err
+    assert "proplet-1 sent rare categories too" in answer.err
 
 
 @pytest.mark.parametrize("rule", [("--sum-of", 3), ("--epsilon", 3)], ids=["summed", "budgeted"])

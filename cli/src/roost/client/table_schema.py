@@ -244,7 +244,7 @@ def _holders(name: str, tables: _Tables) -> int:
 def _unscaled(table: Mapping[str, Any]) -> Mapping[str, Any]:
     """Give a summary without statistics the form that `agree` takes, which rejects bad ones."""
     try:
-        inputs = [_NO_STATISTICS | column for column in table["inputs"]]
+        inputs = [c if c["kind"] == "words" else _NO_STATISTICS | c for c in table["inputs"]]
         return {**table, "inputs": inputs, "output": _NO_STATISTICS | table["output"]}
     except (KeyError, TypeError):
         return table

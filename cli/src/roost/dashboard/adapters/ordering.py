@@ -12,7 +12,6 @@ from roost.client.ids import require_id
 from roost.client.read_model import Kind
 from roost.client.retained import online_proplets
 from roost.client.schedules import pause_schedule, remove_schedule, schedule_state, set_schedule
-from roost.client.troubles import quietly
 from roost.dashboard.adapters.answers import Wait, one, started
 from roost.dashboard.adapters.machine import Here
 from roost.dashboard.adapters.programs import task_fields
@@ -61,6 +60,12 @@ class NewModel(BaseModel):
 
 class StartedExperiment(ExperimentItem):
     """An experiment, and what is worth telling of its start."""
+
+    notes: tuple[str, ...] = ()
+
+
+class MadeModel(ModelVersion):
+    """Version 0 of a model, with notes on the devices and columns that it leaves out."""
 
     notes: tuple[str, ...] = ()
 
@@ -229,22 +234,23 @@ def _run_schedule(watch: Watched, name: str, wait: Wait = 0) -> Response:
 
 
 @router.post("/models", status_code=201, summary="Make a model")
-def _make_model(watch: Watched, new: NewModel) -> ModelVersion:
+def _make_model(watch: Watched, new: NewModel) -> MadeModel:
     """Publish version 0 of a perceptron with random weights, of 16 million at most."""
     from roost.client import models, table_models  # noqa: PLC0415 - load NumPy
 
     with refusals(), watch.sharing.wire() as wire:
         if new.data is not None and new.layers is None:
-            survey = table_models.Survey(wire, ANSWER_S, quietly)
+            notes: list[str] = []
+            survey = table_models.Survey(wire, ANSWER_S, notes.append)
             hidden = table_models.HIDDEN
-            return table_models.publish_for_tables(survey, new.name, new.data, None, hidden, 0)[0]
+            made, _ = table_models.publish_for_tables(survey, new.name, new.data, None, hidden, 0)
+            return MadeModel(**dict(made), notes=tuple(notes))
         if new.layers is None or new.data is not None:
             raise UsageProblem("say either the model's layers, or the data that it learns from")
         if sum(a * b for a, b in pairwise(new.layers)) > _MOST_WEIGHTS:
             raise UsageProblem("more than 16 million weights: make it with `roost model init`")
-        return models.publish_new(
-            wire, new.name, models.fresh_model("mlp", new.layers, 0), ANSWER_S
-        )
+        model = models.fresh_model("mlp", new.layers, 0)
+        return MadeModel(**dict(models.publish_new(wire, new.name, model, ANSWER_S)))
 
 
 @router.post(
