@@ -24,12 +24,14 @@ class LocalProplet:
         state: Its state folder.
         rules: The file with its data rules.
         programs: The files with the programs that it may run.
+        data: Its data folder.
     """
 
     name: str
     state: Path
     rules: Path
     programs: tuple[Path, ...]
+    data: Path
 
 
 def find(state: StateDir, folder: Path | None = None) -> list[LocalProplet]:
@@ -75,6 +77,17 @@ def enrolled_in(root: Path) -> LocalProplet | None:
     return _configured(settings, root)
 
 
+def unread_data_warning(state: StateDir, folder: Path) -> str | None:
+    """Return a warning if this machine is an enrolled device that reads another data folder."""
+    device = enrolled_in(state.board)
+    if device is None or folder.resolve() in {p.data.resolve() for p in find(state, folder)}:
+        return None
+    return (
+        f"warning: no proplet found on this machine reads {folder}; {device.name} reads "
+        f"{device.data}. Repeat the command without --data to import there"
+    )
+
+
 def unread_rules_warning(state: StateDir, file: Path) -> str | None:
     """Return a warning if no proplet reads its data rules from this file, else None."""
     return _unread_warning(state, file, "ROOST_MOUNT_RULES", lambda proplet: [proplet.rules])
@@ -111,7 +124,8 @@ def _will_run(state: StateDir, proplet: LocalProplet) -> bool:
 
 def _managed(state: StateDir, name: str) -> LocalProplet:
     programs = (state.programs_of(name), state.programs)
-    return LocalProplet(name, state.proplet(name) / "state", state.mount_rules(name), programs)
+    folder = state.proplet(name)
+    return LocalProplet(name, folder / "state", state.mount_rules(name), programs, folder / "data")
 
 
 def _configured(settings: Mapping[str, str], root: Path) -> LocalProplet:
@@ -122,4 +136,5 @@ def _configured(settings: Mapping[str, str], root: Path) -> LocalProplet:
         root / settings.get("ROOST_STATE_DIR", "state"),
         root / (settings.get("ROOST_MOUNT_RULES") or data.absolute() / RULES_FILE),
         tuple(root / path for path in programs) or (data / _PROGRAMS_FILE,),
+        data,
     )

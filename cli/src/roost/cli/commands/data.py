@@ -83,6 +83,7 @@ def digits(call: Call, proplets: int | None, seed: int, alpha: float, *, replace
 _file_option = click.option(
     "--file",
     type=click.Path(path_type=Path),
+    show_default="this device's, if it has enrolled",
     help="File with the rules, instead of --proplet: for a board that joined.",
 )
 
@@ -93,6 +94,12 @@ def _place(call: Call, proplet: str | None, file: Path | None) -> Path:
     Raises:
         UsageProblem: none is, or two are.
     """
+    if (
+        proplet is None
+        and file is None
+        and (device := local_proplets.enrolled_in(call.state.board))
+    ):
+        return device.rules
     if (proplet is None) == (file is None):
         raise UsageProblem("name the proplet with --proplet, or its file with --file")
     return file or local_proplets.named(call.state, proplet or "").rules

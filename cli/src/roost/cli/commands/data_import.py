@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli import local_proplets
 from roost.cli.errors import UsageProblem
 from roost.cli.options import Call, local
 from roost.cli.table_options import answers_from, reading_options, table_problems
@@ -39,6 +40,7 @@ def keep_data(folders: Mapping[str, Path], mount: str, *, replace: bool) -> None
     "--data",
     type=click.Path(path_type=Path),
     metavar="DIR",
+    show_default="this device's, if it has enrolled",
     help="Data folder to write to, instead of --proplet: for a board that joined.",
 )
 @click.option("--mount", default=MOUNT, help="Name of the data: guests read it at /data/MOUNT.")
@@ -90,6 +92,12 @@ def import_(  # noqa: PLR0913 - an option each
     CSV is a text file as spreadsheets, databases and loggers write it. What can be read in two ways
     is asked for; an option answers.
     """
+    if (
+        proplet is None
+        and data is None
+        and (device := local_proplets.enrolled_in(call.state.board))
+    ):
+        data = device.data
     if (proplet is None) == (data is None):
         raise UsageProblem("name the proplet with --proplet, or its data folder with --data")
     require_id("mount", mount)
@@ -114,6 +122,8 @@ def import_(  # noqa: PLR0913 - an option each
         )
     if proplet is not None:
         _tell_if_unknown(call, proplet)
+    if data is not None and (warning := local_proplets.unread_data_warning(call.state, data)):
+        call.out.note(warning)
     _report(call, done, {"proplet": proplet, "mount": mount, "folder": str(folder)})
 
 

@@ -1,0 +1,40 @@
+"""Run as root, a device keeps its data outside the working directory. The commands find it."""
+
+import os
+from pathlib import Path
+
+import pytest
+from roost.cli import state
+from roost.cli.app import main
+from roost.site.board import Board
+
+IMPORT = ["data", "import", "fruit.csv", "--label", "kind", "--mount", "fruit"]
+
+
+@pytest.fixture
+def data(tmp_path, monkeypatch):
+    """The data folder of a device that root enrolled."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(state, "BOARD", tmp_path / "var")
+    folder = tmp_path / "var/data"
+    Board(state.BOARD).keep({"ROOST_PROPLET_ID": "pc", "ROOST_DATA_DIR": str(folder)})
+    folder.mkdir(exist_ok=True)
+    Path("fruit.csv").write_text("weight,kind\n1.5,pear\n2.5,apple\n")
+    return folder
+
+
+def test_a_table_is_imported_where_the_device_reads(data, capsys):
+    assert main(IMPORT) == 0
+    assert (data / "fruit/x.npy").exists()
+    assert "no proplet" not in capsys.readouterr().err
+
+
+def test_a_rule_is_written_where_the_device_reads(data):
+    assert main(["data", "allow", "--mount", "fruit", "--sum-of", "3"]) == 0
+    assert "fruit" in (data / "mounts.toml").read_text()
+
+
+def test_an_import_into_another_folder_names_the_right_one(data, capsys):
+    assert main([*IMPORT, "--data", ".roost/board/data"]) == 0
+    assert f"pc reads {data}" in capsys.readouterr().err
