@@ -5,13 +5,11 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import islice
 from pathlib import Path
 from typing import IO, Any
 
@@ -24,6 +22,8 @@ from roost.protocol.round.messages import CoordinatorState, ModelIndex
 from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.wire.blob import BLOB_MANIFEST
+
+from tests.conftest import Mosquitto
 
 pytestmark = pytest.mark.system
 
@@ -86,24 +86,33 @@ def test_models_that_are_unknown_are_told_however_late(broker: BrokerPlan, tmp_p
     ]
 
 
-@pytest.mark.parametrize("silent", [False, True], ids=["port closed", "connection dropped"])
-def test_it_waits_for_a_broker_that_is_not_ready(tmp_path: Path, silent: bool) -> None:
-    """A container may start before the broker accepts clients."""
-    with socket.socket() as port:
-        port.bind(("127.0.0.1", 0))
-        if silent:
-            port.listen()
-        url = f"mqtt{'s' * silent}://127.0.0.1:{port.getsockname()[1]}"
-        env = {**os.environ, "ROOST_BROKER": url, IMAGES: str(tmp_path), PROPLETS: ""}
-        env["ROOST_LOG_FORMAT"] = "json"
-        argv = [sys.executable, "-m", "roost.cli.readiness"]
-        with subprocess.Popen(argv, env=env, stderr=subprocess.PIPE, text=True) as process:
-            try:
-                if silent:
-                    port.accept()[0].close()
-                    port.close()
-                events = (json.loads(line)["event"] for line in process.stderr)
-                retries = (event for event in events if event == "broker.unreachable")
-                assert len(list(islice(retries, 2))) == 2
-            finally:
-                process.kill()
+@contextmanager
+def started_with(url: str, images: Path) -> Iterator[subprocess.Popen[str]]:
+    """Run it with JSON logs on a pipe."""
+    env = {**os.environ, "ROOST_BROKER": url, IMAGES: str(images), PROPLETS: ""}
+    argv = [sys.executable, "-m", "roost.cli.readiness"]
+    with subprocess.Popen(
+        argv, env={**env, "ROOST_LOG_FORMAT": "json"}, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_it_waits_for_a_broker_that_starts_later(tmp_path):
+    broker = Mosquitto(tmp_path)
+    with started_with(broker.url, tmp_path) as process:
+        events = (json.loads(line)["event"] for line in process.stderr)
+        assert next(events) == "broker.unreachable"
+        broker.start()
+        try:
+            assert "image.offered" in events
+        finally:
+            broker.kill()
+
+
+def test_it_exits_without_a_traceback_if_waiting_cannot_help(tmp_path):
+    with started_with("mqtt://127.0.0.1:port", tmp_path) as process:
+        [line] = process.stderr
+        assert (process.wait(), line[:7]) == (2, "error: ")

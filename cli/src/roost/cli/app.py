@@ -25,6 +25,7 @@ from roost.cli.output import Output
 _COMMANDS = {
     "up": ("up", "up", "Run broker, services and proplets on this machine until Ctrl-C."),
     "demo": ("demo", "demo", "Let five proplets learn handwritten digits, to 95 % or better."),
+    "examples": ("examples", "examples", "Copy the manual's example files into ./examples."),
     "try": ("try_script", "try_script", "Let a training script learn on several devices, here."),
     "work": ("work", "work", "Let this computer take tasks until Ctrl-C, also a Mac or Windows."),
     "round": ("round", "group", "Start, watch and list federated rounds."),

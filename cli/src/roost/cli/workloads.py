@@ -14,7 +14,7 @@ from roost.chassis.files import write_whole
 from roost.cli.errors import UsageProblem
 from roost.cli.state import StateDir
 from roost.manager.binding_layers import BindingLayers
-from roost.manager.bindings import BindingsInvalid
+from roost.manager.bindings import BindingsInvalid, binding_files
 from roost.protocol.round.topics import ROUND_START
 from roost.wire.topic import matches
 
@@ -76,6 +76,16 @@ def running_workloads(state: StateDir) -> BindingLayers | None:
     if instance is None or not instance.workloads or state.running_pid() is None:
         return None
     return BindingLayers(*map(Path, instance.workloads))
+
+
+def outside_state(state: StateDir) -> Path | None:
+    """Return the folder of the user's bindings if it has any, and a backup would not save it."""
+    instance = state.read_instance()
+    if instance is None or not instance.workloads:
+        return None
+    folder = Path(instance.workloads[0]).resolve()
+    is_saved = folder == _CLONE or folder.is_relative_to(state.root.resolve())
+    return folder if not is_saved and binding_files(folder) else None
 
 
 def describe(folders: Sequence[str]) -> str:

@@ -1,0 +1,35 @@
+"""`roost examples`: copy the manual's example files out of the installed package."""
+
+import shutil
+from pathlib import Path
+
+import click
+from roost.cli.errors import CliError
+from roost.cli.options import Call, local
+
+_PACKAGED = Path(__file__).resolve().parents[1] / "examples"
+_CLONE = Path(__file__).resolve().parents[5] / "examples"
+
+
+@click.command("examples")
+@click.argument("folder", type=click.Path(path_type=Path, file_okay=False), default="examples")
+@local
+def examples(call: Call, folder: Path) -> None:
+    """Copy the manual's example guests, scripts and tables into FOLDER, by default ./examples.
+
+    Existing files are left unchanged.
+    """
+    source = next((path for path in (_PACKAGED, _CLONE) if (path / "word-count").is_dir()), None)
+    if source is None:
+        raise CliError("this installation has no examples: they come with the package `roost`")
+    copied = 0
+    for file in sorted(source.rglob("*")):
+        target = folder / file.relative_to(source)
+        if file.is_file() and "__pycache__" not in file.parts and not target.exists():
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(file, target)
+            copied += 1
+    call.out.result(
+        {"folder": str(folder.absolute()), "copied": copied},
+        f"the examples are in {folder} ({copied} files copied)",
+    )
