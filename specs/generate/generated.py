@@ -16,6 +16,7 @@ from roost.wire.refusal import WIRE_REFUSALS
 from roost.wire.service import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import Topic
 
+from specs.generate import compatibility
 from specs.generate.asyncapi import document
 from specs.generate.diagrams import MACHINES, diagram
 from specs.generate.metrics import metrics_page
@@ -26,7 +27,14 @@ from specs.generate.strategies import strategy_table
 from specs.generate.tables import message_tables, refusal_table, refusals_page, topic_table
 
 GENERATED: Final = Path("generated")
-PAGES: Final = ("wire.md", "task-protocol.md", "round-protocol.md", "phone.md", "strategies.md")
+PAGES: Final = (
+    "wire.md",
+    "task-protocol.md",
+    "round-protocol.md",
+    "phone.md",
+    "strategies.md",
+    "compatibility.md",
+)
 ALL_TOPICS: Final = (*BLOB_TOPICS, *SERVICE_TOPICS, *TASK_TOPICS, *ROUND_TOPICS, *PHONE_TOPICS)
 
 REFUSALS: Final = (
@@ -82,6 +90,10 @@ def all_parts() -> Mapping[str, Callable[[], str]]:
         "refusals of rounds": partial(refusal_table, ROUND_REFUSALS),
         "refusals of phones": partial(refusal_table, PHONE_REFUSALS),
         "strategies": strategy_table,
+        "features": compatibility.feature_table,
+        "feature pairs": compatibility.matrix,
+        "feature conflicts": compatibility.conflict_table,
+        "feature notes": compatibility.note_table,
         "messages of blobs": partial(_messages, BLOB_TOPICS),
         "messages of services": partial(_messages, SERVICE_TOPICS),
         "messages of tasks": partial(_messages, TASK_TOPICS),

@@ -30,7 +30,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     deal_digits(state, PROPLETS, 0)
     for number, name in enumerate(PROPLETS):
         x = np.random.default_rng(number).normal(size=(5000, 4)).astype(np.float32)
-        for mount in ("many", "guarded"):
+        for mount in ("many", "guarded", "scarce"):
             write_xy(state.mount(name, mount), Split(x, (x[:, 0] > 0).astype(np.int64)))
     (folder / "workloads").mkdir()
     (folder / "workloads" / BINDING).write_text((ROOT / "workloads" / BINDING).read_text())
@@ -103,6 +103,45 @@ def test_a_budget_of_3_allows_an_experiment_of_3(roost: Roost, site: Running) ->
     more = roost("round", "start", "--epsilon", 3.1, *order)
     assert more.code == 1
     assert "budget" in more.err + more.out
+
+
+def spent_on(roost, site, mount):
+    rows = roost("data", "budget", *site.at, "--json").json
+    return [row["spent"] for row in rows if row["mount"] == mount]
+
+
+def test_a_request_over_budget_is_rejected_with_the_largest_epsilon(roost, site):
+    """Nothing is spent, and the advice works with the final evaluation (BUDGET-024, COMPAT-004)."""
+    client = connect(state=site.state.root)
+    allow = ("data", "allow", "--proplet", "proplet-2", "--mount", "scarce", "--epsilon", 3)
+    assert roost(*allow, *site.at).code == 0
+    model = new_model(roost, site, "scarce")
+    start = ("experiment", "start", "--fresh", "--hyperparams", '{"dataset": "scarce"}', *model)
+    assert roost(*start, "--rounds", 1, "--epsilon", 2).code == 0
+    spent, rounds = spent_on(roost, site, "scarce"), len(client.rounds())
+    # Two rounds do not fit; one would, but not with its evaluation.
+    for count, epsilon in ((2, 3), (1, 2.6)):
+        rejected = roost(*start, "--rounds", count, "--epsilon", epsilon)
+        assert (rejected.code, "nothing was spent" in rejected.err) == (1, True)
+    for typo in (("--strategy", "fedadamm"), ("-k", 4), ("--participants", "proplet-2,attic")):
+        assert roost(*start, "--epsilon", 1, *typo).code == 1
+    assert (spent_on(roost, site, "scarce"), len(client.rounds())) == (spent, rounds)
+    (largest,) = re.findall(r"use --epsilon ([\d.]+)", rejected.err)
+    end = roost(*start, "--rounds", 2, "--epsilon", largest, "--json").json[-1]
+    assert (end["state"], end.get("message"), "evaluation" in end) == ("completed", None, True)
+    assert 2.95 < spent_on(roost, site, "scarce")[0] <= 3
+    assert "nothing was spent" in roost(*start, "--epsilon", 3).err
+
+
+def test_the_same_fresh_command_gets_the_same_noise(roost, site):
+    """An earlier evaluation of version 0 is not charged to it (DP-012)."""
+    client, model = connect(state=site.state.root), new_model(roost, site, "again")
+    start = ("experiment", "start", "--fresh", "--rounds", 1, "--epsilon", 3, *MANY, *model)
+    noises = [float(re.findall(r"with noise ([\d.]+)", roost(*start).err)[0])]
+    evaluate = {"measure_on": "held_out", "model_uri": "fl/models/again_v0", "epsilon": 2.5}
+    list(client.rounds.watch(client.rounds.order({**evaluate, "hyperparams": {"dataset": "many"}})))
+    noises.append(float(re.findall(r"with noise ([\d.]+)", roost(*start).err)[0]))
+    assert noises[1] == pytest.approx(noises[0], rel=0.1)
 
 
 def test_a_binding_of_before_gets_no_such_order(roost: Roost, site: Running) -> None:

@@ -73,8 +73,6 @@ def test_what_an_order_says_stands() -> None:
         ({"hyperparams": {"dp_sgd": {"noise": 0.1}}}, "no more of it than clip and delta"),
         ({"hyperparams": {"dp_sgd": {"delta": 0.5}}}, "delta must be a number"),
         ({"hyperparams": {"batch_size": 0}}, "batch_size must be a number"),
-        ({"hyperparams": {"scaffold": 1}}, "scaffold devices remember"),
-        ({"update_type": "topk:0.1"}, "topk:0.1 devices remember"),
     ],
 )
 def test_what_leaves_no_choice_is_refused(order: dict[str, Any], words: str) -> None:

@@ -72,7 +72,7 @@ def test_states_stay_as_long_as_a_round_may_start_from_them() -> None:
         ),
         (
             {"strategy": "median", "update_type": "topk:0.05"},
-            "'median' compares .* with topk:0.05 most updates have no new ones: say I8 or F16",
+            "cannot combine top-k .* coordinate-wise strategy: .* use --update-type I8 or F16",
         ),
         ({"strategy": "multikrum", "k": 1001}, "'multikrum' takes 1000 updates, k_of_n is 1001"),
     ],

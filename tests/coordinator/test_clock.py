@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 from roost.protocol.task import calendar
+from roost.protocol.task.state import TaskStatus
 
 from .fleet import Fleet
 
@@ -116,3 +117,51 @@ def test_a_zone_that_is_gone_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(calendar, "ZoneInfo", unknown)
     fleet.pass_time(MINUTE)
     assert fleet.message.startswith("waits in vain: there is no time zone 'Europe/Berlin'")
+
+
+def run_night(fleet, day, outcome):
+    """Run the round of a night in January: it trains, its tasks crash, or it times out."""
+    show(fleet, f"2026-01-{day}T02:00+01:00")
+    round_id = fleet.experiment("e").current_round
+    if outcome == "trains":
+        fleet.train(round_id)
+    for device in "ab" if outcome == "crashes" else ():
+        fleet.task(device, TaskStatus.FAILED, round_id, reason="exit_code")
+    fleet.pass_time(10 * MINUTE)
+
+
+@pytest.mark.parametrize("failure", ["crashes", "times out"])
+@pytest.mark.parametrize("more", [{}, {"max_staleness": 2}])
+def test_a_schedule_continues_after_a_failed_round(failure, more):
+    """The next round trains the last good version, even after a restart (RULE-015)."""
+    fleet = nightly(**more)
+    run_night(fleet, 10, "trains")
+    run_night(fleet, 11, failure)
+    state = fleet.experiment("e")
+    assert (state.state, state.rounds_completed, state.rounds_failed) == ("running", 1, 1)
+    assert fleet.message.startswith("waits until 2026-01-12T02:00:00+01:00; round e:0002: failed")
+    fleet.restart()
+    fleet.wake("a", "b")
+    run_night(fleet, 12, "trains")
+    assert fleet.starts["e:0003"].model_uri == "fl/models/global_model_v1"
+    state = fleet.experiment("e")
+    assert (state.state, state.rounds_completed) == ("completed", 2)
+    assert state.message == "1 of 3 rounds failed"
+
+
+@pytest.mark.parametrize(
+    ("nights", "status"),
+    [
+        (("crashes", "crashes"), "failed"),
+        (("trains", "crashes"), "completed"),
+        (("crashes", "trains"), "completed"),
+    ],
+)
+def test_failed_scheduled_rounds_count_toward_the_total(nights, status):
+    """A private run's noise was calibrated for that number of rounds (RULE-015)."""
+    fleet = nightly(rounds=2)
+    for day, outcome in enumerate(nights, 10):
+        run_night(fleet, day, outcome)
+    show(fleet, "2026-01-12T02:00+01:00")
+    assert (fleet.experiment("e").state, list(fleet.starts)) == (status, ["e:0001", "e:0002"])
+    assert "failed" in fleet.message

@@ -23,6 +23,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.privacy import DpSgd, Spent
+from roost.protocol.task.state import TaskStatus
 
 from .test_experiments import begin, deliver, lively
 from .world import BASE, IMAGE, World
@@ -217,14 +218,54 @@ def test_a_count_of_rows_says_nothing_of_the_model() -> None:
         ({"hyperparams": {"dp_sgd": {"noise": 1}}}, "the hyperparameter dp_sgd: field 'rate'"),
         ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "unit": "device"}}}, "unit"),
         ({"hyperparams": {"dp_sgd": {**NOISE["dp_sgd"], "steps": 0}}}, "trains nothing"),
-        ({"hyperparams": {**NOISE, "scaffold": 1}}, "scaffold devices remember"),
+        ({"hyperparams": {**NOISE, "scaffold": 1}}, "differential privacy with SCAFFOLD"),
         ({"hyperparams": {}, "epsilon": 3.0}, "adds no noise by itself"),
-        ({"update_type": "topk:0.05"}, "topk:0.05 devices remember"),
+        ({"update_type": "topk:0.05"}, "differential privacy with top-k"),
     ],
 )
 def test_orders_that_cannot_be_counted_are_refused(more: dict[str, Any], words: str) -> None:
-    """By name (DP-008)."""
+    """By name (DP-008, COMPAT-001)."""
     world = lively()
     order(world, "r", **more)
     assert world.outcome().reason == "bad_policy"
     assert words in (world.outcome().message or "")
+
+
+@pytest.mark.parametrize("reason", ["data_refused", "image_refused"])
+def test_a_round_that_every_device_refused_costs_nothing(reason):
+    """Nothing left any device (DP-012)."""
+    world = lively()
+    world.order("r", ("a", "b"), 2, hyperparams=NOISE)
+    for device in "ab":
+        world.task(device, TaskStatus.FAILED, reason=reason, detail="over budget")
+    world.pass_time(3)
+    assert (world.outcome().privacy.epsilon, world.status().spent_beside) == (0, {})
+    assert train(world, "r1") == rounds(1)
+
+
+@pytest.mark.parametrize("other", ["exit_code", None])
+def test_a_round_that_one_device_may_have_run_is_counted(other):
+    """Its task crashed, or has not reported yet (DP-012)."""
+    world = lively()
+    world.order("r", ("a", "b"), 2, hyperparams=NOISE)
+    world.task("a", TaskStatus.FAILED, reason="data_refused")
+    if other is not None:
+        world.task("b", TaskStatus.FAILED, reason=other)
+    world.pass_time(61)
+    assert train(world, "r1") == rounds(2)
+
+
+@pytest.mark.parametrize("earlier", ["failed", "evaluated"])
+@pytest.mark.parametrize("version", [0, 1])
+def test_a_fresh_run_counts_from_zero(earlier, version):
+    """Only version 0 can restart the accounting (DP-012)."""
+    world = lively()
+    if version:
+        train(world, "first")
+    (order if earlier == "failed" else measure)(world, "earlier")
+    world.pass_time(301)
+    count = DP_SGD.model_copy(update={"steps": 0})
+    measure(world, "rows", {"dp_sgd": count.model_dump()}, restart_accounting=True)
+    world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
+    expected = (*count.sums(), *DP_SGD.sums(3 if version else 1))
+    assert train(world, "r") == spending.spent(expected, 1e-5)

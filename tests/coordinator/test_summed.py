@@ -143,8 +143,8 @@ def test_a_restart_forgets_nothing() -> None:
     [
         ({"k": 2}, "with update_type sum at least 3"),
         ({"k": 3, "sum_of": 4}, "with update_type sum at least 4"),
-        ({"strategy": "median"}, "looks at single updates, which 'sum' hides: take fed"),
-        ({"strategy": "fednova"}, "take fed"),
+        ({"strategy": "median"}, "individual updates, which the sum hides; use fed"),
+        ({"strategy": "fednova"}, "use fed"),
     ],
 )
 def test_what_cannot_work_is_refused_at_once(more: dict[str, Any], why: str) -> None:

@@ -110,11 +110,9 @@ def test_speeds_are_of_a_program_a_model_and_a_size_of_step() -> None:
         (ExperimentStart(**ORDER, experiment_id="e", rounds=1, work_s=40.0), None),
         (start(work_s=40.0), "gives no steps by itself"),
         (start(work_s=40.0, guest_s=30.0), "does not fit into 30 s"),
-        (start(work_s=40.0, epsilon=3.0), "with noise"),
-        (start(steps={"a": 5}, hyperparams={"dp_sgd": {}}), "with noise"),
     ],
 )
 def test_what_cannot_fit(order: RoundStart | ExperimentStart, said: str | None) -> None:
-    """Noise is counted for the steps that it was chosen with (WORK-007)."""
+    """The work must fit into the round, and a single round needs its steps."""
     problem = work_problem(order)
     assert problem is None if said is None else said in str(problem)

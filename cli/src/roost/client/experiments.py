@@ -176,7 +176,7 @@ class Experiment:
 
     def _outcomes(self, state: ExperimentState, ending: str = "") -> list[RoundComplete]:
         """Read how its rounds ended, or those whose names have this ending."""
-        last = state.rounds_completed + 1  # the one after may have failed
+        last = state.rounds_ended + 1  # the one after may have failed
         names = [
             derive(self.experiment_id, f"{number:04d}{ending}")
             for number in range(max(1, last - _ROUNDS_KEPT), last + 1)
@@ -193,7 +193,7 @@ class Experiment:
 
         A coordinator of an earlier version told them with the outcomes of the rounds alone.
         """
-        last = state.rounds_completed + 1
+        last = state.rounds_ended + 1
         with self._connect() as wire:
             kept = collect_each(wire, curve_parts(self.experiment_id, last))
         parts = (read(EXPERIMENT_CURVE, received, ExperimentCurve) for received in kept)

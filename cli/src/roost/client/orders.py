@@ -10,24 +10,27 @@ from roost.client.errors import UsageProblem
 from roost.client.first_version import make_programs_model
 from roost.client.guest_models import refuse_scripts_model
 from roost.client.guests import is_training_guest, with_allowed_guests
-from roost.client.ids import SITE, require_id
+from roost.client.ids import require_id
 from roost.client.private_orders import check_epsilon, with_noise
 from roost.client.retained import model_index, online_proplets
 from roost.client.rule import OPEN, as_rule, keeping_rule
 from roost.client.sums import round_as_owners_want
 from roost.client.troubles import Tell
+from roost.client.validation import Request, check_devices, check_features, check_implied_sum
 from roost.client.work import steps_of, with_time
 from roost.client_wasm import guest_digest
+from roost.protocol.round import compatibility
+from roost.protocol.round.compatibility import Features
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     MAX_RESERVE,
+    EvaluationStart,
     ExperimentStart,
     RoundStart,
 )
 from roost.protocol.round.speeds import work_problem
 from roost.protocol.round.topics import MODEL, copied_from, copy_of
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.message import Message
 from roost.wire.refusal import Refused
@@ -35,12 +38,17 @@ from roost.wire.refusal import Refused
 Order = TypeVar("Order", bound=Message)
 Fields = dict[str, Any]
 
-SITE_IMAGE: Final = PROGRAM_SCHEME + SITE
+SITE_IMAGE: Final = compatibility.SITE_IMAGE
 """What a whole site runs, as one participant."""
 
 
 def complete(
-    wire: Wire, given: Fields, *, model_is_checked: bool = False, tell: Tell | None = None
+    wire: Wire,
+    given: Fields,
+    *,
+    model_is_checked: bool = False,
+    tell: Tell | None = None,
+    extra: Features = frozenset(),
 ) -> Fields:
     """Choose what an order for rounds leaves open: participants, model, image, k and noise.
 
@@ -49,15 +57,18 @@ def complete(
         given: the order's fields.
         model_is_checked: whether the caller knows that Roost's training guest can train the model,
             which otherwise may have to be fetched to find out.
-        tell: gets what its `epsilon` means and costs.
+        tell: gets what its `epsilon` means and costs, and which devices cannot take part.
+        extra: features of the compatibility table that the fields do not show.
 
     Raises:
         UsageProblem: nothing can be chosen; the message says what is missing. Or Roost's training
             guest cannot train the model.
-        RoostError: a program was to make the model, and made none.
+        RoostError: a program was to make the model, and made none. Or the request conflicts with
+            itself, or with the policies or budgets of its devices.
     """
     is_many = "experiment_id" in given
     given = keeping_rule(given) if is_many else given
+    check_features(given, extra)
     check_test_device(wire, given.get("test_on"))
     check_reserve(wire, given.get("reserve"))
     if given.get("epsilon") is not None:
@@ -70,10 +81,30 @@ def complete(
     guest_trains = given.get("task_wasm_image", usual_image()) == usual_image()
     if not model_is_checked and guest_trains:
         refuse_scripts_model(wire, copied_from(str(filled["model_uri"])))
-    filled = with_epsilon(wire, with_work(wire, filled), tell)
+    filled = with_work(wire, filled)
     image = str(filled["task_wasm_image"])
     guest = image if is_training_guest(image) else usual_image()
+    preview, presences = _preview(filled, given, guest), all_kept(wire, PRESENCE, Presence)
+    check_implied_sum(preview, presences, extra)
+    check_devices(preview, presences, extra, tell)
+    filled = with_epsilon(wire, filled, tell, preview=preview, is_fresh=_is_fresh(given))
     return as_rule(filled, given, guest) if is_many else filled
+
+
+def _preview(filled: Fields, given: Fields, guest: str) -> Request:
+    """Return a request as it will be sent, but with the devices that match it now."""
+    if "experiment_id" in filled:
+        names = {"participants": filled["participants"]}
+        return decode_order(ExperimentStart, {**as_rule(filled, given, guest), **names})
+    kind = EvaluationStart if "measure_on" in filled else RoundStart
+    return decode_order(kind, {"round_id": "preview", **filled})
+
+
+def _is_fresh(given: Fields) -> bool:
+    """Return whether a request asks to train from version 0 again."""
+    named = MODEL.match(copied_from(str(given.get("model_uri"))))
+    names_first = named is not None and named["version"] == "0"
+    return "measure_on" not in given and (bool(given.get("fresh")) or names_first)
 
 
 def with_work(wire: Wire, filled: Fields) -> Fields:
@@ -95,8 +126,17 @@ def with_work(wire: Wire, filled: Fields) -> Fields:
     return filled
 
 
-def with_epsilon(wire: Wire, filled: Fields, tell: Tell | None = None) -> Fields:
+def with_epsilon(
+    wire: Wire,
+    filled: Fields,
+    tell: Tell | None = None,
+    *,
+    preview: Request | None = None,
+    is_fresh: bool = False,
+) -> Fields:
     """Put the noise that keeps it in the place of an order's `epsilon`, if it has one.
+
+    The other arguments are those of `with_noise`.
 
     Raises:
         UsageProblem: it cannot be kept.
@@ -107,7 +147,9 @@ def with_epsilon(wire: Wire, filled: Fields, tell: Tell | None = None) -> Fields
     rest = {name: value for name, value in filled.items() if name != "epsilon"}
     is_many = "experiment_id" in rest
     order = decode_order(ExperimentStart, rest) if is_many else decode_order(RoundStart, rest)
-    return {**rest, "hyperparams": with_noise(wire, order, check_epsilon(filled), tell)}
+    epsilon = check_epsilon(filled)
+    hyperparams = with_noise(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
+    return {**rest, "hyperparams": hyperparams}
 
 
 def with_labels(wire: Wire, given: Fields) -> Fields:

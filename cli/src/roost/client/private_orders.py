@@ -7,13 +7,16 @@ from dataclasses import replace
 from typing import Any, Final
 
 from roost.client import noise
+from roost.client.budget_checks import BudgetCheck
 from roost.client.connection import Wire, all_kept, kept
 from roost.client.errors import RoostError, UsageProblem
 from roost.client.faults import fault_lines
 from roost.client.follow import round_changes, subscribe_round
-from roost.client.ids import SITE, fresh_id
+from roost.client.ids import fresh_id
+from roost.client.preflight import check_acceptable
 from roost.client.retained import model_index
 from roost.client.troubles import Tell
+from roost.client.validation import Request, dataset_of
 from roost.protocol.round.messages import (
     CoordinatorState,
     EvaluationStart,
@@ -28,7 +31,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.model import parse_model
-from roost.protocol.round.privacy import DELTA, DP_SGD, Sums, meaning, remembers, shown
+from roost.protocol.round.privacy import DELTA, DP_SGD, DpSgd, Sums, meaning, shown
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
@@ -43,13 +46,11 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
-from roost.wire.names import some
 
 LEAST_EPSILON: Final = 0.1
 MOST_EPSILON: Final = 100.0
 _ANSWER_S: Final = 30.0
 _COUNT_S: Final = 120.0
-_SHOWN: Final = 5
 _INPUT: Final = f"hyperparams.{DP_SGD}.input"
 _NUMBERS: Final = {"batch_size": (1, 2**20), "epochs": (1e-3, 1e5), "momentum": (0, 0.999)}
 _PARTS: Final = {"clip": (1e-6, 1000), "delta": (1e-15, 1e-3)}
@@ -80,8 +81,6 @@ def check_epsilon(given: Mapping[str, Any]) -> float:
     for known, said in ((_NUMBERS, hyperparams), (_PARTS, own)):
         for name in known.keys() & said.keys():
             _number(name, said[name], *known[name])
-    if problem := remembers(hyperparams, given.get("update_type")):
-        raise UsageProblem(problem)
     return epsilon
 
 
@@ -92,7 +91,13 @@ def _number(name: str, value: object, least: float, most: float) -> float:
 
 
 def with_noise(
-    wire: Wire, order: RoundStart | ExperimentStart, epsilon: float, tell: Tell | None = None
+    wire: Wire,
+    order: Request,
+    epsilon: float,
+    tell: Tell | None = None,
+    *,
+    preview: Request | None = None,
+    is_fresh: bool = False,
 ) -> dict[str, Any]:
     """Return the hyperparameters with which an order's last version stays within an epsilon.
 
@@ -103,18 +108,24 @@ def with_noise(
         order: complete but for that.
         epsilon: as `check_epsilon` returned it.
         tell: gets what people should know beforehand; None: too few rows are a warning.
+        preview: the order with its readiness rule filled in, if it has one.
+        is_fresh: whether the count starts from 0, without what earlier runs spent beside version 0.
 
     Raises:
         UsageProblem: no such promise can be kept.
-        RoostError: the devices did not tell how many rows they have.
+        RoostError: the request is bound to fail, or exceeds the devices' budgets. Or the devices
+            did not tell how many rows they have.
     """
     if not order.participants:
         raise UsageProblem(
             "epsilon is chosen by how many rows devices have, and none that fits is online to tell"
         )
     _check_binding(wire)
+    preview = (preview or order).model_copy(update={"epsilon": None})
+    check_acceptable(wire, preview)
     budgets = _budgets(wire, order)
-    base, before = _base(wire, order)
+    base, carried = _base(wire, order, is_fresh=is_fresh)
+    before = (*(base.sums or ()), *carried)
     deltas = [each.delta for each in (base.privacy, *budgets.values()) if each is not None]
     delta = order.hyperparams.get(DP_SGD, {}).get("delta")
     is_guest = PROGRAM_SCHEME not in order.task_wasm_image
@@ -131,15 +142,17 @@ def with_noise(
     try:
         counting = noise.counting(wish)
         noise.plan(replace(wish, before=(*before, *counting.sums())), 1)  # before anything is spent
-        rows, devices = _count_rows(wire, order, {DP_SGD: counting.model_dump()})
+        budget_check = BudgetCheck(preview, budgets).require_room(wish, LEAST_EPSILON, tell)
+        rows, devices, counted = _count_rows(wire, order, counting, is_fresh=is_fresh)
         # With delta at 1 / rows, giving one row away whole would keep the promise.
         small = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
-        plan = noise.plan(replace(wish, before=(*before, *counting.sums()), delta=small), rows)
+        target = replace(wish, before=counted, delta=small)
+        plan = budget_check.fit_plan(target, rows, counting.sums())
     except noise.NothingLeft:
         spent = shown(wish.spent())
         raise UsageProblem(
             f"epsilon {spent} is spent with {base.topic}, which leaves nothing of {epsilon:g}: it "
-            f"counts all rounds of a model together. Say a larger one, or {_anew(base)}"
+            f"counts all rounds of a model together. Say a larger one, or {_anew(base, order)}"
         ) from None
     if getattr(order, "evaluate_every", None) and "holdout" not in order.hyperparams:
         plan.hyperparams.pop("holdout", None)
@@ -151,9 +164,11 @@ def with_noise(
     tell(" ".join([meaning(epsilon), _NOT_PROMISED, *([_SCHEMA] if has_schema else [])]))
     for line in _beforehand(order, plan, rows):
         tell(line)
-    cost = noise.cost_of((*counting.sums(), *plan.dp_sgd.sums(wish.rounds)))
-    if short := [who for who, budget in budgets.items() if not budget.allows(cost)]:
-        tell(f"warning: the budget of the data on {some(short, _SHOWN)} ends before the last round")
+    if carried:
+        tell(
+            f"epsilon {epsilon:g} includes {shown(replace(wish, before=carried).spent())} from "
+            f"earlier rounds on {base.topic} that failed or only evaluated"
+        )
     return plan.hyperparams
 
 
@@ -184,27 +199,18 @@ def _check_binding(wire: Wire) -> None:
             )
 
 
-def _budgets(wire: Wire, order: RoundPolicy) -> dict[str, Budget]:
-    """Return the budgets that participants have on the order's data.
-
-    Raises:
-        UsageProblem: one of them is a whole site.
-    """
-    invited, mount = (
-        {*order.participants, *(order.reserve or ())},
-        str(order.hyperparams.get("dataset", "train")),
-    )
-    cards = [each for each in all_kept(wire, PRESENCE, Presence) if each.proplet_id in invited]
-    if sites := [each.proplet_id for each in cards if SITE in each.programs]:
-        raise UsageProblem(
-            f"{some(sites, _SHOWN)} is a whole site, and rounds over sites have no epsilon: name "
-            "the other participants, or order it in that site"
-        )
-    return {each.proplet_id: each.budgets[mount] for each in cards if mount in each.budgets}
+def _budgets(wire: Wire, order: Request) -> dict[str, Budget]:
+    """Return the budgets that participants and the reserve have on the order's data."""
+    invited, mount = {*order.participants, *(order.reserve or ())}, dataset_of(order)
+    return {
+        presence.proplet_id: presence.budgets[mount]
+        for presence in all_kept(wire, PRESENCE, Presence)
+        if presence.proplet_id in invited and mount in presence.budgets
+    }
 
 
-def _base(wire: Wire, order: RoundStart | ExperimentStart) -> tuple[ModelVersion, Sums]:
-    """Return the version that an order begins with, and what was released on the way to it.
+def _base(wire: Wire, order: Request, *, is_fresh: bool) -> tuple[ModelVersion, Sums]:
+    """Return the version that an order begins with, and what earlier rounds spent beside it.
 
     Raises:
         UsageProblem: there is none, or it learned without noise.
@@ -216,23 +222,24 @@ def _base(wire: Wire, order: RoundStart | ExperimentStart) -> tuple[ModelVersion
     if base.sums is None:
         raise UsageProblem(
             f"{topic} has learned without noise, so no epsilon holds for what is made of it: "
-            f"{_anew(base)}. If it learned from other data only, pull it and push it under a new "
-            "--name"
+            f"{_anew(base, order)}. If it learned from other data only, pull it and push it "
+            "under a new --name"
         )
     state = kept(wire, COORDINATOR_STATE, CoordinatorState)
-    return base, (*base.sums, *(state.spent_beside.get(topic, ()) if state else ()))
+    return base, state.spent_beside.get(topic, ()) if state and not is_fresh else ()
 
 
-def _anew(base: ModelVersion) -> str:
-    if base.version == 0:
+def _anew(base: ModelVersion, order: Request) -> str:
+    if base.version == 0 and base.sums:
         return "make a model of another name"
-    return f"begin anew, with --fresh or --model {base.topic.rpartition('_v')[0]}_v0"
+    fresh = "--fresh or " if isinstance(order, ExperimentStart) else ""
+    return f"begin anew, with {fresh}--model {base.topic.rpartition('_v')[0]}_v0"
 
 
 def _count_rows(
-    wire: Wire, order: RoundStart | ExperimentStart, counting: Mapping[str, Any]
-) -> tuple[float, int]:
-    """Return about how many rows a participant has, and how many told.
+    wire: Wire, order: Request, counting: DpSgd, *, is_fresh: bool
+) -> tuple[float, int, Sums]:
+    """Return the average row count, how many devices reported, and all that is spent so far.
 
     Raises:
         RoostError: too few did.
@@ -243,7 +250,7 @@ def _count_rows(
         model_uri=copied_from(order.model_uri),
         task_wasm_image=order.task_wasm_image,
         participants=order.participants,
-        hyperparams={**order.hyperparams, **counting},
+        hyperparams={**order.hyperparams, DP_SGD: counting.model_dump()},
         k_of_n=min(order.k_of_n, len(order.participants)),
         timeout_s=min(order.timeout_s, _COUNT_S),
         on_timeout=OnTimeout.AGGREGATE,
@@ -251,6 +258,7 @@ def _count_rows(
         update_type=UpdateType.SUM if is_summed else None,
         sum_of=order.sum_of,
         measure_on=MeasureOn.ALL,
+        restart_accounting=is_fresh or None,
     )
     subscribe_round(wire, name)
     publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
@@ -263,7 +271,11 @@ def _count_rows(
         raise RoostError(f"devices did not tell, with noise, how many rows they have: {why}")
     if end.privacy is None:
         raise RoostError("the coordinator is of an earlier release, and counts no epsilon")
-    return max(1.0, end.base_evaluation[NUM_SAMPLES] / end.updates), end.updates
+    return (
+        max(1.0, end.base_evaluation[NUM_SAMPLES] / end.updates),
+        end.updates,
+        end.privacy.gaussian,
+    )
 
 
 def _beforehand(order: RoundPolicy, plan: noise.Plan, rows: float) -> Iterator[str]:

@@ -206,7 +206,7 @@ class Site:
                 yield told
         for line in self._lines[Kind.EXPERIMENT].falling():
             state = self.read(learning.EXPERIMENT_STATE, ExperimentState, line.id)
-            done = 0 if state is None else state.rounds_completed
+            done = 0 if state is None else state.rounds_ended
             for number in range(done, max(0, done - ROUNDS_KEPT), -1):
                 topic = topic_of(learning.ROUND_COMPLETE, derive(line.id, f"{number:04d}"))
                 if topic not in self._kept:
@@ -340,7 +340,7 @@ class Site:
     def points(self, experiment_id: str) -> Iterator[tuple[int, Result]]:
         """Yield the numbers of an experiment's rounds, in order, with what came of each."""
         state = self.read(learning.EXPERIMENT_STATE, ExperimentState, experiment_id)
-        parts = learning.curve_parts(experiment_id, state.rounds_completed + 1) if state else ()
+        parts = learning.curve_parts(experiment_id, state.rounds_ended + 1) if state else ()
         for topic in parts:
             yield from self._curves.get(topic, {}).items()
 

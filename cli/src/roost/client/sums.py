@@ -29,7 +29,7 @@ def sum_needed(cards: Iterable[Presence], mounts: Iterable[str]) -> int | None:
 def round_as_owners_want(cards: Iterable[Presence], order: dict[str, Any]) -> dict[str, Any]:
     """Return an order for rounds that asks for sums where devices let out nothing else.
 
-    What cannot become a sum stays as it is: the devices refuse it, and say why.
+    What cannot become a sum stays as it is: validation rejects it, or warns.
 
     Args:
         cards: the presences of all devices.

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 from roost.cli import chart
-from roost.cli.errors import CliError, UsageProblem
+from roost.cli.errors import CliError
 from roost.cli.options import Call, remote
 from roost.cli.orders import merge
 from roost.cli.output import saving
@@ -20,9 +20,12 @@ from roost.cli.views import Row
 from roost.client.ids import fresh_id, require_id
 from roost.client.orders import Fields, complete, with_labels
 from roost.client.rule import keeping_rule
+from roost.client.validation import check_features
+from roost.protocol.round.compatibility import Feature
 from roost.protocol.round.messages import RoundPolicy
 
 _WEEK_S = 604_800
+_TUNING = frozenset({Feature.TUNING})
 
 
 @click.command("tune")
@@ -80,11 +83,7 @@ def tune(
 
 def _common(call: Call, given: Fields, mount: str | None, runs: int) -> Fields:
     """The order that all runs share."""
-    if "epsilon" in given or "dp_sgd" in given.get("hyperparams", {}):
-        raise UsageProblem(
-            "each run would spend that epsilon anew, and the choice among them tells of the data, "
-            "too: leave the settings to `roost experiment start --epsilon`"
-        )
+    check_features(given, _TUNING)
     name = require_id("experiment", given.get("experiment_id", fresh_id("tune")))
     with call.wire() as wire:
         given = with_labels(wire, keeping_rule(given))
@@ -92,7 +91,7 @@ def _common(call: Call, given: Fields, mount: str | None, runs: int) -> Fields:
             given = for_tables(call, wire, mount, given)
         fresh = {} if "/" in str(given.get("model_uri")) else {"fresh": True}
         whole = {"rounds": ROUNDS, **given, **fresh, "experiment_id": name}
-        order = complete(wire, whole, model_is_checked=mount is not None)
+        order = complete(wire, whole, model_is_checked=mount is not None, extra=_TUNING)
     # A device trains for one run after the other, and each has the time that one alone would have.
     alone_s = order.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
     return {"guest_s": alone_s, **order, "timeout_s": min(_WEEK_S, alone_s * runs)}

@@ -8,7 +8,7 @@ from roost.cli.errors import CliError
 from roost.cli.options import Call
 from roost.cli.tuning.judging import Measure, Tried, hopeless, looks
 from roost.cli.tuning.settings import Setting, applied, name_of
-from roost.client.connection import Wire
+from roost.client.connection import Wire, all_kept
 from roost.client.errors import RoostError
 from roost.client.experiments import Experiment, Experiments, Row
 from roost.client.faults import faults_of
@@ -17,10 +17,15 @@ from roost.client.orders import Fields, decode_order
 from roost.client.retained import model_index
 from roost.client.time_left import time_left, with_time_left
 from roost.client.trend import measure_of
+from roost.client.troubles import quietly
+from roost.client.validation import check_devices, check_features
+from roost.protocol.round.compatibility import Feature
 from roost.protocol.round.label import without_label
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, ExperimentStatus
 from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import MODEL, copied_from, copy_of
+from roost.protocol.task.presence import Presence
+from roost.protocol.task.topics import PRESENCE
 
 _NOT_MEASURED = (
     "no device measured a version, so settings cannot be compared. Devices with fewer than 200 "
@@ -80,16 +85,21 @@ class Tuning:
     def _start(self, settings: Sequence[Setting], seeds: int) -> None:
         each_seed = range(seeds) if seeds > 1 else [None]
         orders = [[applied(self.order, one, seed) for seed in each_seed] for one in settings]
-        for its in orders:  # a slip in the last one starts none
-            decode_order(ExperimentStart, its[0])
         with self.call.wire() as wire:
+            presences = all_kept(wire, PRESENCE, Presence)
+            for its in orders:  # An invalid last trial must not leave the first ones running.
+                check_features(its[0], {Feature.TUNING})
+                request = decode_order(ExperimentStart, its[0])
+                check_devices(request, presences, {Feature.TUNING}, quietly)
             copies = self._copies(wire, len(settings) * seeds)
         for setting, its in zip(settings, orders, strict=True):
             self.entries.append(Entry(Tried(setting)))
             for order in its:
                 number, uri = next(copies)
                 own = {"experiment_id": f"{order['experiment_id']}-{number}", "model_uri": uri}
-                self.entries[-1].experiments.append(Experiments(self.call.wire).order(order | own))
+                self.entries[-1].experiments.append(
+                    Experiments(self.call.wire).order(order | own, quietly)
+                )
 
     def _copies(self, wire: Wire, count: int) -> Iterator[tuple[int, str]]:
         """Publish the base model under names that the next tuning of it takes again."""
@@ -130,7 +140,7 @@ class Tuning:
             if isinstance(state, ExperimentState):
                 far = f"round {state.rounds_completed} of {state.rounds}"
                 self.call.out.status(with_time_left(far, time_left(state)))
-                if state.state.final or (number is not None and state.rounds_completed > number):
+                if state.state.final or (number is not None and state.rounds_ended > number):
                     return state
         return experiment.state()
 

@@ -56,7 +56,7 @@ def forget(changes: Changes, experiment: Experiment) -> None:
 
 def _topics(experiment: Experiment) -> tuple[str, ...]:
     # The round after the last that completed may have failed.
-    return curve_parts(experiment.experiment_id, experiment.completed + 1)
+    return curve_parts(experiment.experiment_id, experiment.ended + 1)
 
 
 def _points(changes: Changes, topic: str) -> dict[int, CurvePoint]:

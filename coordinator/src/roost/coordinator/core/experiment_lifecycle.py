@@ -1,7 +1,8 @@
 """The experiment: round after round under one policy, each on the version of the one before.
 
 Its rounds are ordered on the same topic as everybody's, so that nothing runs them but what runs
-any round. A round that fails ends the experiment; a stop ends it after the running round.
+any round. A round that fails ends the experiment, unless that runs on a schedule. A stop ends it
+after the running round.
 """
 
 import hashlib
@@ -76,6 +77,7 @@ TRANSITIONS: Final[Mapping[ExperimentStatus, Mapping[str, ExperimentStatus]]] = 
         "round completed, more to come": _S.RUNNING,
         "last round completed, or its goal reached": _S.COMPLETED,
         "round failed": _S.FAILED,
+        "scheduled round failed, more to come": _S.RUNNING,
         "stop ordered": _S.STOPPING,
     },
     _S.STOPPING: {"round ended": _S.STOPPED},
@@ -137,7 +139,7 @@ def _free(experiment: Experiment, order: ExperimentStart) -> tuple[str, ...]:
 
 def order_round(experiment: Experiment, at: float, fleet: Fleet) -> Judged:
     """Order the next round, or wait until enough participants are able to take part."""
-    order, round_id = order_of(experiment), round_of(experiment, experiment.completed + 1)
+    order, round_id = order_of(experiment), round_of(experiment, experiment.ended + 1)
     after = replace(experiment, current_round=round_id, invited=())
     if order.at_least is not None:
         return _by_rule(after, at, fleet, has_waited=experiment.current_round == round_id)
@@ -224,7 +226,10 @@ def round_ended(
         return _go_on(after, at, measured if is_measured else {}, fleet, last)
     if round_.status is not RoundStatus.COMPLETED or not ours or round_.model_topic is None:
         why = in_words(round_) if ours else "its id was used by another start"
-        ended, effects = _give_up(experiment, f"round {round_.round_id}: {why}")
+        why = f"round {round_.round_id}: {why}"
+        if experiment.timetable is not None and experiment.status is _S.RUNNING:
+            return _continue_schedule(experiment, why, at, fleet, last)
+        ended, effects = _give_up(experiment, why)
         ended, more = _measure_last(ended, at, last) if ended.completed else (ended, ())
         return ended, (*effects, *more)
     after = replace(experiment, completed=experiment.completed + 1, model_uri=_next_base(round_))
@@ -234,6 +239,28 @@ def round_ended(
     # A version to which it goes back was measured when it was new.
     after = replace(after, measured=tuple(Measuring) if round_.goes_back else ())
     return _go_on(after, at, measured, fleet, last)
+
+
+def _continue_schedule(
+    experiment: Experiment, why: str, at: float, fleet: Fleet, last: Trained
+) -> Judged:
+    """Wait for the next scheduled time after a failed round, or end after the last one (RULE-015).
+
+    The failed round counts toward `rounds`. It may have spent privacy budget, and the noise was
+    calibrated for that number of rounds.
+    """
+    assert experiment.timetable is not None
+    if not experiment.completed and experiment.failed + 1 == experiment.rounds:
+        return _end(experiment, _S.FAILED, why)
+    timetable = replace(experiment.timetable, left_out=why)
+    after = replace(experiment, failed=experiment.failed + 1, timetable=timetable)
+    if after.ended == after.rounds:
+        return _close(after, _S.COMPLETED, f"{_failures(after)}; {why}", at, last)
+    return order_round(after, at, fleet)
+
+
+def _failures(experiment: Experiment) -> str | None:
+    return f"{experiment.failed} of {experiment.ended} rounds failed" if experiment.failed else None
 
 
 def _note_measuring(
@@ -268,13 +295,14 @@ def _go_on(
     if after.status is _S.STOPPING:
         return _close(after, _S.STOPPED, after.message, at, last)
     due = experiment_measuring.planned(
-        order_of(after), after.completed, unmeasurable=after.unmeasurable
+        order_of(after), after.ended, unmeasurable=after.unmeasurable
     )
     if kind := _first(due, after):
         return _measure(after, kind, at)
     after, reached = experiment_goals.judge(after, measured, at)
-    if after.completed == after.rounds or reached is not None:
-        return _close(after, _S.COMPLETED, reached or after.message, at, last)
+    if after.ended == after.rounds or reached is not None:
+        message = "; ".join(filter(None, (reached or after.message, _failures(after)))) or None
+        return _close(after, _S.COMPLETED, message, at, last)
     return order_round(after, at, fleet)
 
 
@@ -313,7 +341,7 @@ def _who_measures(after: Experiment, order: ExperimentStart, last: Trained) -> t
     """Return those who would measure the newest version if there was one more round."""
     if order.participants_per_round is None:
         return last.measurers
-    next_round = round_of(after, after.completed + 1)
+    next_round = round_of(after, after.ended + 1)
     return experiment_invitations.drawn(
         _free(after, order), order.participants_per_round, next_round
     )
@@ -325,7 +353,7 @@ def _first(wanted: tuple[Measuring, ...], after: Experiment) -> Measuring | None
 
 
 def _measure(after: Experiment, kind: Measuring, at: float) -> Judged:
-    round_id = experiment_measuring.id_of(round_of(after, after.completed), kind)
+    round_id = experiment_measuring.id_of(round_of(after, after.ended), kind)
     after = replace(after, current_round=round_id)
     return after, order_again(after, at)
 
@@ -367,7 +395,7 @@ def conflict(experiment: Experiment, running: Iterable[Experiment]) -> str | Non
     )
     if other is None or not name:
         return None
-    id_, number = other.experiment_id, min(other.completed + 1, other.rounds)
+    id_, number = other.experiment_id, min(other.ended + 1, other.rounds)
     return (
         f"experiment {id_} is training {name} (round {number} of {other.rounds}), and two at once "
         f"would mix their versions. Wait for its end, or stop it with `roost experiment stop {id_}`"
@@ -410,6 +438,7 @@ def tell(experiment: Experiment, expiry_s: float) -> Publish:
         state=experiment.status,
         rounds=experiment.rounds,
         rounds_completed=experiment.completed,
+        rounds_failed=experiment.failed or None,
         current_round=experiment.current_round,
         model_topic=experiment.model_uri or None,
         in_use=experiment.in_use,

@@ -92,7 +92,8 @@ def start(
     ``quorum`` is k and n of a round that trains, where the order does not tell them.
     """
     of, invited = quorum or (order.k_of_n, order.participants_per_round or len(order.participants))
-    k, on = math.ceil(len(everybody) * of / invited), MeasureOn.HELD_OUT
+    # With a reserve, the quorum may exceed the number of participants.
+    k, on = math.ceil(len(everybody) * min(of, invited) / invited), MeasureOn.HELD_OUT
     if kind is Measuring.TEST and order.test_on is not None:
         everybody, k, on = (order.test_on,), 1, MeasureOn.ALL
     # A test set says nothing of those who train.

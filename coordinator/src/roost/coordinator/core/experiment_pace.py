@@ -41,7 +41,7 @@ def _usual_s(experiment: Experiment, order: ExperimentStart) -> float:
 
 def _rounds_left(experiment: Experiment, until: Until, each_s: float) -> int:
     """Of all goals only time and bytes can be foreseen."""
-    left: list[float] = [experiment.rounds - experiment.completed]
+    left: list[float] = [experiment.rounds - experiment.ended]
     if until.seconds is not None and each_s > 0:
         left.append((experiment.started_at + until.seconds - experiment.round_ended_at) / each_s)
     if until.megabytes is not None and experiment.traffic:

@@ -40,8 +40,8 @@ def awaited(context: RoundContext) -> Mapping[str, Training]:
 
 
 def last_trained(changes: Changes, experiment: Experiment, at: float) -> RoundContext | None:
-    """Return the last round that an experiment completed, without those that only measured."""
-    round_: Round | None = changes.get("round", round_of(experiment, experiment.completed))
+    """Return the last round that an experiment trained, even if it continued after a failure."""
+    round_: Round | None = changes.get("round", round_of(experiment, experiment.ended))
     return RoundContext(changes, round_, at) if round_ else None
 
 
@@ -56,7 +56,7 @@ def take_over(context: RoundContext, invited: Collection[str]) -> Mapping[str, P
     experiment: Experiment | None = changes.get("experiment", experiment_of(round_.round_id))
     if experiment is None or not experiment.max_staleness or not _is_next(experiment, round_):
         return {}
-    if experiment.completed + 1 < experiment.rounds:
+    if experiment.ended + 1 < experiment.rounds:
         context.change(max_staleness=experiment.max_staleness)
     before = last_trained(changes, experiment, context.at)
     if before is None:

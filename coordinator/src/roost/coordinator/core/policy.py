@@ -5,9 +5,10 @@ from collections import Counter
 
 from roost.coordinator.core import experiment_clock, experiment_measuring
 from roost.coordinator.core.states import Policy
-from roost.coordinator.core.strategy_loader import strategy_problem
+from roost.coordinator.core.strategy_loader import strategy_features, strategy_problem
+from roost.protocol.round.compatibility import find_conflict, request_features
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
-from roost.protocol.round.privacy import DpSgd, dp_sgd_of, remembers
+from roost.protocol.round.privacy import DpSgd, dp_sgd_of
 from roost.protocol.round.reserve import launch_id
 from roost.protocol.round.speeds import work_problem
 from roost.protocol.round.topics import copied_from
@@ -22,10 +23,6 @@ _ROUNDED = (
 _NOT_CHOSEN = (
     "epsilon adds no noise by itself: order with `--epsilon`, the client library or the API, which "
     "choose the hyperparameter dp_sgd for it"
-)
-_SUM_HAS_NO_RESERVE = (
-    "a private sum has no reserve: who is in it is fixed when it begins, and a server's own "
-    "machines would hide no device in it. Let at_least wait for enough devices instead"
 )
 _NOTHING_HELD_OUT = (
     "evaluate_every has participants measure on samples that they do not train on, and with the "
@@ -94,8 +91,9 @@ def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0
     for name, most in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
         if most is not None and policy.min_updates > most:
             return f"min_updates is {policy.min_updates}, more than {name}, which is {most}"
+    conflict = find_conflict(request_features(dict(policy)) | strategy_features(policy.strategy))
     problem = _sum_problem(policy) or _rounding_problem(policy) or _noise_problem(policy)
-    problem = problem or _reserve_problem(policy, id_)
+    problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
     problem = problem or work_problem(policy)
     return problem or strategy_problem(policy, Policy.of(policy).fewest)
 
@@ -105,8 +103,6 @@ def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | No
     names, after_s = policy.reserve, policy.reserve_after_s
     if not names:
         return None if after_s is None else "reserve_after_s is given, and no reserve"
-    if policy.update_type is UpdateType.SUM:
-        return _SUM_HAS_NO_RESERVE
     twice = [each for each, n in Counter((*policy.participants, *names)).items() if n > 1]
     if twice:
         return f"reserve names {twice[0]} again: it takes part always, or when too few answer"
@@ -129,8 +125,6 @@ def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
                 f"{name} is {count}, and with update_type sum at least {least}: the sum of "
                 "fewer devices tells too much of each"
             )
-    if isinstance(policy, ExperimentStart) and policy.max_staleness:
-        return "a sum is closed once, so late updates cannot count: leave max_staleness out"
     return None
 
 
@@ -152,9 +146,7 @@ def _noise_problem(policy: RoundStart | ExperimentStart) -> str | None:
         return str(error)
     if dp_sgd is None or isinstance(policy, EvaluationStart):
         return None
-    if dp_sgd.steps == 0:
-        return "dp_sgd has 0 steps, and so trains nothing"
-    return remembers(policy.hyperparams, policy.update_type)
+    return "dp_sgd has 0 steps, and so trains nothing" if dp_sgd.steps == 0 else None
 
 
 def _rounding_problem(policy: RoundStart | ExperimentStart) -> str | None:

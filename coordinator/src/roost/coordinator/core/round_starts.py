@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from roost.chassis.effects import note
-from roost.coordinator.core import late_updates, round_event_handlers, rounds, work
+from roost.coordinator.core import late_updates, round_event_handlers, rounds, spending, work
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.events import RoundOrdered, RoundUnreadable
 from roost.coordinator.core.policy import noise_of, policy_problem
@@ -13,7 +13,7 @@ from roost.coordinator.core.states import Outcome, PastRound, Policy, Round, Sta
 from roost.coordinator.core.status import count_refusal, show_running
 from roost.coordinator.core.strategy_loader import averaging, load
 from roost.coordinator.core.update_judging import count_refusal as count_on_round
-from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.messages import EvaluationStart, RoundStatus
 from roost.protocol.round.refusals import BAD_POLICY, ROUND_REUSED
 from roost.protocol.round.topics import copied_from
 
@@ -36,6 +36,8 @@ def round_ordered(changes: Changes, event: RoundOrdered) -> None:
     else:
         needs = load(start.strategy, start.strategy_settings).fewest_updates
         context.change(policy=replace(policy, averaging=averaging(start), strategy_needs=needs))
+        if isinstance(start, EvaluationStart) and start.restart_accounting and policy.only_counts:
+            spending.restart(changes, base)
         work.give(context, start)
         changes.put("start", start.round_id, Start(event.payload))
         changes.emit(note("round.started", round_id=start.round_id, base=base))

@@ -6,6 +6,7 @@ beside their base, until the next version that is made from it carries it.
 """
 
 from collections.abc import Mapping
+from typing import Final
 
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.model_versioning import model_name
@@ -17,6 +18,18 @@ from roost.protocol.round.privacy import DELTA, Spent, Sums, together, without
 from roost.protocol.round.refusals import NOT_LAUNCHED
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task import accounting
+from roost.protocol.task.report import FailureReason
+
+_RELEASES_NOTHING: Final = frozenset(
+    {
+        FailureReason.DATA_REFUSED,
+        FailureReason.IMAGE_REFUSED,
+        FailureReason.IMAGE_UNAVAILABLE,
+        FailureReason.INPUT_UNAVAILABLE,
+        FailureReason.MOUNT_UNKNOWN,
+    }
+)
+"""Failures of a task that did not start, or whose device withheld its outputs."""
 
 
 def spent(sums: Sums, delta: float) -> Spent:
@@ -33,7 +46,7 @@ def count(context: RoundContext) -> None:
     if dp_sgd is None or base is None or base.sums is None:
         return
     carried = _beside(context.changes).get(base.topic, ())
-    privacy = spent((*base.sums, *carried, *_own(round_)), dp_sgd.delta)
+    privacy = spent((*base.sums, *carried, *_own(context)), dp_sgd.delta)
     context.change(privacy=privacy, carried=carried)
 
 
@@ -44,7 +57,8 @@ def settle(changes: Changes, round_: Round) -> None:
     index: ModelIndex | None = changes.get("index", "")
     beside, base = dict(_beside(changes)), round_.model_uri
     if round_.model_topic is None:
-        beside[base] = together((*beside.get(base, ()), *_own(round_)))
+        own = _own(RoundContext(changes, round_, round_.started_at))
+        beside[base] = together((*beside.get(base, ()), *own))
     else:
         beside[base] = without(beside.get(base, ()), round_.carried)
     if round_.worse_than is not None and round_.goes_back and round_.privacy is not None:
@@ -65,9 +79,27 @@ def of_copy(changes: Changes, version: ModelVersion) -> Spent | None:
     return spent((*version.sums, *beside), version.privacy.delta if version.privacy else DELTA)
 
 
-def _own(round_: Round) -> Sums:
-    dp_sgd = round_.policy.dp_sgd
-    return () if dp_sgd is None or round_.reason == NOT_LAUNCHED.name else dp_sgd.sums()
+def restart(changes: Changes, base: str) -> None:
+    """Forget what other runs spent beside version 0, because a fresh run does not build on them."""
+    if base == MODEL.format(name=model_name(base), version=0):
+        beside = _beside(changes)
+        show_spent(changes, {topic: sums for topic, sums in beside.items() if topic != base})
+
+
+def _own(context: RoundContext) -> Sums:
+    """Return what a round released: nothing if it was not launched, or every device refused it."""
+    dp_sgd = context.round.policy.dp_sgd
+    is_free = context.round.reason == NOT_LAUNCHED.name or _all_refused(context)
+    return () if dp_sgd is None or is_free else dp_sgd.sums()
+
+
+def _all_refused(context: RoundContext) -> bool:
+    round_ = context.round
+    if round_.updates or not 0 < round_.invited <= round_.failures:
+        return False
+    # A failure is recorded as its reason code, then a colon and the details.
+    failures = (participant.failed or "" for _, participant in context.participants())
+    return all(failure.partition(":")[0] in _RELEASES_NOTHING for failure in failures)
 
 
 def _beside(changes: Changes) -> Mapping[str, Sums]:

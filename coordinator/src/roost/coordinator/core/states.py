@@ -365,6 +365,7 @@ class Experiment:
         ready: With `at_least`: who was ready when its last round began.
         quorum: With `at_least`: how many updates close that round.
         timetable: With `cron`: which times have passed.
+        failed: With `cron`: the number of failed rounds that it continued after.
     """
 
     experiment_id: str
@@ -398,6 +399,12 @@ class Experiment:
     ready: tuple[str, ...] = ()
     quorum: int = 0
     timetable: Timetable | None = None
+    failed: int = 0
+
+    @property
+    def ended(self) -> int:
+        """The number of the last round that it completed, or continued after."""
+        return self.completed + self.failed
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer, note
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.states import CoordinatorStatus
+from roost.coordinator.core.strategy_loader import has_custom_folder
 from roost.protocol.round.messages import CoordinatorState
 from roost.protocol.round.privacy import Sums
 from roost.protocol.round.topics import COORDINATOR_STATE
@@ -74,6 +75,7 @@ def _write(changes: Changes, status: CoordinatorStatus) -> None:
         running_experiments=status.running_experiments,
         unadopted=status.unadopted,
         spent_beside=dict(status.spent_beside),
+        custom_strategies=has_custom_folder(),
         refusals=dict(status.refusals),
         last_refusal=status.last_refusal,
     )

@@ -10,7 +10,8 @@ from pydantic import ValidationError
 from roost.coordinator.core import strategies
 from roost.coordinator.core.states import Averaging
 from roost.coordinator.core.strategies import Strategy
-from roost.protocol.round.messages import DEFAULT_STRATEGY, RoundPolicy, UpdateType
+from roost.protocol.round.compatibility import Feature
+from roost.protocol.round.messages import DEFAULT_STRATEGY, RoundPolicy
 from roost.protocol.round.refusals import BAD_POLICY
 from roost.wire.message import describe
 from roost.wire.refusal import Refused
@@ -126,17 +127,24 @@ def strategy_problem(policy: RoundPolicy, fewest: int) -> str | None:
         return f"strategy '{name}' needs {least} updates, the round may end with {fewest}"
     if policy.k_of_n > most:
         return f"strategy '{name}' takes {most} updates, k_of_n is {policy.k_of_n}"
-    return _update_type_problem(name, strategy, policy.update_type)
-
-
-def _update_type_problem(name: str, strategy: Strategy, wanted: str | None) -> str | None:
-    """Say why a strategy cannot do with the form in which updates travel, or None."""
-    if wanted is UpdateType.SUM and not strategy.takes_total:
-        able = ", ".join(each for each in names() if kind(each).takes_total)
-        return f"strategy '{name}' looks at single updates, which 'sum' hides: take {able}"
-    if strategy.whole_updates and wanted not in (None, *UpdateType):
-        return (
-            f"strategy '{name}' compares the updates' values of each parameter, and with "
-            f"{wanted} most updates have no new ones: say I8 or F16 instead"
-        )
     return None
+
+
+def strategy_features(name: str | None) -> set[Feature]:
+    """Return the features of the compatibility table that a strategy has, even a custom one."""
+    if name is None:
+        return set()
+    try:
+        strategy = kind(name)
+    except Refused:
+        return set()  # `strategy_problem` reports it.
+    traits = {
+        Feature.PER_UPDATE_STRATEGY: not strategy.takes_total,
+        Feature.COORDINATE_STRATEGY: strategy.whole_updates,
+    }
+    return {feature for feature, applies in traits.items() if applies}
+
+
+def has_custom_folder() -> bool:
+    """Return whether strategies other than the built-in ones may exist."""
+    return len(strategies.__path__) > 1

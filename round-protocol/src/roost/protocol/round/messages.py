@@ -210,6 +210,11 @@ class EvaluationStart(RoundStart):
         description="held_out: the samples that a device never trains on; all: every sample, for a "
         "device that holds a test set",
     )
+    restart_accounting: bool | None = Field(
+        default=None,
+        description="on the row count that begins a fresh private run from version 0: the run does "
+        "not inherit what earlier rounds spent on that version",
+    )
 
 
 class RoundStatus(StrEnum):
@@ -626,6 +631,11 @@ class ExperimentState(Message):
     state: ExperimentStatus
     rounds: Count
     rounds_completed: Count
+    rounds_failed: Count | None = Field(
+        default=None,
+        description="with cron: the number of failed rounds that it continued after; they count "
+        "toward `rounds`",
+    )
     current_round: str | None = None
     model_topic: str | None = Field(default=None, description="newest version it made")
     in_use: tuple[str, ...] = Field(
@@ -656,6 +666,11 @@ class ExperimentState(Message):
     message: str | None = None
     privacy: Spent | None = Field(default=None, description=_SPENT)
     order: Order | None = Field(default=None, description=_ORDER)
+
+    @property
+    def rounds_ended(self) -> int:
+        """The number of the last round that it completed, or continued after."""
+        return self.rounds_completed + (self.rounds_failed or 0)
 
 
 class CurvePoint(Part):
@@ -708,6 +723,11 @@ class CoordinatorState(Message):
         default_factory=dict,
         description="by version: what rounds with noise released that began with it and left no "
         "version; the next one that is made from it counts that, too",
+    )
+    custom_strategies: bool | None = Field(
+        default=None,
+        description="whether it loads strategies from a folder of the operator's; false lets a "
+        "client reject an unknown strategy early",
     )
     refusals: dict[str, Count] = Field(default_factory=dict)
     last_refusal: str | None = None

@@ -76,17 +76,6 @@ def dp_sgd_of(hyperparams: Mapping[str, Any]) -> DpSgd | None:
         raise ValueError(f"the hyperparameter {DP_SGD}: {describe(error)}") from None
 
 
-def remembers(hyperparams: Mapping[str, Any], update_type: object) -> str | None:
-    """Say what of an order has devices use earlier trainings, which may have had no noise."""
-    if hyperparams.get("scaffold"):
-        what = "the hyperparameter scaffold"
-    elif str(update_type).startswith("topk:"):
-        what = f"update_type {update_type}"
-    else:
-        return None
-    return f"with {what} devices remember earlier trainings, which no epsilon counts: leave it out"
-
-
 class Spent(Part):
     """How much can be told of any one row that participants hold."""
 

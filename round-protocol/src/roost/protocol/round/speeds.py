@@ -18,7 +18,6 @@ from roost.protocol.round.messages import (
     RoundStart,
     Speed,
 )
-from roost.protocol.round.privacy import DP_SGD
 
 FIRST_STEPS: Final = 10
 """For a device of which nothing is known: few, since a step may take it seconds."""
@@ -97,11 +96,6 @@ def work_problem(order: RoundStart | ExperimentStart) -> str | None:
     steps = order.steps if isinstance(order, RoundStart) else None
     if isinstance(order, EvaluationStart) or (order.work_s is None and not steps):
         return None
-    if order.epsilon is not None or DP_SGD in order.hyperparams:
-        return (
-            "with noise all devices take the steps for which epsilon was counted, and other "
-            "numbers would spend another: leave out --work (work_s, steps) or --epsilon"
-        )
     if order.work_s is not None and order.work_s >= min(order.timeout_s, order.guest_s):
         return (
             f"work of {order.work_s:g} s (--work) does not fit into "

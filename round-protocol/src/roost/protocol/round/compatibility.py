@@ -1,0 +1,216 @@
+"""The compatibility table: which features of a training request can be combined (COMPAT-001 ff.).
+
+Two features combine unless ``CONFLICTS`` lists them, or ``REQUIREMENTS`` makes one of them depend
+on a feature that conflicts with the other. The clients, the coordinator and the page
+``specs/compatibility.md`` all read these declarations.
+"""
+
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any, Final
+
+from roost.protocol.round.privacy import DP_SGD
+from roost.protocol.round.topics import copied_from
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
+
+SITE_IMAGE: Final = f"{PROGRAM_SCHEME}site"
+
+
+class Feature(Enum):
+    """A feature of a request or of a device.
+
+    Attributes:
+        title: Its name in messages and in the manual.
+        option: How a request enables it; empty for the features of a device.
+    """
+
+    SECURE_AGGREGATION = "secure aggregation", "--update-type sum and --sum-of (`sum_of`)"
+    DP = "differential privacy", "--epsilon (`epsilon`)"
+    QUANTIZED_UPDATES = "update quantization", "--update-type F16 or I8 (`update_type`)"
+    TOP_K = "top-k sparsification", "--update-type topk (`update_type`)"
+    QUANTIZED_MODEL = "model quantization", "--model-type I8 (`model_type`)"
+    MEAN_STRATEGY = "a server optimizer", "--strategy (`strategy`)"
+    PER_UPDATE_STRATEGY = "a per-update strategy", "--strategy (`strategy`)"
+    COORDINATE_STRATEGY = "a coordinate-wise strategy", "--strategy (`strategy`)"
+    SCAFFOLD = "SCAFFOLD", "the hyperparameter `scaffold`"
+    ASYNC = "asynchronous aggregation", "--late (`max_staleness`; `late` in Python)"
+    WORK = "time-based work", "--work (`work_s`, `steps`)"
+    RESERVE = "a reserve", "--reserve (`reserve`)"
+    SCHEDULE = "a schedule", "--at (`cron`; `at` in Python)"
+    TEST_SET = "a test device", "--test-on (`test_on`)"
+    TUNING = "tuning", "`roost tune`"
+    SCRIPT = "a training script", "--program (`program`)"
+
+    BUDGET = "a privacy budget", ""
+    SUM_POLICY = "a --sum-of policy", ""
+    ALLOWLIST = "an image allowlist", ""
+    SITE = "a child site", ""
+    PHONE = "a phone", ""
+    RESTORE = "a restore from backup", ""
+
+    def __init__(self, title: str, option: str) -> None:
+        self.title, self.option = title, option
+
+
+_F: Final = Feature
+Features = AbstractSet[Feature]
+
+STRATEGIES: Final[Mapping[Feature, tuple[str, ...]]] = {
+    _F.MEAN_STRATEGY: ("fedadagrad", "fedadam", "fedavgm", "fedyogi"),
+    _F.PER_UPDATE_STRATEGY: ("fednova", "multikrum", "normclip"),
+    _F.COORDINATE_STRATEGY: ("median", "trimmedmean"),
+}
+"""The built-in strategies other than FedAvg. The coordinator classifies custom ones itself."""
+
+ALTERNATIVES: Final = (frozenset(STRATEGIES), frozenset({_F.QUANTIZED_UPDATES, _F.TOP_K}))
+"""Values of one option, of which a request can have only one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Conflict:
+    """Two features that cannot be combined.
+
+    Attributes:
+        first: A feature of the request.
+        second: Another feature of the request, or a feature of a device.
+        reason: Why they cannot be combined.
+        fix: The advice, if it is not to drop one of the two.
+        unless: A third feature that resolves the conflict.
+    """
+
+    first: Feature
+    second: Feature
+    reason: str
+    fix: str = ""
+    unless: Feature | None = None
+
+    @property
+    def pair(self) -> frozenset[Feature]:
+        """Both features."""
+        return frozenset({self.first, self.second})
+
+    @property
+    def summary(self) -> str:
+        """The conflict and its reason, without advice."""
+        return f"cannot combine {self.first.title} with {self.second.title}: {self.reason}"
+
+    def __str__(self) -> str:
+        fix = self.fix or f"leave out {self.second.option}, or {self.first.option}"
+        return f"{self.summary}; {fix}"
+
+
+_MASKED: Final = "masked updates are neither quantized nor sparse"
+_HIDDEN: Final = "the strategy reads individual updates, which the sum hides"
+_USE_MEAN: Final = f"use fedavg, {', '.join(STRATEGIES[_F.MEAN_STRATEGY])}"
+_STATEFUL: Final = "devices would reuse state from earlier training, which epsilon does not count"
+
+CONFLICTS: Final = (
+    Conflict(_F.SECURE_AGGREGATION, _F.QUANTIZED_UPDATES, _MASKED),
+    Conflict(_F.SECURE_AGGREGATION, _F.TOP_K, _MASKED),
+    Conflict(_F.SECURE_AGGREGATION, _F.PER_UPDATE_STRATEGY, _HIDDEN, _USE_MEAN),
+    Conflict(_F.SECURE_AGGREGATION, _F.COORDINATE_STRATEGY, _HIDDEN, _USE_MEAN),
+    Conflict(_F.SECURE_AGGREGATION, _F.ASYNC, "a sum is closed once, so late updates cannot count"),
+    Conflict(
+        _F.SECURE_AGGREGATION,
+        _F.RESERVE,
+        "a private sum has no reserve, because its devices are fixed when it begins",
+        f"leave out {_F.RESERVE.option}; --at-least (`at_least`) tolerates missing devices",
+    ),
+    Conflict(_F.SECURE_AGGREGATION, _F.SITE, "a site cannot mask its update"),
+    Conflict(_F.DP, _F.TOP_K, _STATEFUL, "use --update-type I8 (`update_type`) instead of topk"),
+    Conflict(_F.DP, _F.SCAFFOLD, _STATEFUL),
+    Conflict(_F.DP, _F.WORK, "the noise is calibrated for the same number of steps on all devices"),
+    Conflict(
+        _F.DP,
+        _F.TUNING,
+        "every trial would spend that epsilon again, and the choice among them leaks data too",
+        "use `roost experiment start --epsilon`, which chooses the settings",
+    ),
+    Conflict(_F.DP, _F.SITE, "a site does not pass the noise settings on to its devices"),
+    Conflict(
+        _F.TOP_K,
+        _F.COORDINATE_STRATEGY,
+        "the strategy compares all updates at each parameter, and most would be unchanged there",
+        "use --update-type I8 or F16 (`update_type`) instead of topk",
+    ),
+    Conflict(_F.SCRIPT, _F.PHONE, "a phone runs only WebAssembly guests"),
+    Conflict(_F.SCRIPT, _F.SITE, "a site runs only its own `site` program"),
+    Conflict(_F.TEST_SET, _F.SUM_POLICY, "the test device reports its metrics outside any sum"),
+    Conflict(
+        _F.TEST_SET,
+        _F.BUDGET,
+        "the test device adds noise only if it is also a participant of a run with --epsilon",
+        unless=_F.DP,
+    ),
+)
+
+REQUIREMENTS: Final[Mapping[Feature, Feature]] = {
+    _F.BUDGET: _F.DP,
+    _F.SUM_POLICY: _F.SECURE_AGGREGATION,
+}
+"""The feature that a request needs before a device with an owner's policy takes part."""
+
+NOTES: Final[Mapping[tuple[Feature, Feature], str]] = {
+    (_F.SECURE_AGGREGATION, _F.PHONE): "The phone must use the HTTPS page or the Swift package.",
+    (_F.SECURE_AGGREGATION, _F.TEST_SET): "The test device's metrics are not masked.",
+    (_F.SECURE_AGGREGATION, _F.RESTORE): "Devices refuse to repeat a round that ran after the "
+    "backup; start a new experiment.",
+    (_F.DP, _F.TEST_SET): "The test device adds no noise unless it also trains.",
+    (_F.DP, _F.SCRIPT): "The script must use PyTorch and `fl.private`.",
+    (_F.DP, _F.BUDGET): "All rounds, evaluation included, must fit into the remaining budget.",
+    (_F.DP, _F.SCHEDULE): "A failed round counts toward `--rounds`, so epsilon still holds.",
+    (_F.SCAFFOLD, _F.SCRIPT): "The script must read `scaffold` and implement it itself.",
+    (_F.WORK, _F.SITE): "A site ignores the step count and trains for its usual epochs.",
+    (_F.SCRIPT, _F.ALLOWLIST): "The owner must allow `program:NAME` for the mount.",
+    (_F.BUDGET, _F.RESTORE): "Requests are rejected until the owner runs "
+    "`roost data budget --resume`.",
+}
+"""Conditions and limits of pairs that can be combined."""
+
+
+def request_features(fields: Mapping[str, Any]) -> frozenset[Feature]:
+    """Return the features that a round or an experiment uses.
+
+    Args:
+        fields: The fields of the request. They may be incomplete, and need not be valid.
+    """
+    hyperparams = fields.get("hyperparams")
+    hyperparams = hyperparams if isinstance(hyperparams, Mapping) else {}
+    update_type, model = str(fields.get("update_type")), str(fields.get("model_uri"))
+    images = str(fields.get("task_wasm_image")).split(" ")
+    trains = fields.get("measure_on") is None
+    enabled = {
+        _F.SECURE_AGGREGATION: update_type == "sum",
+        _F.DP: fields.get("epsilon") is not None or DP_SGD in hyperparams,
+        _F.QUANTIZED_UPDATES: update_type in ("F16", "I8"),
+        _F.TOP_K: trains and update_type.startswith("topk:"),
+        _F.QUANTIZED_MODEL: fields.get("model_type") == "I8" or copied_from(model) != model,
+        _F.SCAFFOLD: trains and hyperparams.get("scaffold"),
+        _F.ASYNC: fields.get("max_staleness"),
+        _F.WORK: trains and (fields.get("work_s") is not None or fields.get("steps")),
+        _F.RESERVE: fields.get("reserve"),
+        _F.SCHEDULE: fields.get("cron"),
+        _F.TEST_SET: fields.get("test_on"),
+        _F.SCRIPT: any(name.startswith(PROGRAM_SCHEME) for name in images if name != SITE_IMAGE),
+        **{feature: fields.get("strategy") in names for feature, names in STRATEGIES.items()},
+    }
+    return frozenset(feature for feature, is_on in enabled.items() if is_on)
+
+
+def find_conflict(features: Features) -> Conflict | None:
+    """Return the first conflict among some features, or None if they all combine."""
+    matching = (conflict for conflict in CONFLICTS if conflict.pair <= features)
+    return next((conflict for conflict in matching if conflict.unless not in features), None)
+
+
+def with_requirements(features: Features) -> frozenset[Feature]:
+    """Return the features together with those that they require."""
+    return frozenset(features) | {REQUIREMENTS[name] for name in REQUIREMENTS.keys() & features}
+
+
+def pair_conflict(first: Feature, second: Feature) -> Conflict | None:
+    """Return the conflict between two features or their requirements, or None if they combine."""
+    pair = {first, second}
+    return find_conflict(pair) or find_conflict(with_requirements(pair))

@@ -1,0 +1,16 @@
+"""Run `roost` with a coordinator whose wall clock advances one minute each time it is read.
+
+Every reading falls just before a full minute, so `--at '* * * * *'` starts a round immediately.
+The services must be forked from this process (`roost up --forked`).
+"""
+
+import itertools
+import sys
+
+from roost.cli.app import main
+from roost.coordinator.adapters.wall_clock import wall_clock
+
+if __name__ == "__main__":
+    readings = itertools.count(1_800_000_000 - 0.05, 60)
+    wall_clock.__defaults__ = (lambda: next(readings),)
+    sys.exit(main(sys.argv[1:]))
