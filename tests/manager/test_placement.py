@@ -222,7 +222,7 @@ def test_a_rare_label_is_looked_for_once(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_task_stays_on_the_device_that_compiles_its_image(world: World) -> None:
-    """Another device would have to compile it too. The message ends with it."""
+    """Another device would have to compile it too. The message ends with it (GUEST-035)."""
     world.presence("slow")
     world.launch("t", deadline_s=600)
     world.report("slow", "t", 1, "accepted", message="compiling its image", compiling=True)

@@ -373,7 +373,7 @@ def test_what_is_over_costs_no_time() -> None:
 
 @pytest.mark.parametrize("slow_download", [False, True])
 def test_compiling_is_reported_and_takes_a_run_slot(slow_download: bool) -> None:
-    """It is not taken for a slow download."""
+    """It is not taken for a slow download (GUEST-035)."""
     made = world()
     made.do(start("t"))
     if slow_download:

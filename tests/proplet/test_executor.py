@@ -509,14 +509,14 @@ def test_a_task_is_followed(bench: Bench) -> None:
 
 
 def test_a_guest_is_not_running_while_it_is_compiled(bench: Bench) -> None:
-    """Only the first run compiles it."""
+    """Only the first run compiles it (GUEST-035)."""
     order = bench.order(guests.large(3200))
     assert bench.outcome(order).reason is bench.outcome(order).reason is None
     assert [*map(type, bench.posted)] == [GuestCompiling, GuestStarted, GuestStarted]
 
 
 def test_a_guest_can_be_compiled_ahead_of_time(bench: Bench) -> None:
-    """This one would trap if it ran."""
+    """This one would trap if it ran (GUEST-036)."""
     wasm = guests.large(3200, "unreachable")
     assert bench.outcome(bench.order(wasm, env={"ROOST_COMPILE_ONLY": "1"})).reason is None
     assert bench.outcome(bench.order(wasm)).reason is FailureReason.TRAP

@@ -325,6 +325,6 @@ def test_a_device_without_memory_gives_up_its_guests_first(run: RunGuest) -> Non
     ids=["rust", "old-rust", "go", "c"],
 )
 def test_a_panic_is_in_the_message(run: RunGuest, stderr: str, then: str, cause: str) -> None:
-    """The hint and the stack trace that follow it are not."""
+    """The hint and the stack trace that follow it are not (GUEST-037)."""
     assert cause in run(guests.say(stderr, fd=2, then=then)).message.splitlines()[0]
     assert complaint(stderr).endswith(cause)

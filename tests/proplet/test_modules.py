@@ -170,7 +170,7 @@ def test_compiling_is_limited_in_time(
 def test_a_busy_device_does_not_blame_the_image(
     own: ModuleCache, image: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Wall-clock time says nothing about the image."""
+    """Wall-clock time says nothing about the image (GUEST-035)."""
     monkeypatch.setattr(cache, "COMPILE_WALL_S", 0.0)
     with pytest.raises(PropletError, match="this device is too busy") as raised:
         own.compiled(image)

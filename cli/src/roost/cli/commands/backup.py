@@ -19,6 +19,7 @@ from roost.cli.upkeep import lost_models, series
 from roost.cli.upkeep.archive import FORM, Label, pack, unpack
 from roost.cli.upkeep.restoring import cancel_rollouts, refuse_newer_states
 from roost.cli.upkeep.snapshot import snapshot
+from roost.cli.workloads import outside_state
 
 _AGAIN_S = 600.0
 _SECRETS = "it holds passwords, keys and models: keep it readable for you alone"
@@ -113,6 +114,8 @@ def _write(call: Call, file: Path, *, with_data: bool) -> _Written:
             f"warning: this backup lacks models, so keep an earlier one: {lost}. `roost doctor"
             f"{call.state.option}` says how to get them back"
         )
+    if (bindings := outside_state(call.state)) is not None:
+        call.out.note(f"your workload bindings are not in the backup; save {bindings} separately")
     for path, why in skipped.items():
         call.out.note(f"warning: not in the backup, save it separately: {path} ({why})")
     return _Written(files, skipped)
