@@ -3,6 +3,7 @@
 
 import { commonest, cut, textOf } from "./cells.js";
 import { BadTable, Doubt } from "./doubt.js";
+import { askAboutNames, exposureNotes, leakageNotes } from "./identifiers.js";
 import { understand } from "./label.js";
 import { isFine } from "./npy.js";
 import { areRowNumbers, endsWithSums, isIndex } from "./rows.js";
@@ -14,7 +15,6 @@ import { days, firstOf, hours, isMissing, isNumber, isYesNo, number, signs, yesN
 /** @import { Column, Samples } from "../types.js" */
 
 const MOST_WORDS = 1000;
-const MANY_WORDS = 20;
 const FEW = 0.2; // cells of another kind in a column: a sensor's ERR, not a column of words
 const SHOWN = 3;
 
@@ -104,14 +104,21 @@ function header(rows, width, said, isQuoted) {
     ]);
   }
   const none = new Array(width).fill("");
+  // A row with categories but no numbers is data: a line of units would have text above the numbers.
+  const lacksNumbers = ({ cells = [""] }) => cells.length >= width && valued.every((n) => isMissing(cells[n]));
   if (said === false) {
+    const first = rows.slice(0, from).findIndex((row) => lacksNumbers(row) && row.cells.filter(Boolean).length > 1);
+    if (first >= 0) from = first;
     return { names: none.map((_, at) => String(at + 1)), units: none, data: rows.slice(from), titles: [] };
   }
   from = Math.max(from, 1);
   const filled = rows.slice(0, from).map(({ cells }) => Math.min(width, cells.filter((cell) => cell !== "").length));
   const at = filled.indexOf(Math.max(...filled));
   // One odd cell in the first row of data does not make it a line of units.
-  const below = rows.slice(at + 1, from).findIndex(({ cells }) => valued.some((n) => isValue(cells[n] ?? "")));
+  const hasCategories = ({ cells = [""] }) => cells.some((cell, n) => rows[at].cells[n] && !isMissing(cell) && /[\p{L}\d]/u.test(cell));
+  const below = rows
+    .slice(at + 1, from)
+    .findIndex((row) => valued.some((n) => isValue(row.cells[n] ?? "")) || (lacksNumbers(row) && hasCategories(row)));
   if (below >= 0) from = at + 1 + below;
   if (from - at > 2) {
     throw new BadTable(`line ${rows[at + 2].line}: neither names of columns nor a unit nor data; delete what is no table`);
@@ -232,18 +239,6 @@ function valuesOf({ name, unit, cells }, decimal, said) {
 }
 
 /**
- * All words of a column leave the phone and are in the model, so those that most rows have for themselves are asked about.
- * @param {Values} found
- */
-function askAboutNames({ column: { name, words = [] }, values }) {
-  if (words.length <= Math.max(MANY_WORDS, values.filter((value) => !Number.isNaN(value)).length / 2)) return;
-  throw new Doubt(`Column ‘${name}’ may hold names: ${quoted(words)}. Each would leave this device and be in the model.`, [
-    ["Leave the column out", { leaveOut: [name] }],
-    ["Take them as words", { words: [name] }],
-  ]);
-}
-
-/**
  * Return what guests learn from, and what a person should know of it.
  * @param {Table} table
  * @param {string} label the column that is to be predicted
@@ -261,12 +256,14 @@ export function samplesOf(table, label, said = {}) {
   const empty = [];
   /** @type {Values[]} */
   const all = [];
+  const labels = columns.find(({ name }) => name === label);
+  const isEmpty = (/** @type {Cells} */ { cells }) => cells.every((cell, row) => isMissing(cell) || (labels !== undefined && isMissing(labels.cells[row])));
   for (const column of columns) {
-    const found = valuesOf(column, decimal, said);
+    const found = isEmpty(column) ? null : valuesOf(column, decimal, said);
     if (found !== null && column.name !== label && !said.words?.includes(column.name)) askAboutNames(found);
     if (found !== null) all.push(found);
     else if (column.name === label) throw new BadTable(`column ‘${label}’ has no classes: it is empty, or each row has another text`);
-    else if (column.cells.every(isMissing)) empty.push(column.name);
+    else if (isEmpty(column)) empty.push(column.name);
     else notes.push(`Column ‘${column.name}’ is left out: each row has another text.`);
   }
   const at = all.findIndex(({ column }) => column.name === label);
@@ -285,6 +282,8 @@ export function samplesOf(table, label, said = {}) {
   const x = new (needed ? Float64Array : Float32Array)(kept.length * all.length);
   all.forEach(({ values }, place) => kept.forEach((row, n) => (x[n * all.length + place] = values[row])));
   if (empty.length > 0) notes.push(`Without values: ${quoted(empty)}.`);
+  notes.push(...exposureNotes(all.map(({ column }) => column)));
+  notes.push(...leakageNotes(table.columns.filter(({ name }) => name !== label), kept));
   const samples = { x, y, features: all.length, columns: all.map(({ column }) => column), output };
   return { samples: empty.length > 0 ? { ...samples, empty } : samples, notes };
 }

@@ -88,3 +88,16 @@ test("names leave the phone only if its owner says so", () => {
   assert.deepEqual(take(text, "k", { leaveOut: ["who"] }).samples.columns.map(({ name }) => name), ["age"]);
   assert.equal(take(text, "k", { words: ["who"] }).samples.columns[0].words.length, 24);
 });
+
+test("identifiers are asked about in small tables and with several rows per person", () => {
+  const table = (name, values) => [`${name},age,k`, ...[0, 1, 2].flatMap((n) => values.map((value) => `${value},${n},${n % 2}`))].join("\n");
+  assert.throws(() => take(table("Patient name", ["Ilka Varn", "Odo Ulm", "Pia Quell"])), /may hold names/);
+  assert.throws(() => take(table("contact", ["ilka@example.org", "odo@example.org"])), /may hold names/);
+  assert.match(take(table("who", ["Ilka", "Odo", "Pia"])).notes.join(), /‘who’ can leave this device/);
+});
+
+test("repeated identifiers get a note about validation", () => {
+  const notes = (ids) => take(["patient_id,age,k", ...ids.map((id, n) => `${id},${40 + n},${n % 2}`)].join("\n"), "k", { leaveOut: ["patient_id"] }).notes.join();
+  assert.match(notes([7, 8, 9, 9]), /‘patient_id’.*optimistic/);
+  assert.doesNotMatch(notes([6, 7, 8, 9]), /optimistic/);
+});
