@@ -35,6 +35,8 @@ A smaller norm clips the minority class far more than the majority, and so biase
 """
 _TABLE_LR: Final = 2.0
 """Most gradients are well below that norm, so the learning rate can be this many times larger."""
+_TABLE_SIGNALS: Final = (50, 300)
+"""Both rise from 1 over this range of `Plan.signal`; below it, their noise costs more than bias."""
 _HOLDOUT: Final = 0.1
 _MEASURABLE: Final = 13.0
 """Of the rows held out, in units of a round's noise; the guest tells nothing below 10."""
@@ -61,7 +63,7 @@ class Wish:
         devices: how many updates make a version.
         parameters: about how many the model has; None: a script trains it, in its own way.
         hyperparams: what the order says itself, which stands.
-        columns: the number of input columns of a tabular model; None for other models.
+        columns: the number of input columns of a tabular classifier; None for other models.
     """
 
     epsilon: float
@@ -166,14 +168,20 @@ def plan(wish: Wish, rows: float) -> Plan:
         most = _MOST_LR * min(1.0, math.sqrt(wish.parameters / _AT_PARAMETERS))
         lr = min(most, _WAY * signal / (steps * wish.rounds)) / dp_sgd.clip
         if wish.columns is not None and "clip" not in given.get(DP_SGD, {}):
-            lr *= _TABLE_LR
+            clip, factor = _table_defaults(wish.columns, signal)
+            dp_sgd, lr = dp_sgd.model_copy(update={"clip": clip}), lr * factor / clip
         usual_ones["lr"] = _rounded(min(1000.0, lr * (1 - given.get("momentum", 0))))
     return Plan(dp_sgd, {**usual_ones, **given, DP_SGD: dp_sgd.model_dump()}, signal)
 
 
+def _table_defaults(columns: int, signal: float) -> tuple[float, float]:
+    """Return the clipping norm for a tabular classifier, and a factor for its learning rate."""
+    clip = np.interp(signal, _TABLE_SIGNALS, (1, _TABLE_CLIP + math.sqrt(columns)))
+    return round(float(clip), 1), float(np.interp(signal, _TABLE_SIGNALS, (1, _TABLE_LR)))
+
+
 def _dp_sgd(wish: Wish, **chosen: Any) -> DpSgd:
-    default = 1.0 if wish.columns is None else round(_TABLE_CLIP + math.sqrt(wish.columns), 1)
-    clip = wish.hyperparams.get(DP_SGD, {}).get("clip", default)
+    clip = wish.hyperparams.get(DP_SGD, {}).get("clip", 1.0)
     said = {"clip": clip, "delta": wish.delta, "epsilon": wish.epsilon}
     return DpSgd(input="private_model", **said, **chosen)
 

@@ -122,6 +122,8 @@ class ProbeSteps:
 
     def _fork(self) -> tuple[str | None, Sketch | None, bool] | None:
         """Return the child's report; None in the child, and if there was no working child."""
+        if sys.platform == "win32":
+            return None
         reader, writer = Pipe(duplex=False)
         try:
             with warnings.catch_warnings(action="ignore"):  # about PyTorch's idle threads
@@ -177,6 +179,8 @@ def _isolate(report: int) -> None:
 
     The probe never draws privacy noise, and exits before the script continues.
     """
+    if sys.platform == "win32":
+        return
     import fcntl  # noqa: PLC0415 - Windows has none
 
     nowhere = os.open(os.devnull, os.O_WRONLY)
