@@ -6,6 +6,7 @@ recorded, and the traffic, the server's files and the published model are search
 
 import json
 import math
+import os
 import re
 import struct
 from contextlib import contextmanager, suppress
@@ -86,11 +87,13 @@ class Study:
     def canaries_in(self, content):
         """Return the planted values, and the statistics of single devices, that occur in it."""
         leaked = {word for word in self.words if word.encode() in content}
-        written = np.array([float(n) for n in re.findall(rb"\d+\.\d+(?:e[-+]?\d\d?)?", content)])
-        for number in self.numbers:
-            is_packed = any(struct.pack(form, number) in content for form in ("<d", ">d"))
-            if is_packed or np.isclose(written, number, rtol=1e-9, atol=0).any():
-                leaked.add(number)
+        numbers = np.array([*self.numbers])
+        written = [float(n) for n in set(re.findall(rb"\d+\.\d+(?:e[-+]?\d\d?)?", content))]
+        is_written = (abs(np.array(written)[:, None] / numbers - 1) < 1e-9).any(axis=0)
+        leaked |= set(numbers[is_written].tolist())
+        leaked |= {
+            n for n in self.numbers for order in "<>" if struct.pack(f"{order}d", n) in content
+        }
         counts = "|".join(str(len(rows)) for rows in self.rows.values())
         pattern = rf'"(?:rows|count)": ?(?:{counts})\b'
         return leaked | set(re.findall(pattern.encode(), content))
@@ -100,9 +103,10 @@ class Study:
         root = self.fleet.state.root
         places = {f"message {n} on {m.topic}": m.payload for n, m in enumerate(traffic)}
         places["the model"] = connect(state=root).models.fetch(name=model)[1]
-        for file in root.rglob("*"):
+        files = (Path(folder, name) for folder, _, names in os.walk(root) for name in names)
+        for file in files:
             if file.is_file() and not file.is_relative_to(root / "proplets"):
-                with suppress(FileNotFoundError):
+                with suppress(FileNotFoundError):  # The services are still running.
                     places[str(file)] = file.read_bytes()
         return {where: found for where in places if (found := self.canaries_in(places[where]))}
 
@@ -147,6 +151,8 @@ def test_no_canary_leaves_a_device(fleet, roost, mode):
     study = Study(fleet, mode)
     answer, first = study.train(roost, *MODES[mode])
     assert "each device sends in the clear the names" in answer.err
+    assert "the server still sees" in answer.err
+    assert "in the model, without noise" in answer.err
     assert "rare categories too" not in answer.err
     schema = schema_of(fleet, mode)
     assert (schema.inputs[0].words, schema.output.classes) == (

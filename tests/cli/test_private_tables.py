@@ -136,6 +136,24 @@ def test_a_plain_request_can_take_rare_categories(fleet, roost):
     url = f"{fleet.ready['dashboard']}/api/v1/models"
     response = httpx.post(url, json={"name": "by-api", "data": "small"}, timeout=60)
     assert "does not use diagnosis" in " ".join(response.json()["notes"])
+    httpx.post(url, json={"name": "all-api", "data": "small", "min_category_rows": 1}, timeout=60)
+    models = connect(state=fleet.state.root).models
+    models.init_from_devices("small", name="all-sdk", min_category_rows=1)
+    assert schema_of(fleet, "all-api") == schema_of(fleet, "all-sdk") == schema_of(fleet, "all")
+
+
+def test_the_sdk_and_the_api_name_what_stays_unprotected(fleet, roost, caplog):
+    give(fleet, "named", *[table()] * 3)
+    client = connect(state=fleet.state.root)
+    client.models.init_from_devices("named", sum_of=3)
+    assert "each device sends in the clear" in caplog.text
+    request = {"hyperparams": {"dataset": "named"}, "update_type": "sum", "rounds": 1}
+    experiment = client.experiments.start(model="named", **request)
+    assert "the exact means and spreads over all devices" in caplog.text
+    list(experiment.watch())
+    url = f"{fleet.ready['dashboard']}/api/v1/experiments?wait=60"
+    response = httpx.post(url, json={"data": "named", **request}, timeout=90)
+    assert "the server still sees" in " ".join(response.json()["notes"])
 
 
 def test_a_test_device_keeps_its_statistics_and_rare_classes(fleet, roost):

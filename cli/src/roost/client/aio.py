@@ -191,6 +191,7 @@ class Models(_Awaiting[versions.Models]):
 
     __call__ = _same(versions.Models.__call__)
     init = _same(versions.Models.init)
+    init_from_devices = _same(versions.Models.init_from_devices)
     pull = _same(versions.Models.pull)
     fetch = _same(versions.Models.fetch)
     roll_back = _same(versions.Models.roll_back)

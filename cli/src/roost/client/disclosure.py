@@ -108,14 +108,19 @@ def notices(request: Mapping[str, Any], schema: Schema | None) -> list[str]:
     if schema is not None:
         exposed.append("whether each table fits the model, with column names if it does not")
         if schema.source in _IN_MODEL:
-            exposed.append(f"in the model, without noise, {_IN_MODEL[schema.source]}")
+            exposed.append(f"in the model, without noise or an epsilon, {_IN_MODEL[schema.source]}")
     lines = [f"the server still sees: {'; '.join(exposed)}"]
     if schema is not None and schema.output.classes:
-        lines.append(
-            f"a device skips the rows of a class that the model lacks, if it has fewer than "
-            f"{MIN_CATEGORY_ROWS} of them; the model knows {some(schema.output.classes, _SHOWN)}"
-        )
+        lines.append(rare_class_notice(schema))
     return lines
+
+
+def rare_class_notice(schema: Schema) -> str:
+    """Describe which rows a private request, or any for a model with a `source`, skips."""
+    return (
+        f"a device skips the rows of a class that the model lacks, if it has fewer than "
+        f"{MIN_CATEGORY_ROWS} of them; the model knows {some(schema.output.classes, _SHOWN)}"
+    )
 
 
 def model_schema(wire: Wire, model_uri: str) -> Schema | None:

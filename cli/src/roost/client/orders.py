@@ -6,6 +6,7 @@ import shlex
 from typing import Any, Final, TypeVar
 
 from roost.client.connection import Wire, all_kept, image_reference
+from roost.client.disclosure import disclose
 from roost.client.errors import UsageProblem
 from roost.client.first_version import make_programs_model
 from roost.client.guest_models import refuse_scripts_model
@@ -57,7 +58,8 @@ def complete(
         given: the order's fields.
         model_is_checked: whether the caller knows that Roost's training guest can train the model,
             which otherwise may have to be fetched to find out.
-        tell: gets what its `epsilon` means and costs, and which devices cannot take part.
+        tell: gets what its `epsilon` means and costs, which devices cannot take part, and what a
+            private request leaves unprotected.
         extra: features of the compatibility table that the fields do not show.
 
     Raises:
@@ -87,6 +89,7 @@ def complete(
     preview, presences = _preview(filled, given, guest), all_kept(wire, PRESENCE, Presence)
     check_implied_sum(preview, presences, extra)
     check_devices(preview, presences, extra, tell)
+    disclose(wire, filled, tell)
     filled = with_epsilon(wire, filled, tell, preview=preview, is_fresh=_is_fresh(given))
     return as_rule(filled, given, guest) if is_many else filled
 

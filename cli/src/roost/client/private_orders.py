@@ -30,7 +30,6 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.privacy import DELTA, DP_SGD, DpSgd, Sums, meaning, shown
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
@@ -58,7 +57,6 @@ _NOT_PROMISED: Final = (
     "It holds for single rows: not for a person with many rows, and not for whole devices."
 )
 _OLD_SCRIPT: Final = "A script needs `fl.private`, and a roost.train of this release."
-_SCHEMA: Final = "It does not cover the columns' means, spreads and words, which have no noise."
 
 
 class LittleData(UserWarning):
@@ -160,8 +158,7 @@ def with_noise(
         if plan.leaves_little:
             warnings.warn(_price(plan, rows), LittleData, stacklevel=4)
         return plan.hyperparams
-    has_schema = is_guest and "schema" in parse_model(wire.fetch(base.topic, _COUNT_S)).metadata
-    tell(" ".join([meaning(epsilon), _NOT_PROMISED, *([_SCHEMA] if has_schema else [])]))
+    tell(f"{meaning(epsilon)} {_NOT_PROMISED}")
     for line in _beforehand(order, plan, rows):
         tell(line)
     if carried:

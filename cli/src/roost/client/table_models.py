@@ -6,6 +6,7 @@ from typing import Any
 
 from roost.client.architectures import fresh_mlp
 from roost.client.connection import Wire, all_kept
+from roost.client.disclosure import rare_class_notice
 from roost.client.errors import RoostError, UsageProblem
 from roost.client.guest_models import refuse_scripts_model
 from roost.client.models import find_version, publish_new, require_unused_name
@@ -15,6 +16,7 @@ from roost.client.retained import model_index, online_proplets
 from roost.client.sums import sum_needed
 from roost.client.table_schema import SchemaBuilder, Survey
 from roost.client.table_survey import Query, ask, check_fit
+from roost.client.validation import check_features
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelForm, parse_model
 from roost.protocol.round.topics import copied_from
@@ -91,6 +93,7 @@ def for_tables(survey: Survey, mount: str, given: dict[str, Any]) -> dict[str, A
         RoostError: no device has such a table.
         UsageProblem: the order names other data, or a model that Roost's guest cannot train.
     """
+    check_features(given)  # Before any device is asked.
     hyperparams = {"dataset": mount, **given.get("hyperparams", {})}
     if hyperparams["dataset"] != mount:
         raise UsageProblem(
@@ -146,8 +149,10 @@ def _who_fits(
     # An owner's policy turns the request into a secure sum without being asked.
     is_private = protection.is_private or sum_needed(all_kept(wire, PRESENCE, Presence), [mount])
     query = Query.PRIVATE_CHECK if is_private else Query.CHECK
-    request = device_request(schema_from_json(schema_text))
-    why = check_fit(wire, query, mount, names, survey.timeout_s, request)
+    schema = schema_from_json(schema_text)
+    if schema.source is not None and schema.output.classes and not is_private:
+        survey.tell(rare_class_notice(schema))
+    why = check_fit(wire, query, mount, names, survey.timeout_s, device_request(schema))
     fitting = [each for each in names if each not in why]
     if not fitting:
         told = "; ".join(f"{each}: {said}" for each, said in why.items())

@@ -11,13 +11,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from roost.client.architectures import MAX_WIDTH
+from roost.client.disclosure import log_notice
 from roost.client.errors import UsageProblem
+from roost.client.ids import require_id
 from roost.client.models import find_version, publish_new, roll_back
 from roost.client.predicting import Prediction, predict
+from roost.client.protection import Protection
 from roost.client.retained import model_index
 from roost.client.rounds import ANSWER_S, Connect
 from roost.client.table import Listed
-from roost.client.table_models import HIDDEN, model_from_sample
+from roost.client.table_models import HIDDEN, Survey, model_from_sample, publish_for_tables
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.tensorfile import Array
@@ -122,10 +125,7 @@ class Models:
             TableProblem: If the sample cannot be read, or has nothing to train on.
             RoostError: If the name is taken.
         """
-        if not re.fullmatch(MODEL_NAME_PATTERN, name):
-            raise UsageProblem(f"a model's name must match {MODEL_NAME_PATTERN}, got {name!r}")
-        if not all(0 < size <= MAX_WIDTH for size in hidden):
-            raise UsageProblem(f"hidden layers must have 1 to {MAX_WIDTH} neurons, got {hidden}")
+        _check_new_model(name, hidden)
         if isinstance(table, PublicColumns):
             columns = table
         else:
@@ -134,6 +134,52 @@ class Models:
             columns = PublicColumns.from_sample(sample)
         with self._connect() as wire:
             return publish_new(wire, name, model_from_sample(columns, hidden, seed), ANSWER_S)
+
+    def init_from_devices(
+        self,
+        data: str,
+        *,
+        name: str | None = None,
+        participants: Sequence[str] | None = None,
+        hidden: Sequence[int] = HIDDEN,
+        seed: int = 0,
+        sum_of: int | None = None,
+        min_category_rows: int | None = None,
+    ) -> ModelVersion:
+        """Publish version 0 of a model for the devices' tables, as `roost model init --data` does.
+
+        The `roost.client` logger reports the devices and columns that are left out.
+
+        Args:
+            data: The name of the tables on the devices.
+            name: The name of the new model; None names it like the data.
+            participants: The devices whose tables count; None asks all that are online.
+            hidden: The number of neurons in each hidden layer.
+            seed: The seed of the random weights.
+            sum_of: Collect means and spreads only in a secure sum of at least this many devices.
+            min_category_rows: Without `sum_of`, the fewest rows of a category whose name leaves a
+                device; None means 5.
+
+        Raises:
+            UsageProblem: If an argument is invalid.
+            RoostError: If too few devices have a usable table, or the name is taken.
+        """
+        name = name or require_id("mount", data)
+        _check_new_model(name, hidden)
+        if min_category_rows is not None and (min_category_rows < 1 or sum_of is not None):
+            raise UsageProblem("min_category_rows must be at least 1, and excludes sum_of")
+        with self._connect() as wire:
+            version, _ = publish_for_tables(
+                Survey(wire, ANSWER_S, log_notice),
+                name,
+                require_id("mount", data),
+                participants,
+                hidden,
+                seed,
+                protection=Protection.of({"sum_of": sum_of}),
+                min_category_rows=min_category_rows,
+            )
+        return version
 
     def pull(self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME) -> PulledModel:
         """Fetch a version.
@@ -192,6 +238,13 @@ class Models:
         model = self.pull(which, name).model
         with _as_file(table, answers) as (file, reading):
             return predict(model, file, reading)
+
+
+def _check_new_model(name: str, hidden: Sequence[int]) -> None:
+    if not re.fullmatch(MODEL_NAME_PATTERN, name):
+        raise UsageProblem(f"a model's name must match {MODEL_NAME_PATTERN}, got {name!r}")
+    if not all(0 < size <= MAX_WIDTH for size in hidden):
+        raise UsageProblem(f"hidden layers must have 1 to {MAX_WIDTH} neurons, got {hidden}")
 
 
 @contextmanager

@@ -91,7 +91,8 @@ def _common(call: Call, given: Fields, mount: str | None, runs: int) -> Fields:
             given = for_tables(call, wire, mount, given)
         fresh = {} if "/" in str(given.get("model_uri")) else {"fresh": True}
         whole = {"rounds": ROUNDS, **given, **fresh, "experiment_id": name}
-        order = complete(wire, whole, model_is_checked=mount is not None, extra=_TUNING)
+        checked = mount is not None
+        order = complete(wire, whole, model_is_checked=checked, tell=call.out.note, extra=_TUNING)
     # A device trains for one run after the other, and each has the time that one alone would have.
     alone_s = order.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
     return {"guest_s": alone_s, **order, "timeout_s": min(_WEEK_S, alone_s * runs)}

@@ -56,6 +56,12 @@ class NewModel(BaseModel):
         default=None, min_length=2, max_length=64, description="sizes from input to output"
     )
     data: Id | None = Field(default=None, description="instead: for the tables of this name")
+    min_category_rows: int | None = Field(
+        default=None,
+        ge=1,
+        le=1_000_000,
+        description="with `data`: fewest rows of a category whose name leaves a device; null: 5",
+    )
 
 
 class StartedExperiment(ExperimentItem):
@@ -243,7 +249,9 @@ def _make_model(watch: Watched, new: NewModel) -> MadeModel:
             notes: list[str] = []
             survey = table_models.Survey(wire, ANSWER_S, notes.append)
             hidden = table_models.HIDDEN
-            made, _ = table_models.publish_for_tables(survey, new.name, new.data, None, hidden, 0)
+            made, _ = table_models.publish_for_tables(
+                survey, new.name, new.data, None, hidden, 0, min_category_rows=new.min_category_rows
+            )
             return MadeModel(**dict(made), notes=tuple(notes))
         if new.layers is None or new.data is not None:
             raise UsageProblem("say either the model's layers, or the data that it learns from")
