@@ -18,6 +18,7 @@ from roost.cli.local import programs as local_services
 from roost.cli.state import StateDir
 from roost.client.connection import Wire
 from roost.client.first_version import make_programs_model
+from roost.manager.binding_layers import BindingLayers
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 from roost.site.board import Board, unit_text
@@ -345,6 +346,6 @@ def test_the_devices_of_one_machine_share_its_data(
     """Regression: `fl.shard` gave each proplet of `roost up` all data (PROG-038)."""
     plan = BrokerPlan("embedded", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     names = [f"p{n + 1}" for n in range(number)]
-    services = local_services(StateDir.at(tmp_path), plan, names, tmp_path)
+    services = local_services(StateDir.at(tmp_path), plan, names, BindingLayers(tmp_path))
     told = [each.env.get("ROOST_SHARD") for each in services if each.name in names]
     assert told == shards

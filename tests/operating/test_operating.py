@@ -19,6 +19,7 @@ from roost.cli.local import DEFAULT_PROPLETS, programs
 from roost.cli.state import StateDir
 from roost.coordinator.adapters import learning_metrics
 from roost.manager.adapters import proplet_metrics
+from roost.manager.binding_layers import BindingLayers
 from roost.site.mosquitto import LIMITS, Release, find_mosquitto, mosquitto_config
 from ruamel.yaml import YAML
 
@@ -110,7 +111,7 @@ def test_prometheus_finds_each_service(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setenv("ROOST_HTTP_PORT", first)
     plan = BrokerPlan("external", "mqtt://127.0.0.1:1", "127.0.0.1", 1, (), "")
     proplets = [f"proplet-{n}" for n in range(1, DEFAULT_PROPLETS + 1)]
-    services = programs(StateDir.at(tmp_path), plan, proplets, tmp_path)
+    services = programs(StateDir.at(tmp_path), plan, proplets, BindingLayers(tmp_path))
     found = {each.name: each.env.get("ROOST_HTTP_PORT") for each in services}
     found |= {"dashboard": str(int(found["proplet-1"] or 0) - 1)}  # it has no door here
     del found["readiness"]
