@@ -3,10 +3,9 @@
 from copy import deepcopy
 
 import pytest
+from roost.manager.core.handle import ManagerCore
 from roost.manager.core.rollouts import RESTORED_TIMER
 from roost.protocol.task.release import UPDATE
-
-from tests.hostile.test_restored import restore
 
 from .test_updates import wait
 from .world import make_world, starts
@@ -90,7 +89,10 @@ def test_older_state_does_not_undo_a_later_rollout(world, news):
     """RELEASE-012: the state folder was copied back by hand, or a former server started again."""
     backup = deepcopy(world)
     pass_canary(world)
-    restore(world, backup)
+    world = backup
+    world.core = ManagerCore(counted_from=1000)
+    world.restart()
+    world.connect()
     world.take()
     if news == "presence":
         world.presence("a", running=[{"task_id": f"{UPDATE}:a", "attempt": 2}], **CARD)

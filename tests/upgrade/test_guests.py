@@ -2,7 +2,13 @@
 
 import pytest
 from roost.client.errors import UsageProblem
-from roost.client.guests import ABILITIES, earlier_guests, table_images, with_allowed_guests
+from roost.client.guests import (
+    ABILITIES,
+    earlier_guests,
+    explain_refusal,
+    table_images,
+    with_allowed_guests,
+)
 from roost.client.orders import usual_image
 from roost.client_wasm import guest_digest, released_guests
 from roost.protocol.task.presence import Presence, PresenceStatus, reader_name
@@ -77,6 +83,12 @@ def test_a_missing_feature_is_rejected_with_the_owners_command(allowed, fields, 
     command = f"roost data allow --proplet b --mount train --renew --image sha256:{guest_digest()}"
     assert command in str(rejected.value)
     assert allowed not in images(card("b", guarded=("train",)), **fields)
+
+
+def test_a_refusal_names_the_renewal_only_if_an_earlier_guest_is_allowed():
+    assert "--renew" in explain_refusal(card("b", EARLIER[0]), "train", "summaries")
+    assert explain_refusal(card("b", "program:other"), "train", "summaries") is None
+    assert explain_refusal(card("b", usual_image(), SECOND), "train", "summaries") is None
 
 
 def test_a_device_that_the_quorum_can_spare_is_only_a_warning():

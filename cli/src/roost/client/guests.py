@@ -130,6 +130,18 @@ def with_allowed_guests(
     return {**request, "task_wasm_image": images}
 
 
+def explain_refusal(card: Presence, mount: str, feature: str) -> str | None:
+    """Explain how to allow the current guest on a device that allows only earlier ones.
+
+    Returns:
+        None unless the device is known to refuse the current guest and to allow an earlier one.
+    """
+    is_refused = card.may_read(mount, image_reference(guest_digest())) is False
+    if is_refused and any(card.may_read(mount, image) for image in earlier_guests()):
+        return _explain(card, mount, [feature])
+    return None
+
+
 def _joined(images: list[str]) -> str:
     return " ".join(images[:MAX_IMAGES])
 

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from roost.client.connection import Wire, all_kept, read
 from roost.client.errors import RoostError
-from roost.client.guests import table_images
+from roost.client.guests import explain_refusal, table_images
 from roost.client.ids import SITE, fresh_id
 from roost.client.orders import SITE_IMAGE, usual_image
 from roost.protocol.round.topics import TABLE
@@ -89,7 +89,8 @@ def ask(
         min_category_rows: For `describe`, the fewest rows of a category whose name is sent; None
             uses the guest's default.
     """
-    sites = {c.proplet_id for c in all_kept(wire, PRESENCE, Presence) if SITE in c.programs}
+    cards = all_kept(wire, PRESENCE, Presence)
+    sites = {card.proplet_id for card in cards if SITE in card.programs}
     replies = Replies()
     if query.is_private:
         replies.problems |= {name: _NO_SITES for name in devices if name in sites}
@@ -119,6 +120,10 @@ def ask(
         wire.publish(LAUNCH.template, request)
     _collect(wire, replies, topics, tasks, sites, timeout_s)
     wire.unsubscribe(*subscriptions)
+    for card in cards:
+        if query.is_private and card.proplet_id in replies.refused:
+            explanation = explain_refusal(card, mount, "private table summaries")
+            replies.problems[card.proplet_id] = explanation or _REFUSED
     return replies
 
 

@@ -74,7 +74,8 @@ def _become(updates: Updates, record: Record, environ: MutableMapping[str, str])
     """
     environ[LAUNCHED] = record.runs or INSTALLED
     if record.trial is not None:
-        signal.setitimer(signal.ITIMER_REAL, max(1.0, record.trial.until - _now()))
+        if sys.platform == "linux":
+            signal.setitimer(signal.ITIMER_REAL, max(1.0, record.trial.until - _now()))
         environ[STDERR] = str(_redirect(updates.log, fresh=record.trial.starts == 1))
     if record.runs is None:
         return None
