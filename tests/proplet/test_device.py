@@ -304,6 +304,17 @@ def sampled(tmp_path: Path) -> Sampled:
     return Sampled(tmp_path)
 
 
+def test_a_changed_rule_is_announced_before_the_next_telemetry(sampled):
+    """Otherwise a request would be rejected although the owner has just allowed it."""
+    sampled.sampler.look()
+    sampled.posted.clear()
+    sampled.sampler.look_at_rules()
+    assert sampled.posted == []
+    (sampled.folder / NAME).write_text('[[allow]]\nmount = "m"\nimages = ["*"]\ntopics = []\n')
+    sampled.sampler.look_at_rules()
+    assert [event.readers for event in sampled.posted] == [{"m": {"*": 0}}]
+
+
 def test_the_sampler_tells_mounts_and_telemetry(
     sampled: Sampled, monkeypatch: pytest.MonkeyPatch
 ) -> None:

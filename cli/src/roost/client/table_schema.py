@@ -149,7 +149,8 @@ class SchemaBuilder:
         if unfiltered := [name for name in fitting if _is_from_released_guest(tables[name])]:
             tell(
                 f"{', '.join(unfiltered)} sent rare categories too, because the owner allows only "
-                "an earlier training guest: `roost data allow` on the device allows the current one"
+                "an earlier training guest: `roost data allow --renew` on the device allows the "
+                "current one"
             )
         schema = self._without_rare(schema, [tables[name] for name in fitting])
         if test_on not in participants and test_on in online_proplets(self.survey.wire):

@@ -182,7 +182,13 @@ def check_fit(
     A device that cannot be asked may still train, so it counts as fitting: one whose owner's policy
     forbids the check, and a child site of a release without it.
     """
-    replies = ask(wire, query, mount, devices, timeout_s, schema=schema)
+    forbidding = {
+        card.proplet_id
+        for card in all_kept(wire, PRESENCE, Presence)
+        if card.may_read(mount, usual_image()) is False and SITE not in card.programs
+    }
+    asked = [name for name in devices if name not in forbidding]
+    replies = ask(wire, query, mount, asked, timeout_s, schema=schema)
     unchecked = replies.refused | replies.failed_sites
     reasons = {name: why for name, why in replies.problems.items() if name not in unchecked}
     for name, answer in replies.answers.items():

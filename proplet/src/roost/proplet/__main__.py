@@ -51,7 +51,7 @@ with quick_imports():
     from roost.proplet.adapters.sum_requests import SumRequests
     from roost.proplet.adapters.sum_upkeep import SumUpkeep
     from roost.proplet.adapters.task_folders import TaskFolders
-    from roost.proplet.adapters.telemetry import Sampler
+    from roost.proplet.adapters.telemetry import RULES_S, Sampler
     from roost.proplet.adapters.upkeep import Upkeep, site_keys, versions_here
     from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import KeysChanged, SharingChanged
@@ -202,6 +202,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         workers=2 * settings.slots + MAX_PREPARING + MAX_SERVICES + _SPARE_WORKERS,
         background=(
             sampler,
+            Every(RULES_S, "rules", sampler.look_at_rules),
             *([Every(_POWER_S, "power", sampler.tell_rest)] if settings.personal else []),
             BudgetWatch(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramWatch(programs, context.clock, will.post),

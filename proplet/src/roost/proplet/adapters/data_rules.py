@@ -40,6 +40,14 @@ class RulesFile:
         if broken is not None:
             raise RulesUnusable(f"the rules for private data cannot be used: {broken}")
 
+    def stamp(self) -> tuple[int, ...]:
+        """Return a value that changes whenever the file does, without reading it."""
+        try:
+            found = None if self._path is None else self._path.stat()
+        except OSError:
+            return ()
+        return () if found is None else (found.st_ino, found.st_mtime_ns, found.st_size)
+
     def now(self) -> Rules:
         """Return what counts at this moment; what cannot be read lets nobody in."""
         if self._path is None:

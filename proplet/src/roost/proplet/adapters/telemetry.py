@@ -1,8 +1,9 @@
 """Beside the core: telemetry every few seconds, and new data mounts."""
 
+import threading
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
@@ -14,6 +15,9 @@ from roost.proplet.core.events import MountsFound
 from roost.proplet.runtimes.program.files import ProgramFiles
 from roost.protocol.task import topics
 from roost.protocol.task.presence import KEPT_PERIODS
+
+RULES_S: Final = 0.5
+"""Seconds between two checks whether the owner has changed the data rules."""
 
 
 class Sampler(Every):
@@ -57,6 +61,8 @@ class Sampler(Every):
         self._rests, self._said_rests = rests, False
         self._packet_loss = packet_loss
         self._known: object = None
+        self._rules_stamp: object = None
+        self._looking = threading.Lock()
         self._mount_names: tuple[str, ...] | None = None
 
     def start(self) -> None:
@@ -66,6 +72,16 @@ class Sampler(Every):
 
     def look(self) -> None:
         """Tell the core of the mounts if they changed."""
+        with self._looking:
+            self._look()
+
+    def look_at_rules(self) -> None:
+        """Announce changed data rules promptly, since clients validate requests against them."""
+        if self._mounts.rules.stamp() != self._rules_stamp:
+            self.look()
+
+    def _look(self) -> None:
+        self._rules_stamp = self._mounts.rules.stamp()
         rules = self._mounts.rules.now()
         guarded, sums_of = tuple(sorted(rules.guarded)), tuple(rules.sums_of.items())
         found = (tuple(self._mounts.find()), guarded, sums_of, rules.readers)
