@@ -12,6 +12,7 @@ from roost.cli.state import StateDir
 from roost.client import connect
 from roost.client.digits import Split, write_xy
 from roost.client.private_orders import LittleData
+from roost.tables import import_table
 
 from .conftest import Roost, Running, deal_digits, up
 
@@ -32,6 +33,13 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
         x = np.random.default_rng(number).normal(size=(5000, 4)).astype(np.float32)
         for mount in ("many", "guarded", "scarce"):
             write_xy(state.mount(name, mount), Split(x, (x[:, 0] > 0).astype(np.int64)))
+        is_ill = np.random.default_rng(9).logistic(size=2000) < x[:2000, 0] - 1.6
+        rows = [
+            f"{a:.3f},{b:.3f},{ill:d}\n"
+            for (a, b, *_), ill in zip(x, is_ill.tolist(), strict=False)
+        ]
+        (folder / "study.csv").write_text("".join(["age,bmi,ill\n", *rows]))
+        import_table(folder / "study.csv", state.mount(name, "study"), "ill")
     (folder / "workloads").mkdir()
     (folder / "workloads" / BINDING).write_text((ROOT / "workloads" / BINDING).read_text())
     options = ["--proplets", 3, "--port", free_port(), "--workloads", folder / "workloads"]
@@ -89,6 +97,21 @@ def test_with_sums_a_model_learns_and_keeps_what_it_spent(roost: Roost, site: Ru
     assert "leaves nothing of 1" in roost(*copy, "--epsilon", 1).err
     assert "privacy" not in roost(*copy, "--json").json[-1]
     assert "has learned without noise" in roost(*copy, "--epsilon", 8).err
+
+
+def test_an_imbalanced_table_gives_a_calibrated_model_and_shows_it(roost: Roost, site: Running):
+    """About a fifth of the rows are positive; the evaluation's cost is announced and itemized."""
+    options = ("--data", "study", "--rounds", 2, "--update-type", "sum", "--epsilon", 3)
+    done = roost("experiment", "start", *options, *site.at)
+    assert done.code == 0, done.err
+    pattern = r"best version.*\(majority class (\S+)\).*mean_probability (\S+) \(observed (\S+)\)"
+    baseline, predicted, observed = map(float, re.findall(pattern, done.out)[0])
+    assert (baseline, observed) == pytest.approx((0.79, 0.21), abs=0.09)
+    assert predicted == pytest.approx(0.21, abs=0.1)
+    assert "cut to 5.4" in done.err
+    assert "MNIST" not in done.err
+    assert re.search(r"training brings epsilon to 2\.\d+, and 1 evaluation round to [23]", done.err)
+    assert re.search(r"epsilon spent: 2\.\d+ up to \S+_v2, \S+ with 1 evaluation round", done.out)
 
 
 def test_a_budget_of_3_allows_an_experiment_of_3(roost: Roost, site: Running) -> None:

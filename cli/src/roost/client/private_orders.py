@@ -17,6 +17,7 @@ from roost.client.preflight import check_acceptable
 from roost.client.retained import model_index
 from roost.client.troubles import Tell
 from roost.client.validation import Request, dataset_of
+from roost.client.words import counted
 from roost.protocol.round.messages import (
     CoordinatorState,
     EvaluationStart,
@@ -30,6 +31,7 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
+from roost.protocol.round.model import parse_model
 from roost.protocol.round.privacy import DELTA, DP_SGD, DpSgd, Sums, meaning, shown
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
@@ -45,6 +47,7 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.topics import PRESENCE, WORKLOADS_STATE
 from roost.protocol.task.workloads import WorkloadsState
+from roost.tables import Schema, schema_from_json
 
 LEAST_EPSILON: Final = 0.1
 MOST_EPSILON: Final = 100.0
@@ -127,6 +130,7 @@ def with_noise(
     deltas = [each.delta for each in (base.privacy, *budgets.values()) if each is not None]
     delta = order.hyperparams.get(DP_SGD, {}).get("delta")
     is_guest = PROGRAM_SCHEME not in order.task_wasm_image
+    schema = _schema(wire, base) if is_guest else None
     wish = noise.Wish(
         epsilon,
         delta or min([DELTA, *deltas]),
@@ -136,15 +140,16 @@ def with_noise(
         devices=order.k_of_n,
         parameters=base.size // 4 if is_guest else None,
         hyperparams=order.hyperparams,
+        columns=len(schema.inputs) if schema and schema.output.classes else None,
     )
     try:
         counting = noise.counting(wish)
         noise.plan(replace(wish, before=(*before, *counting.sums())), 1)  # before anything is spent
         budget_check = BudgetCheck(preview, budgets).require_room(wish, LEAST_EPSILON, tell)
-        rows, devices, counted = _count_rows(wire, order, counting, is_fresh=is_fresh)
+        rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
         # With delta at 1 / rows, giving one row away whole would keep the promise.
         small = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
-        target = replace(wish, before=counted, delta=small)
+        target = replace(wish, before=spent_so_far, delta=small)
         plan = budget_check.fit_plan(target, rows, counting.sums())
     except noise.NothingLeft:
         spent = shown(wish.spent())
@@ -156,10 +161,10 @@ def with_noise(
         plan.hyperparams.pop("holdout", None)
     if tell is None:
         if plan.leaves_little:
-            warnings.warn(_price(plan, rows), LittleData, stacklevel=4)
+            warnings.warn(_price(plan, rows, schema), LittleData, stacklevel=4)
         return plan.hyperparams
     tell(f"{meaning(epsilon)} {_NOT_PROMISED}")
-    for line in _beforehand(order, plan, rows):
+    for line in (*_beforehand(order, plan, rows, schema), *_evaluation_cost(target, plan)):
         tell(line)
     if carried:
         tell(
@@ -275,7 +280,9 @@ def _count_rows(
     )
 
 
-def _beforehand(order: RoundPolicy, plan: noise.Plan, rows: float) -> Iterator[str]:
+def _beforehand(
+    order: RoundPolicy, plan: noise.Plan, rows: float, schema: Schema | None
+) -> Iterator[str]:
     """Yield what was chosen, and what it will cost."""
     dp_sgd, lr = plan.dp_sgd, plan.hyperparams.get("lr")
     yield (
@@ -283,14 +290,48 @@ def _beforehand(order: RoundPolicy, plan: noise.Plan, rows: float) -> Iterator[s
         f"{dp_sgd.clip:g}, with noise {dp_sgd.noise:g}{f' and lr {lr}' if lr else ''}; delta is "
         f"{dp_sgd.delta:g}"
     )
-    yield f"warning: {_price(plan, rows)}" if plan.leaves_little else _price(plan, rows)
+    if plan.leaves_little:
+        yield f"warning: {_price(plan, rows, schema)}"
+    elif schema is None:
+        yield _price(plan, rows, schema)
     is_drowned = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
     if is_drowned and not getattr(order, "test_on", None):
         yield "no accuracy is measured, since it would be mostly noise; a test set (--test-on) can"
 
 
-def _price(plan: noise.Plan, rows: float) -> str:
+def _evaluation_cost(wish: noise.Wish, plan: noise.Plan) -> Iterator[str]:
+    """Yield a line that itemizes the epsilon, if rounds that only evaluate take part of it."""
+    is_automatic = wish.measures_last and plan.hyperparams.get("holdout") != 0
+    if not (evaluations := wish.measurings + is_automatic):
+        return
+    training, total = (
+        shown(wish.spent(plan.dp_sgd.sums(wish.rounds + extra))) for extra in (0, evaluations)
+    )
+    text = (
+        f"training brings epsilon to {training}, and {counted(evaluations, 'evaluation round')} "
+        f"to {total}"
+    )
+    if is_automatic:
+        text += (
+            ". The last version is evaluated even if the experiment fails or is stopped; "
+            """`--hyperparams '{"holdout": 0}'` turns that off"""
+        )
+    yield text
+
+
+def _schema(wire: Wire, base: ModelVersion) -> Schema | None:
+    """Return the columns of a tabular model; None for any other model."""
+    text = parse_model(wire.fetch(base.topic, _COUNT_S)).metadata.get("schema")
+    return None if text is None else schema_from_json(text)
+
+
+def _price(plan: noise.Plan, rows: float, schema: Schema | None) -> str:
     about = f"about {float(f'{rows:.2g}'):,.0f} rows on a device"
+    if schema is not None:
+        return (
+            f"{about} are few for this epsilon: predictions will be noisy, and probabilities may "
+            "be poorly calibrated. More devices would help"
+        )
     lost = f"MNIST loses about {plan.points_lost} points of accuracy, simpler tasks less"
     if not plan.leaves_little:
         return f"with {about} and this noise, {lost}"
