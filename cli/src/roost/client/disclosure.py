@@ -1,4 +1,4 @@
-"""What a private request leaves unprotected, for the user to read before it starts."""
+"""Notices that name what a private request leaves unprotected, before it starts."""
 
 import logging
 from collections.abc import Mapping

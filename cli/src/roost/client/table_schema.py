@@ -168,7 +168,8 @@ class SchemaBuilder:
         if not self.protection.is_private:
             remedy = (
                 f"To include them, first run `roost model init --data {self.mount} --name NAME "
-                "--min-category-rows 1`"
+                "--min-category-rows 1` (`min_category_rows` of `models.init_from_devices` or of "
+                "`POST /models`)"
             )
         rule = f"categories in fewer than {rows} rows stay on their device. {remedy}"
         is_classifier = tables[0]["output"]["kind"] == "classes"
