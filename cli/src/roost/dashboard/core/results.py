@@ -80,10 +80,10 @@ def verdict_on(site: Site, state: ExperimentState) -> Verdict:
     found = site.derived(state.experiment_id, "verdict", lambda: _on_model(site, state))
     if state.state is not ExperimentStatus.FAILED:
         return found
-    failed = derive(state.experiment_id, f"{state.rounds_completed + 1:04d}")
+    failed = derive(state.experiment_id, f"{state.rounds_ended + 1:04d}")
     why = why_failed(site, failed) or state.message or "Nobody said why"
     good = f" {found.detail}" if state.rounds_completed else ""
-    headline = f"It failed in round {state.rounds_completed + 1:,}"
+    headline = f"It failed in round {state.rounds_ended + 1:,}"
     return Verdict(tone="failed", headline=headline, detail=f"{why.removesuffix('.')}.{good}")
 
 

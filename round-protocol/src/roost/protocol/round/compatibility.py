@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import copied_from
-from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
-SITE_IMAGE: Final = f"{PROGRAM_SCHEME}site"
+_PROGRAM: Final = "program:"
+SITE_IMAGE: Final = f"{_PROGRAM}site"
 
 
 class Feature(Enum):
@@ -193,7 +193,7 @@ def request_features(fields: Mapping[str, Any]) -> frozenset[Feature]:
         _F.RESERVE: fields.get("reserve"),
         _F.SCHEDULE: fields.get("cron"),
         _F.TEST_SET: fields.get("test_on"),
-        _F.SCRIPT: any(name.startswith(PROGRAM_SCHEME) for name in images if name != SITE_IMAGE),
+        _F.SCRIPT: any(name.startswith(_PROGRAM) for name in images if name != SITE_IMAGE),
         **{feature: fields.get("strategy") in names for feature, names in STRATEGIES.items()},
     }
     return frozenset(feature for feature, is_on in enabled.items() if is_on)
