@@ -6,8 +6,8 @@ from pathlib import Path
 
 import swift_build
 from swift_build import ROOT, with_swift
-from swift_sources import GUEST
 
+from .symbols import NOISE_ONLY, foreign_symbols
 from .world import WITH_SWIFT
 
 pytestmark = WITH_SWIFT
@@ -47,16 +47,4 @@ def test_the_c_reaches_nothing_of_the_app() -> None:
     built = swift_build.COMMAND.parent
     objects = [*built.glob("CRoostTraining.build/generated/*.o"), built / "CRoost.build/masks.c.o"]
     listed = subprocess.check_output(swift_build.with_swift("nm", "-gj", *objects), text=True)
-    harmless = re.compile(
-        r"_?(roost_\w+|_\w+|mem\w+|str(?!dup|ndup|tok$)\w+|v?(f|s|sn)printf|atol|qsort|pread|setvbuf"
-        r"|f(error|getc|putc|puts|read|seek|tell|write)|rewind|bcmp"
-        r"|(sqrt|ceil|floor|fabs|fmax|fmin|frexp|ldexp|l?rint)f?|)"
-    )
-    names = {line for line in listed.splitlines() if not line.endswith(":")}
-    assert "roost_exit" in {name.lstrip("_") for name in names}
-    assert sorted(name for name in names if not harmless.fullmatch(name)) == ["exp", "log"]
-    # These differ between C libraries in their last bit, which matters in all but noise.
-    users = [
-        path.name for path in GUEST.glob("*.c") if re.search(r"= .*\b(exp|log)\(", path.read_text())
-    ]
-    assert users == ["chance.c"]
+    assert foreign_symbols(listed) == NOISE_ONLY

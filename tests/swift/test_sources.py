@@ -1,6 +1,7 @@
 """What can be known of the Swift package without Swift."""
 
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +11,8 @@ from roost.client_wasm import guest_digest
 
 import swift_sources
 from tests.architecture.task_side import ROOT, WORDS
+
+from .symbols import NOISE_ONLY, foreign_symbols
 
 PACKAGE = ROOT / "ios-bridge" / "swift"
 MASKS = ROOT / "chassis" / "masks" / "masks.c"
@@ -41,6 +44,31 @@ def test_the_c_includes_only_what_is_redirected() -> None:
     assert used - known == set()
 
 
+def symbols_of(sources: list[Path], folder: Path) -> list[str]:
+    """Compile C files with this machine's compiler, and return their foreign symbols."""
+    if sys.platform != "linux" or not (shutil.which("cc") and shutil.which("nm")):
+        pytest.skip("SKIPPED LOUDLY: needs cc and nm on Linux")
+    subprocess.run(["cc", "-c", "-w", "-U_FORTIFY_SOURCE", *sources], cwd=folder, check=True)
+    return foreign_symbols(subprocess.check_output(["nm", "-g", *folder.glob("*.o")], text=True))
+
+
+@pytest.mark.system
+def test_the_c_calls_only_redirected_or_harmless_functions(tmp_path: Path):
+    """The check of `make swift`, for machines without Swift."""
+    sources = [*swift_sources.GENERATED.glob("*.c"), PACKAGE / "Sources" / "CRoost" / "masks.c"]
+    assert symbols_of(sources, tmp_path) == NOISE_ONLY
+    uses_them = re.compile(r"= .*\b(exp|log)\(")
+    users = [p.name for p in swift_sources.GUEST.glob("*.c") if uses_them.search(p.read_text())]
+    assert users == ["chance.c"]
+
+
+@pytest.mark.system
+def test_a_call_that_is_not_redirected_is_noticed(tmp_path: Path):
+    code = 'void stop(void) { chdir("/"); exit(1); }'
+    (tmp_path / "new.c").write_text(f'#include "{swift_sources.GENERATED}/names.h"\n{code}\n')
+    assert symbols_of([tmp_path / "new.c"], tmp_path) == ["chdir", "stop"]
+
+
 @pytest.mark.extra
 @pytest.mark.slow
 @pytest.mark.thorough
@@ -48,6 +76,7 @@ def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
     """With the headers of macOS, and without the fused operations that ARM has."""
     pytest.importorskip("ziglang")
     compiler = [sys.executable, "-m", "ziglang", "cc", "-target", "aarch64-macos", "-O2"]
+    compiler.append("-fno-builtin-fma")  # An explicit fma() rounds once in WebAssembly too.
     listing = ""
     for source in PACKAGE.glob("Sources/**/*.c"):
         subprocess.run([*compiler, "-S", source, "-o", tmp_path / "one.s"], check=True)
