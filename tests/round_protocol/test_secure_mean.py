@@ -136,7 +136,7 @@ def test_one_older_device_gives_the_compact_total(is_private, tmp_path):
 
 
 def test_an_older_server_gets_an_error_that_names_the_tensor(tmp_path):
-    with pytest.raises(Misused, match=r"'b' changed by 143.*upgrade Roost.*keep=\['b'\]"):
+    with pytest.raises(Misused, match=r"^'b' changed by \D*upgrade Roost\D*keep=\['b'\]$"):
         encode(tmp_path, changed(1_000, 0.1, 143), 0)
 
 

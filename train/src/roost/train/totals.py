@@ -103,9 +103,10 @@ def write_total(file: Path, result: Contribution, environ: Mapping[str, str]) ->
             continue
         if not devices:
             raise Misused(
-                f"{name!r} changed by {change:.3g}, and this server's secure aggregation holds at "
-                f"most {1 / share:.3g}: upgrade Roost and federated-learning.toml on the server, "
-                f"or leave the tensor on the device with keep=[{name!r}]"
+                # An error is not masked, so it must not contain the change or the share.
+                f"{name!r} changed by more than this server's secure aggregation can hold: upgrade "
+                "Roost and federated-learning.toml on the server, or leave the tensor on the "
+                f"device with keep=[{name!r}]"
             )
         share = 1 / change  # Only rounds with older devices use it, and they report this limit.
     with file.open("wb") as out:
