@@ -26,7 +26,7 @@ def test_only_the_total_can_be_read(phone: Phone) -> None:
     (SUM-040, SUM-043, SUM-044, SUM-046)
     """
     device = phone.device
-    assert "nobody can read more than the total" in phone.browser.text("who-reads")
+    assert "can still isolate" in phone.browser.text("who-reads")
     phone.plug_in()
     total, said = add_up(phone, "warm")
     assert total == b"64.5\n"

@@ -165,7 +165,7 @@ def test_what_leaves_the_participants_of_an_experiment(desk: Desk) -> None:
     desk.tell(experiment("e", order={"update_type": "sum"}))
     found = desk.get("experiments/e")["leaves"]
     assert found["leaves"][0] == "Masked numbers for a private sum of at least 3 devices"
-    assert "nobody can read more than the total" in found["readers"]
+    assert "can still isolate" in found["readers"]
 
 
 def test_epsilon_is_passed_on(desk: Desk) -> None:

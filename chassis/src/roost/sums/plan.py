@@ -15,8 +15,10 @@ _ENOUGH: Final = 4
 _DEGREES: Final = ((64, 64, 1), (256, 42, 22), (2_000, 64, 41))
 """Up to so many devices: with how many each one shares a mask, and how many of these must be there.
 
-By chance fewer than one sum in 2**40 falls apart so that a device's numbers can be read, though a
-tenth of the devices tell the server all they know and a fifth are missing.
+For a plan that is drawn at random, the mask graph exposes a device in fewer than one sum in 2**40,
+even if a tenth of the devices collude with the server and a fifth are missing. The bound does not
+cover the committee (see `choose_members`), or a server that tries many sum ids: the graph derives
+from the plan's digest, so each id is another draw.
 """
 
 
@@ -179,7 +181,11 @@ def why_not_vouched(plan: Plan, trust: Trust) -> str | None:
 
 
 def choose_members(sum_id: str, devices: Sequence[SummingDevice]) -> tuple[int, ...]:
-    """Draw the devices that help to open a sum; nobody can choose them.
+    """Derive the committee that unmasks a sum from the sum's id.
+
+    The server picks the id, so it can try ids until the committee suits it. With 2,000 devices of
+    which a tenth collude, one id in 2,600 yields the 8 members needed to sign two different lists
+    of devices, and one in 2**33 the 14 that can unmask any device.
 
     Devices that may leave help only where fewer than four others do.
     """

@@ -85,8 +85,8 @@ update_type_option = click.option(
     callback=_update_type,
     show_default="F32",
     help="How updates travel. F16 takes half the bytes, I8 a quarter, and topk:0.05 a "
-    "fortieth: the largest twentieth of the changes, the rest later. With sum the server reads "
-    "only the sum of at least three devices' updates. For Roost's guest and scripts with "
+    "fortieth: the largest twentieth of the changes, the rest later. With sum the server unmasks "
+    "the sum of at least three devices' updates. For Roost's guest and scripts with "
     "roost.train.",
 )
 epsilon_option = click.option(
@@ -150,7 +150,7 @@ _ROUND: dict[str, Row | Option] = {
     "update_type": update_type_option,
     "sum_of": Row(
         "--sum-of",
-        "Let the server read only the sum of the updates of at least this many devices, as with "
+        "Mask the updates and unmask only a sum of at least this many devices, as with "
         "--update-type sum.",
         "3 with --update-type sum, more if an owner wants more",
     ),

@@ -63,7 +63,7 @@ class Policy(TypedDict, total=False):
         strategy: how to average, such as `"fedadam"` or `"median"`; left out, FedAvg.
         update_type: `"F16"`, `"I8"` or `"topk:0.05"`: let updates travel in half, a quarter or a
             fortieth of the bytes.
-            With `"sum"` the server reads only the sum of all updates.
+            With `"sum"` the server receives masked updates and unmasks their sum.
         sum_of: with that: fail with fewer devices in the sum; left out, 3.
         model_type: `"I8"`: let the model travel to the devices in a quarter of the bytes; it wants
             an `update_type`.

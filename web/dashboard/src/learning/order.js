@@ -21,7 +21,7 @@
  * @property {string} accuracy at which it ends early
  * @property {string} patience rounds without a better version after which it ends early
  * @property {string} testOn the device that measures each version
- * @property {boolean} isSummed whether nobody reads a single device's update
+ * @property {boolean} isSummed whether updates are masked for secure aggregation
  * @property {boolean} goesBack to the version before if a new one is much worse
  */
 
@@ -131,7 +131,7 @@ export function inherited({ hyperparams, task_wasm_image: image, update_type: ty
 
 /** What leaves a device that learns, and who can read it. @param {{ isSummed: boolean }} wish */
 export const whoReads = ({ isSummed }) =>
-  `The rows of the data stay on each device. ${isSummed ? "Nobody can read what a single one has learned, not even this server." : "What each one has learned goes to this server, which can read it."}`;
+  `The rows of the data stay on each device. ${isSummed ? "Each update is masked, and this server unmasks their sum. Its operator can still isolate one device by adding devices or repeating a sum." : "What each one has learned goes to this server, which can read it."}`;
 
 /** The next in a row of names, such as fruit-3. @param {string} about @param {string[]} known */
 export function nextName(about, known) {

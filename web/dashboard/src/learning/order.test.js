@@ -25,7 +25,7 @@ test("who reads what a device has learned", () => {
   assert.equal(filled(wish, { update_type: "I8" }).update_type, "sum");
   assert.equal(filled({ ...wish, isSummed: false }, { update_type: "sum" }).update_type, undefined);
   assert.equal(filled({ ...wish, isSummed: false }, { update_type: "I8" }).update_type, "I8");
-  assert.match(whoReads(wish), /^The rows of the data stay on each device\. Nobody can read/);
+  assert.match(whoReads(wish), /^The rows of the data stay on each device\. Each update is masked.*can still isolate/);
 });
 
 test("an order in which devices fetch short copies", () => {

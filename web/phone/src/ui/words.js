@@ -241,8 +241,8 @@ export function screenText(wake, isSecure, isAwake, isInstalled = false) {
 /** Who can read what leaves the phone. @param {boolean} isSecure private sums need that */
 export function readersText(isSecure) {
   return isSecure
-    ? "The person who invited you can read what leaves, except numbers for a private sum: of these nobody can read more than the total of all devices."
-    : "The person who invited you can read what leaves, and so can anybody in this network: private sums, of which only the total can be read, need HTTPS.";
+    ? "The person who invited you can read what leaves, except numbers for a private sum, which are masked, although that person can still isolate your numbers by adding devices or by repeating a sum without you."
+    : "The person who invited you can read what leaves, and so can anybody in this network: private sums, which mask your numbers, need HTTPS.";
 }
 
 /**

@@ -138,7 +138,7 @@ test("the history's lines", () => {
 });
 
 test("one sentence says who can read what leaves", () => {
-  for (const [isSecure, wanted] of [[true, /nobody can read more than the total/], [false, /need HTTPS/]]) {
+  for (const [isSecure, wanted] of [[true, /can still isolate your numbers/], [false, /need HTTPS/]]) {
     assert.match(readersText(isSecure), wanted);
     assert.equal(readersText(isSecure).match(/\./g).length, 1);
   }

@@ -108,7 +108,7 @@ def _show(call: Call, name: str, at: float, what: "Sent") -> None:
     program = what.program and _DIGEST.sub(r"\1…", what.program)
     who = " of ".join(filter(None, [what.task, program]))
     size = "" if what.bytes is None else f", {what.bytes} bytes,"
-    hidden = "" if what.sum is None else f"; readable only in the sum of {what.devices} devices"
+    hidden = "" if what.sum is None else f"; masked for a sum planned with {what.devices} devices"
     told = {name: value for name, value in asdict(what).items() if value is not None}
     call.out.result(
         {"proplet": name, "at": when.isoformat(timespec="seconds"), **told},

@@ -94,9 +94,9 @@ _ROWS: dict[str, Row | Option] = {
         "outputs__sum__at_least",
         type=_DevicesOfSum(LEAST, MOST),
         metavar="DEVICES",
-        help="Show only the sum of the numbers that at least this many devices print. What a "
-        "single device prints cannot be read, not even on the server. With --out the numbers are "
-        "those in /out/FILE, and their sum goes to TOPIC.",
+        help="Show only the sum of the numbers that at least this many devices print. Each "
+        "device masks its numbers, so the server receives only their total. With --out the "
+        "numbers are those in /out/FILE, and their sum goes to TOPIC.",
     ),
     "after": Row("--after TASK", "Wait until this earlier task has ended.", multiple=True),
     "run_if": Row(

@@ -38,8 +38,9 @@ _PLAIN: Final = (
     "this page sees the progress, and gets the model."
 )
 _SUMMED: Final = (
-    "Of numbers for a private sum nobody can read more than the total of all devices, not even "
-    "whoever runs this Roost. Devices that put their heads together can take their own from it."
+    "Numbers for a private sum are masked, and the server unmasks their total. Whoever runs this "
+    "Roost can still isolate one device by adding devices of their own or by repeating a sum "
+    "without it. Devices that collude can subtract their own numbers from the total."
 )
 _ALSO: Final = "Whoever runs this Roost can read all else that leaves."
 _NO_HTTPS: Final = "Its page has no HTTPS, so anybody in its network can read it, too."
