@@ -16,10 +16,13 @@ from roost.sums.plan import Plan, make
 
 RUNS = 5
 LIMIT = 1.0
+WORDS = 4
+"""Float32 values per parameter: the compact encoding and three limbs (UPDATE-020)."""
 
 
-def mask_seconds(folder: Path, neighbours: int, count: int) -> float:
+def mask_seconds(folder: Path, neighbours: int, parameters: int) -> float:
     """Return the median of some runs."""
+    count = WORDS * parameters
     own = [PrivateKeys(*(ec.generate_private_key(ec.SECP256R1()) for _ in "sa")) for _ in
            range(neighbours + 1)]  # fmt: skip
     told = [
