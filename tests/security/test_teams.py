@@ -10,6 +10,7 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from roost.chassis.store import Store
@@ -182,6 +183,21 @@ def test_messages_that_could_not_be_cleared_never_reach_a_later_team(
     root.subscribe("#")
     root.publish("end")
     assert "teams/red/secret" not in root.until("end")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("step", ["roost.site.folder.BrokerFolder.reload", "shutil.rmtree"])
+def test_an_interrupted_removal_passes_no_password_on_to_a_later_team(
+    secured: Secured, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    """The new team does not inherit the removed team's users (BROKER-073)."""
+    old = team(secured.folder, "red").read_environment("people", "operator")
+    with monkeypatch.context() as patch:
+        patch.setattr(step, Mock(side_effect=PermissionError))
+        with pytest.raises(PermissionError):
+            teams.remove(secured.folder, "red")
+    new = team(secured.folder, "red").read_environment("people", "operator")
+    assert new["ROOST_PASSWORD"] != old["ROOST_PASSWORD"]
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,18 @@
 """On the broker's machine: make a team, and take it away again."""
 
 import shutil
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
 from roost.client.clearing import clear, retained_sizes
 from roost.client.errors import RoostError, UsageProblem
-from roost.site.files import locked, private_folder, write_private
-from roost.site.folder import BrokerFolder, workload_topics
+from roost.site.files import private_folder, write_private
+from roost.site.folder import BrokerFolder
 from roost.site.inviting import nameless
 from roost.site.running import running_pid
 from roost.site.team import TOPICS, Team, require_name
+from roost.site.users import Users
 
 
 def folder_of(site: BrokerFolder, name: str) -> BrokerFolder:
@@ -41,13 +43,12 @@ def add(site: BrokerFolder, team: Team) -> BrokerFolder:
             f"topics below {TOPICS} are for teams, and this site's own prefix is {prefix}: give it "
             "another one"
         )
-    workload_topics(site.site())  # what would be refused later leaves nothing behind
     root = site.paths.teams / team.name
-    with locked(site.paths.root):
+    with site.changing() as store:  # It checks the bindings, so a refusal leaves nothing behind.
         if BrokerFolder(root).paths.of_team:
             raise UsageProblem(f"there is a team {team.name} already")
         if has_leftovers(site, team.name):
-            _clear_messages(site, team.name)
+            _finish_removal(site, team.name, store)
         private_folder(site.paths.teams)
         private_folder(root)
     folder = BrokerFolder(root)
@@ -72,10 +73,7 @@ def remove(site: BrokerFolder, name: str) -> None:
     with site.changing() as store:
         write_private(_tombstone(site, name), "")
         folder.paths.team.unlink(missing_ok=True)
-        store(site.users())
-        if folder.paths.root.exists():
-            shutil.rmtree(folder.paths.root)
-        _clear_messages(site, name)
+        _finish_removal(site, name, store)
 
 
 def has_leftovers(site: BrokerFolder, name: str) -> bool:
@@ -86,6 +84,14 @@ def has_leftovers(site: BrokerFolder, name: str) -> bool:
 def _tombstone(site: BrokerFolder, name: str) -> Path:
     """Return the file that exists from a team's removal until its messages are cleared."""
     return site.paths.teams / f"{name}.removed"
+
+
+def _finish_removal(site: BrokerFolder, name: str, store: Callable[[Users], None]) -> None:
+    """Revoke a removed team's users, delete its folder and clear its messages; safe to repeat."""
+    store(site.users())
+    if (root := site.paths.teams / name).exists():
+        shutil.rmtree(root)
+    _clear_messages(site, name)
 
 
 def _clear_messages(site: BrokerFolder, name: str) -> None:
