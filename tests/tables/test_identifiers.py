@@ -24,6 +24,11 @@ def table(name: str, values: Sequence[object], visits: int = 1) -> str:
         ("Full Name", PEOPLE[:4], 1),
         ("name", PEOPLE[:6], 40),
         ("Nachname", FIRST, 10),
+        ("pt_name", FIRST, 10),
+        ("name_first", FIRST, 10),
+        ("LNAME", FIRST, 10),
+        ("Name des Patienten", FIRST, 10),
+        ("guardian", PEOPLE[:6], 10),
         ("customerId", [f"C{n:04}" for n in range(12)], 8),
         ("contact", [f"{name}@example.org" for name in FIRST], 9),
         ("reach", [f"+1 (555) 010-00{n}" for n in range(10, 16)], 9),
@@ -47,6 +52,11 @@ def test_personal_identifiers_stay_on_the_device(
         ("who", FIRST, 1),
         ("code", [f"x{n}" for n in range(30)], 20),
         ("name", FIRST, 10),
+        ("Proband", FIRST, 10),
+        ("患者", FIRST, 10),
+        ("chart", [f"MRN-{n}0417" for n in range(12)], 6),
+        ("code", [f"P{n:03}" for n in range(12)], 6),
+        ("signed", [f"{first[0]}.Varn" for first in FIRST], 10),
         ("device_id", ["a", "b", "c"], 10),
     ],
 )
@@ -70,6 +80,12 @@ def test_ordinary_categories_are_kept_without_a_warning(tmp_path: Path, name: st
     """A header that only mentions a person or a name is not enough."""
     done = taken(tmp_path, table(name, ["red", "green", "blue"], 10), "k")
     assert (done.left_out, done.notes) == ({}, ())
+
+
+@pytest.mark.parametrize("name", ["email", "phone", "address"])
+def test_answers_under_a_personal_header_are_kept(tmp_path: Path, name: str) -> None:
+    """The column records whether a person has one, not which."""
+    assert not taken(tmp_path, table(name, ["Yes", "No", "Unknown"], 10), "k").left_out
 
 
 @pytest.mark.parametrize(

@@ -20,12 +20,14 @@ _ID_HEADER: Final = re.compile(
 _PERSON: Final = (
     "(?:patient(?:en)?|pat|person|subject|subj|participant|respondent|customer|client|user"
     "|member|student|pupil|employee|resident|donor|applicant|driver|owner|doctor|physician|nurse"
-    "|child|mother|father|kunden?|mitarbeiter|paciente|cliente|paziente)"
+    "|child|mother|father|kunden?|mitarbeiter|paciente|cliente|paziente"
+    "|pt|proband(?:en)?|teilnehmer|guardian|spouse|caregiver|interviewee|患者|пациент)"
 )
 _NUMBER: Final = "(?:id|no|nr|num|number|nummer|code|key|identifier)"
 #: These patterns match a header in lower case without spaces or punctuation.
 _PERSONAL_HEADER: Final = re.compile(
-    rf"{_PERSON}(?:names?|initials|{_NUMBER})|nameof{_PERSON}|{_PERSON}?(?:"
+    rf"{_PERSON}(?:names?|initials|{_NUMBER})|(?:name|nom|nombre)(?:of|de[lrs]?|du)?{_PERSON}"
+    f"|{_PERSON}?(?:[fl]name|name(?:full|first|last|middle|given|family)|"
     "(?:full|first|last|middle|given|family|maiden|nick|sur|fore|vor|nach|familien)name"
     "|prénom|prenom|apellidos?|cognome|e?mail(?:address)?|(?:home|street|postal)?add?resse?"
     f"|(?:(?:tele|cell|mobile)?phone|telefon|ssn|mrn|iban|passport){_NUMBER}?"
@@ -39,6 +41,9 @@ _CONTACT: Final = re.compile(
     r"[^@\s]+@[^@\s]+\.\w+|\+\d[\d ()./-]{7,}\d|\(?\d{3}\)?[ .-]\d{2,3}[ .-]\d{4}"
 )
 _CODE: Final = re.compile(r"(?=.*\d)[\w./#-]{4,}")
+#: A serial code such as `P003` or `MRN-632049`, or an initial with a surname such as `A.Meyer`.
+_PSEUDONYM: Final = re.compile(r"[^\W\d_]+[ _/#-]?\d{3,}|[A-Z]\. ?[A-Z][^\W\d_]{2,}")
+_YES_AND_NO: Final = frozenset({"yes", "no"})
 #: Columns with more categories than this are rarely plain categories.
 _MANY_CATEGORIES: Final = 20
 _MAX_NAME_PARTS: Final = 4
@@ -64,7 +69,7 @@ def identifies(column: Column) -> bool:
     if len(words) > max(_MANY_CATEGORIES, column.count / 2) or _most(words, _CONTACT.fullmatch):
         return True
     header = _compact(column.name)
-    if len(words) <= _FEW_CATEGORIES:
+    if len(words) <= _FEW_CATEGORIES or {*map(str.lower, words)} >= _YES_AND_NO:
         return False
     if is_personal_header(column.name):
         return True
@@ -81,8 +86,10 @@ def may_identify(column: Column) -> bool:
         return True
     if len(words) > _MANY_CATEGORIES or any(map(_CONTACT.fullmatch, words)):
         return True
-    are_unique = len(words) > _MAX_NAME_PARTS and 2 * len(words) > column.count
-    return are_unique or (len(words) > _FEW_CATEGORIES and _most(words, _is_full_name))
+    are_unique = 2 * len(words) > column.count
+    if len(words) > _MAX_NAME_PARTS and (are_unique or _most(words, _PSEUDONYM.fullmatch)):
+        return True
+    return len(words) > _FEW_CATEGORIES and _most(words, _is_full_name)
 
 
 def may_group_rows(form: Form, at: int) -> bool:
