@@ -100,3 +100,13 @@ def test_sent_fails_when_it_finds_no_proplet(roost, state, options):
     assert result.code == 2
     assert "no proplet" in result.err
     assert "nothing has left" not in result.out
+
+
+def test_sent_fails_when_it_cannot_read_the_log(roost, device):
+    """`Path.exists` hides this error, and from Python 3.14 on also a denied permission."""
+    state = Path(device["ROOST_STATE_DIR"])
+    state.rename(state.with_name("moved"))
+    state.symlink_to(state)
+    result = roost("data", "sent", "--dir", state.parent)
+    assert "cannot read" in result.err
+    assert "nothing has left" not in result.out

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 from roost.chassis.session import Session
 from roost.chassis.settings import BrokerSettings
+from roost.cli.checks import way
 from roost.cli.children import Child, Program
 from roost.client.connection import Wire
 from roost.client.errors import NoBroker
@@ -47,6 +48,13 @@ def test_enrolled_device_logs_the_local_network_permission_once(is_mac):
     for _ in range(2):
         Session._on_connect_fail(session, Mock(), None)
     assert str(session._log.error.call_args_list).count("System Settings") == is_mac
+
+
+def test_doctor_names_the_local_network_permission(is_mac):
+    settings = BrokerSettings(broker=f"mqtt://127.0.0.1:{free_port()}", mdns="off")
+    device = Mock(what="proplet attic", settings={}, since_cut_off=None)
+    finding = way._unreachable(device, settings, way._reached(settings))
+    assert ("Local Network" in str(finding)) == is_mac
 
 
 def test_killing_a_group_of_zombies_is_no_error(monkeypatch):

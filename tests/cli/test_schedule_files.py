@@ -55,6 +55,10 @@ def test_an_invalid_range_is_still_rejected(cron):
         ("0 */36 * * *", "not every 36 hours: it runs at hour 0 of the day"),
         ("0 3 */45 * *", "not every 45 days: it runs at day 1 of the month"),
         ("0 3 * * */14", "not every 14 days"),
+        ("0-59/90 * * * *", "not every 90 minutes: it runs at minute 0 of the hour"),
+        ("0 0-23/5 * * *", "not every 5 hours: it runs at hour 0, 5, 10, 15, 20 of the day"),
+        ("0 8-18/36 * * *", "not every 36 hours: it runs at hour 8 of the day"),
+        ("15,*/90 * * * *", "'*/90' in cron '15,*/90 * * * *' is not every 90 minutes"),
         ("10/120 * * * *", "it runs at minute 10 of the hour"),
     ],
 )

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pydantic import ValidationError
 from roost.chassis.addresses import known_addresses
 from roost.chassis.errors import TrustUnusable
+from roost.chassis.local_network import permission_hint
 from roost.chassis.locator import OFF, locate
 from roost.chassis.settings import BrokerSettings
 from roost.chassis.sighting import NoBrokerSeen
@@ -122,7 +123,7 @@ def _unreachable(here: Here, settings: BrokerSettings, problem: OSError) -> Find
             "restart NetworkManager`, or `sudo ip link set DEVICE up` and `sudo dhclient DEVICE`"
         )
     elif problem.errno == errno.EHOSTUNREACH:
-        cure = (
+        cure = permission_hint(problem) or (
             "Nobody answers for that address: look after this board's cable or Wi-Fi and the "
             "switch, and whether the broker's machine is on and still has it (`ip address` there)"
         )

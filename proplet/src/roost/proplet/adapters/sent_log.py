@@ -8,6 +8,7 @@ megabyte are kept, some ten thousand lines.
 import json
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import Any, Final
@@ -124,8 +125,8 @@ def _entries(folder: Path, most: int | None = None) -> Iterator[dict[str, Any]]:
     """Yield what the files hold, the oldest first; what is torn is left out."""
     content = b""
     for name in (_BEFORE, NAME):
-        file = folder / name
-        content += file.read_bytes() if file.exists() else b""
+        with suppress(FileNotFoundError):  # Any other error must not look like an empty log.
+            content += (folder / name).read_bytes()
     for line in content[0 if most is None else -most :].splitlines():
         try:
             found = json.loads(line)

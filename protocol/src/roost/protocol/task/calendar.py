@@ -52,7 +52,7 @@ _CYCLES: Final = (
 )
 """For each field: its values, their names, its unit, and the period after which it restarts."""
 _RANGE: Final = re.compile(r"([a-z]{3}|[0-9]{1,2})-([a-z]{3}|[0-9]{1,2})(?:/([1-9][0-9]?))?")
-_STEP: Final = re.compile(r"(\*|[0-9]{1,2})/([1-9][0-9]{0,8})")
+_STEP: Final = re.compile(r"(?:\*|([0-9]{1,2})(?:-([0-9]{1,2}))?)/([1-9][0-9]{0,8})")
 _CURE: Final = (
     "write minute (0-59), hour (0-23), day of month (1-31), month (1-12) and day of week (0-7, "
     "0 and 7 are Sunday), such as '0 3 * * *' for 03:00 every day"
@@ -85,17 +85,18 @@ def step_warnings(cron: str) -> list[str]:
     """Return a warning for each step that looks like an interval and is not one, such as `*/90`."""
     warnings = []
     for field, (values, _, unit, period) in zip(cron.split(), _CYCLES, strict=False):
-        if (match := _STEP.fullmatch(field)) is None:
-            continue
-        step = int(match[2])
-        if step > len(values) or (unit != "day" and len(values) % step):
-            first = values.start if match[1] == "*" else int(match[1])
-            due = ", ".join(map(str, range(first, values.stop, step)))
-            warnings.append(
-                f"'{field}' in cron '{cron}' is not every {step} {unit}s: it runs at {unit} {due} "
-                f"of the {period}, because a step restarts each {period}. List the times instead, "
-                "in several schedules if necessary"
-            )
+        for match in filter(None, map(_STEP.fullmatch, field.split(","))):
+            first, last = int(match[1] or values.start), int(match[2] or values[-1])
+            step = int(match[3])
+            is_window = match[2] is not None and last - first + 1 != len(values)
+            is_uneven = unit != "day" and not is_window and len(values) % step
+            if first <= last and (step > len(values) or is_uneven):
+                due = ", ".join(map(str, range(first, last + 1, step)))
+                warnings.append(
+                    f"'{match[0]}' in cron '{cron}' is not every {step} {unit}s: it runs at {unit} "
+                    f"{due} of the {period}, because a step restarts each {period}. List the times "
+                    "instead, in several schedules if necessary"
+                )
     return warnings
 
 
