@@ -79,6 +79,11 @@ static enum number_type type_of_update(double *share) {
     fail(EXIT_BAD_INPUT, "unknown UPDATE_TYPE \"%.40s\": F32, F16, I8, sum, or topk: and a share, such as topk:0.05", type);
 }
 
+static void refuse_topk(void) {
+    fail(EXIT_BAD_INPUT, "UPDATE_TYPE topk remembers earlier trainings, which dp_sgd does not "
+                         "count; take I8");
+}
+
 static void run_training(void) {
     const char *round_id = required("ROUND_ID"), *proplet_id = required("PROPLET_ID");
     update_header header = {.round_id = round_id, .base_model_uri = required("MODEL_URI")};
@@ -89,10 +94,7 @@ static void run_training(void) {
     dataset data = matching_data(m, &h);
     double share = 0;
     enum number_type type = sums() ? F32 : type_of_update(&share);
-    if (share > 0 && h.is_private) {
-        fail(EXIT_BAD_INPUT, "UPDATE_TYPE topk remembers earlier trainings, which dp_sgd does not "
-                             "count; take I8");
-    }
+    if (share > 0 && h.is_private) refuse_topk();
     if (type != F32 && m->form == SAFETENSORS) send_differences(m, type);
     if (sums()) remember_base(m);
     if (m->schema == NULL) header.columns = names_of_columns(h.dataset);
@@ -134,8 +136,22 @@ static void report_on_table(const char *mode) {
     else fail(EXIT_BAD_INPUT, "unknown argument \"%s\": train, evaluate or describe", mode);
 }
 
+/* Checks all that needs no data, so that the device charges nothing for a request bound to fail. */
+static void validate_private_request(hyperparams *h, bool trains, const char *samples) {
+    if (trains) {
+        const char *type = getenv("UPDATE_TYPE");
+        double share;
+        if (type != NULL && strncmp(type, "topk:", 5) == 0) refuse_topk();
+        if (!sums()) type_of_update(&share);
+        parse_steps(h, getenv("STEPS"), getenv("UPDATE_SCALE"));
+    } else {
+        only_held_out(samples);
+    }
+    if (is_file(IN_DIR "/model") || is_file(IN_DIR "/private_model")) base_model(h);
+}
+
 /* Where data has a budget, says what the task costs. True if no more than that is asked. */
-static bool only_tells_cost(const char *mode) {
+static bool only_tells_cost(const char *mode, const char *samples) {
     const char *wanted = getenv("ROOST_COST");
     if (wanted == NULL) return false;
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
@@ -144,8 +160,10 @@ static bool only_tells_cost(const char *mode) {
                              "from a public sample, with `roost model init --table FILE`");
     }
     if (!h.is_private) fail(EXIT_BAD_INPUT, "this order adds no noise: order it with --epsilon");
+    bool is_asked = strcmp(wanted, "ask") == 0;
+    if (is_asked) validate_private_request(&h, strcmp(mode, "train") == 0, samples);
     write_cost(&h.dp);
-    return strcmp(wanted, "ask") == 0;
+    return is_asked;
 }
 
 int main(int argc, char **argv) {
@@ -155,7 +173,7 @@ int main(int argc, char **argv) {
         fail(EXIT_BAD_INPUT, "one argument at most: train, evaluate or describe; evaluate may be "
                              "followed by all or held_out");
     }
-    if (only_tells_cost(mode)) return 0;
+    if (only_tells_cost(mode, argc > 2 ? argv[2] : NULL)) return 0;
     if (strcmp(mode, "train") == 0) run_training();
     else if (evaluates) run_evaluation(argc > 2 ? argv[2] : NULL);
     else report_on_table(mode);

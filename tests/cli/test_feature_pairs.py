@@ -34,8 +34,10 @@ from roost.protocol.round.compatibility import (
     pair_conflict,
     with_requirements,
 )
+from roost.protocol.round.privacy import DpSgd
 from roost.protocol.task.presence import Presence
-from roost.protocol.task.topics import PRESENCE
+from roost.protocol.task.state import TaskState
+from roost.protocol.task.topics import PRESENCE, STATE, WORKLOADS_STATE
 
 from tests.ports import free_port
 
@@ -392,3 +394,40 @@ def test_tuning_checks_every_trial_before_it_starts_one(roost, site):
     answer = roost(*request.command, "--vary", "strategy=fedavg,median", *site.at)
     assert "cannot combine secure aggregation" in answer.err
     assert site.activity() == before
+
+
+@pytest.mark.usefixtures("restored_rejection")
+@pytest.mark.parametrize(
+    ("mount", "fields"),
+    [
+        ("datab", {"update_type": "topk:0.1"}),
+        ("datab", {"update_type": "sum", "strategy": "median"}),
+        ("databs", {"update_type": "I8"}),
+    ],
+)
+def test_a_directly_published_round_charges_no_budget(site, mount, fields):
+    """The manager or the device refuses it first (COMPAT-005)."""
+    dp_sgd = DpSgd(noise=2, rate=0.1, steps=5, clip=1, count_noise=40, input="private_model")
+    round_id = f"raw-{next(site.numbers)}"
+    start = {
+        "round_id": round_id,
+        "model_uri": "fl/models/shared_v0",
+        "task_wasm_image": usual_image(),
+        "participants": TRAINERS if "strategy" in fields else [GUARDED],
+        "k_of_n": 3 if "strategy" in fields else 1,
+        "hyperparams": {"dataset": mount, "dp_sgd": dp_sgd.model_dump(exclude_none=True)},
+    }
+    budgets = [proplet.budgets for proplet in site.client.proplets()]
+    with site.client.wire() as wire:
+        task = STATE.format(task_id=f"{round_id}:{GUARDED}")
+        wire.subscribe(task, WORKLOADS_STATE.template, retained=False)
+        wire.publish("fl/rounds/start", json.dumps(start | fields).encode())
+
+        def is_answer(received):
+            if received.topic == task:
+                return read(STATE, received, TaskState).state.final
+            return round_id.encode() in received.payload  # The manager refused the start.
+
+        answer = wire.await_message(is_answer, 60, "the manager did not answer")
+    assert b"cannot combine" in answer.payload or b"data_refused" in answer.payload
+    assert [proplet.budgets for proplet in site.client.proplets()] == budgets

@@ -244,6 +244,12 @@ def test_it_says_what_it_costs_as_the_coordinator_counts_it(argv: tuple[str, ...
     [
         ({"hyperparams": {}, "env": {**IDS, "ROOST_COST": "ask"}}, "order it with --epsilon"),
         ({"argv": ("describe",), "env": {"ROOST_COST": "ask"}}, "its means without noise"),
+        # A device charges its budget only if the guest names a cost (COMPAT-005).
+        ({"env": {**IDS, "ROOST_COST": "ask", "UPDATE_TYPE": "topk:0.1"}}, "remembers earlier"),
+        ({"env": {**IDS, "ROOST_COST": "ask", "UPDATE_TYPE": "F8"}}, "unknown UPDATE_TYPE"),
+        ({"env": {**IDS, "ROOST_COST": "ask", "STEPS": "5"}}, "STEPS would change"),
+        ({"env": {**IDS, "ROOST_COST": "ask"}, "argv": ("evaluate", "some")}, "unknown samples"),
+        ({"env": {**IDS, "ROOST_COST": "ask"}, "input": "model"}, "of an earlier release"),
         ({"input": "model"}, "federated-learning.toml is of an earlier release"),
         ({"hyperparams": {"dp_sgd": LITTLE, "scaffold": 1}}, "remembers earlier trainings"),
         ({"env": {**IDS, "UPDATE_TYPE": "topk:0.1"}}, "remembers earlier trainings"),

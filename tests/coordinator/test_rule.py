@@ -9,6 +9,7 @@ from roost.protocol.task.state import TaskStatus
 
 from .fleet import Fleet
 
+BLOB = {"task_wasm_image": f"blob:operator/{'a' * 64}"}
 SUM: dict[str, Any] = {"update_type": "sum", "at_least": 3}
 
 
@@ -46,6 +47,8 @@ def test_the_rule_may_be_labels_or_names() -> None:
         ({}, {}, {"rests": True}, "resting"),
         ({}, {"runtimes": ("program",)}, {}, "cannot run the program"),
         ({}, {"sums_of": {"train": 3}}, {}, "only for private sums of 3"),
+        ({}, {"budgets": frozenset({"train"})}, {}, "only with differential privacy"),
+        (BLOB, {"readers": {"train": {}}}, {}, "does not allow the image to read 'train'"),
         ({"among": {"mount": "train"}}, {}, {}, "without the data 'train'"),
         (SUM, {}, {}, "cannot take part in a private sum"),
         ({"on_power": True}, {}, {"unplugged": True}, "on battery"),

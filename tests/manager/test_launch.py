@@ -236,3 +236,40 @@ def test_a_condition_compares_a_field_with_a_text(wrong: str) -> None:
     """Anything else is named with its line (BIND-018)."""
     with pytest.raises(BindingsInvalid, match=r"0\.toml:16"):
         bindings_of(CHOICE.replace('only_if = { kind = "short" }', wrong))
+
+
+REJECT = """
+[[launch.reject]]
+when = { zone = ["cellar", "shed-*"], "options.fast" = ["*"] }
+reason = "too slow there"
+"""
+
+
+@pytest.mark.parametrize(
+    ("zone", "fast", "is_rejected"),
+    [("shed-2", 1, True), ("cellar", ["x"], True), ("attic", 1, False)]
+    + [("cellar", unset, False) for unset in (None, False, 0, 0.0, "", [], {})],
+)
+def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejected):
+    """No task is launched for them (BIND-019)."""
+    (rule,) = bindings_of(ONE_BINDING + REJECT).launches
+    payload = json.dumps({**MESSAGE, "zone": zone, "options": {"fast": fast}}).encode()
+    if is_rejected:
+        with pytest.raises(Refused, match="too slow there"):
+            expanded(rule, payload)
+    else:
+        assert expanded(rule, payload).requests
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [
+        ("[[launch.reject]]", "[launch.reject]", "write it as \\[\\[launch.reject"),
+        ('["*"]', '"*"', "write it as when ="),
+        ('["*"]', "[]", "write it as when ="),
+        ("reason", "why", "'reason' is missing"),
+    ],
+)
+def test_a_malformed_rejection_is_reported(old, new, problem):
+    with pytest.raises(BindingsInvalid, match=problem):
+        bindings_of(ONE_BINDING + REJECT.replace(old, new))

@@ -120,6 +120,10 @@ def test_a_script_says_its_cost_before_it_reads(tmp_path: Path, words: tuple[str
     task.write_text(task.read_text().replace("ROUND_ID", "A").replace("MODEL_URI", "B"))
     assert "`roost model push FILE" in ask(first).stderr
     assert outputs(plain) == outputs(first) == set()
+    for name, value in (("UPDATE_TYPE", "topk:0.1"), ("STEPS", "5")):
+        conflicting = private(tmp_path / name, env={**asked, name: value})
+        assert "cannot combine differential privacy" in ask(conflicting).stderr
+        assert outputs(conflicting) == set()
 
 
 @pytest.mark.parametrize(

@@ -173,9 +173,9 @@ def _find_obstacle(request: Request, features: Features, device: Presence) -> _O
         can_drop = conflict.first is not Feature.TEST_SET
         fix = f"leave out {conflict.first.option}" if can_drop else ""
         return _Obstacle(conflict.summary, fix, conflict)
-    if _SUM in features and not device.hides_numbers:
+    if _SUM in features and not (device.hides_numbers or device.sums_of):
         fix = "open the phone's page over HTTPS" if Feature.PHONE in own else "update Roost there"
-        return _Obstacle("it does not support secure aggregation", fix)
+        return _Obstacle("secure aggregation is not supported there", fix)
     if image and mount in device.mounts:
         return _policy_obstacle(request, features, device, image)
     return None

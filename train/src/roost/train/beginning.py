@@ -13,6 +13,8 @@ from roost.train.sources import Project
 from roost.train.tasks import Task
 
 _PLAIN = "this order adds no noise: order it with --epsilon"
+_TOP_K = "cannot combine differential privacy with top-k sparsification; use --update-type I8"
+_STEPS = "cannot combine differential privacy with time-based work; leave out --work (`steps`)"
 _FIRST = (
     "a script's first model may be made from the data: publish one that is not, with `roost model "
     "push FILE --name PROGRAM`"
@@ -44,6 +46,10 @@ def _check_private(task: Task) -> None:
         raise Misused(_FIRST)
     if task.privacy is None:
         raise Misused(_PLAIN)
+    if task.is_asked and task.env.get("UPDATE_TYPE", "").startswith("topk"):
+        raise Misused(_TOP_K)
+    if task.is_asked and task.env.get("STEPS"):
+        raise Misused(_STEPS)
     script = Path(sys.argv[0])
     folder = script.resolve().parent
     if script.suffix == ".py" and script.is_file() and str(folder) in sys.path:

@@ -213,6 +213,8 @@ def _card(told: Presence) -> Card:
         programs=told.programs,
         mounts=told.mounts,
         sums_of=told.sums_of,
+        budgets=frozenset(told.budgets),
+        readers=told.readers or {},
         works_for=frozenset(each.partition(DERIVED_SEPARATOR)[0] for each in told.unfinished),
     )
 

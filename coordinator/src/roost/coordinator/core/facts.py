@@ -36,6 +36,8 @@ class Card:
         programs: What its owner allowed.
         mounts: Names of its data.
         sums_of: Of these nothing leaves but private sums of so many devices.
+        budgets: The mounts that have a privacy budget.
+        readers: The images that may read each guarded mount, where the proplet announces them.
         works_for: How the ids of its unfinished tasks begin; for an experiment's, with its id.
     """
 
@@ -46,6 +48,8 @@ class Card:
     programs: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()
     sums_of: Mapping[str, int] = field(default_factory=dict)
+    budgets: frozenset[str] = frozenset()
+    readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     works_for: frozenset[str] = frozenset()
 
 

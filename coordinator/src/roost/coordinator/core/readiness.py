@@ -7,8 +7,9 @@ from typing import Final
 from roost.coordinator.core.changes import Changes
 from roost.coordinator.core.experiment_invitations import LOW, MAINS, Power
 from roost.coordinator.core.facts import Card, Connection, PropletInfo
+from roost.protocol.round.compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import Choose, ExperimentStart, UpdateType
-from roost.protocol.task.presence import matches_labels
+from roost.protocol.task.presence import ANY_READER, matches_labels, reader_name
 from roost.protocol.task.runtimes import SUMS, can_run
 from roost.protocol.task.sums import LEAST
 from roost.wire.names import some
@@ -93,9 +94,18 @@ def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
     is_summed = order.update_type is UpdateType.SUM
     if is_summed and SUMS not in card.runtimes:
         yield "cannot take part in a private sum"
-    least = card.sums_of.get(str(order.hyperparams.get("dataset", "train")), 0)
+    dataset = str(order.hyperparams.get("dataset", "train"))
+    least = card.sums_of.get(dataset, 0)
     if least > ((order.sum_of or LEAST) if is_summed else 0):
         yield f"only for private sums of {least}"
+    required = REQUIREMENTS[Feature.BUDGET]
+    if dataset in card.budgets and required not in request_features(dict(order)):
+        yield f"only with {required.title}"
+    # An image whose digest is unknown may be allowed.
+    readers = {reader_name(image) for image in order.task_wasm_image.split(" ")}
+    allowed = card.readers.get(dataset)
+    if allowed is not None and None not in readers and not allowed.keys() & {ANY_READER, *readers}:
+        yield f"does not allow the image to read '{dataset}'"
 
 
 def _unwanted(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:

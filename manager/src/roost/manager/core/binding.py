@@ -137,6 +137,19 @@ def _topics_of_files(task: Table, name: str) -> Iterator[Leaf]:
 
 
 @dataclass(frozen=True, slots=True)
+class Rejection:
+    """A condition under which a message launches nothing.
+
+    Attributes:
+        when: Fields of the message, each with shell-style patterns. All fields must match.
+        reason: The explanation for the sender.
+    """
+
+    when: tuple[tuple[str, tuple[str, ...]], ...]
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class LaunchRule:
     """Messages on a topic launch tasks.
 
@@ -147,6 +160,7 @@ class LaunchRule:
         defaults: Text of fields that the message may lack.
         task: The task request's template.
         where: ``file:line`` of the rule.
+        rejections: The messages that it refuses.
     """
 
     topic: str
@@ -155,6 +169,7 @@ class LaunchRule:
     defaults: tuple[tuple[str, str], ...]
     task: Table
     where: str
+    rejections: tuple[Rejection, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from pydantic import ValidationError
@@ -12,7 +13,7 @@ from roost.manager.core.control_topics import refuse_control_outputs
 from roost.protocol.task.refusals import LAUNCH_FIELD, LAUNCH_LIST, LAUNCH_TASK
 from roost.protocol.task.request import Restart, TaskRequest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH, derive
-from roost.wire.json import compact, read_object
+from roost.wire.json import Number, as_text, compact, read_object
 from roost.wire.message import describe
 from roost.wire.refusal import TOO_LARGE, Refused
 
@@ -73,12 +74,23 @@ def expand(rule: LaunchRule, message: LaunchMessage) -> Iterator[TaskRequest]:
 
 
 def _requests(rule: LaunchRule, key: str, message: dict[str, Any]) -> Iterator[TaskRequest]:
+    for rejection in rule.rejections:
+        if all(_matches(message, name, patterns) for name, patterns in rejection.when):
+            raise Refused(LAUNCH_TASK, f"{rejection.reason} ({rule.where})")
     defaults = dict(rule.defaults)
     if rule.for_each is None:
         yield _request(rule, key, Source(message, defaults))
         return
     for each in _elements(rule, message):
         yield _request(rule, derive(key, each), Source(message, defaults, each))
+
+
+def _matches(message: dict[str, Any], name: str, patterns: tuple[str, ...]) -> bool:
+    """Return whether a field matches a pattern; one that is absent, empty or 0 never does."""
+    value = look_up(message, name)[1]
+    if not value or (isinstance(value, Number) and number(value) == 0):
+        return False
+    return any(fnmatchcase(as_text(value), pattern) for pattern in patterns)
 
 
 def service_order(name: str, task: Mapping[str, Any]) -> bytes:

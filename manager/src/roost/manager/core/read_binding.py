@@ -16,6 +16,7 @@ from roost.manager.core.binding import (
     Leaf,
     Node,
     Problem,
+    Rejection,
     ScheduleRule,
     Sequence,
     ServiceRule,
@@ -31,7 +32,7 @@ from roost.wire.refusal import Refused
 
 _FILE_KEYS: Final = ("launch", "forward", "schedule", "service")
 _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
-_LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task")
+_LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject")
 _FORWARD_KEYS: Final = ("from", "to")
 _REPLACED: Final = ("task_id", "v")
 """Fields of a task request that its table's name and the manager's own version stand for."""
@@ -113,6 +114,12 @@ def read_binding(file: str, content: bytes) -> Binding:
     )
 
 
+def _is_condition(item: tuple[str, Any]) -> bool:
+    name, patterns = item
+    is_list = isinstance(patterns, list) and all(isinstance(text, str) for text in patterns)
+    return is_field(name) and is_list and bool(patterns)
+
+
 @dataclass
 class _Reader:
     file: str
@@ -188,7 +195,20 @@ class _Reader:
             defaults=tuple(self._defaults(table.get("defaults", {}), "", (*path, "defaults"))),
             task=self._task(table.get("task"), (*path, "task")),
             where=self.where(path),
+            rejections=tuple(self._rejections(table.get("reject", []), (*path, "reject"))),
         )
+
+    def _rejections(self, found: Any, path: Path) -> Iterator[Rejection]:
+        if not isinstance(found, list) or not all(isinstance(item, dict) for item in found):
+            self.complain(path, "write it as [[launch.reject]]")
+            return
+        for index, table in enumerate(found):
+            self.unknown_keys(table, ("when", "reason"), (*path, index))
+            reason, when = self.text(table, "reason", (*path, index)), table.get("when")
+            if isinstance(when, dict) and when and all(map(_is_condition, when.items())):
+                yield Rejection(tuple((name, tuple(when[name])) for name in when), reason)
+            else:
+                self.complain((*path, index, "when"), 'write it as when = { field = ["pattern"] }')
 
     def forward(self, path: Path, table: Mapping[str, Any]) -> ForwardRule:
         self.unknown_keys(table, _FORWARD_KEYS, path)
