@@ -104,9 +104,9 @@ def test_the_reason_names_the_processors_that_there_are() -> None:
     """Regression: `arch` is a label of every device, and the reason said that none has it."""
     world: World = make_world()
     world.presence("a", resources={"cpus": 4, "memory_mb": 900, "arch": "aarch64"})
-    world.launch("t", selector={"arch": "arm64"})
+    world.launch("t", selector={"arch": "x86_64"})
     assert world.state("t")["message"] == (
-        "no proplet is online with arch=arm64; there are arch=aarch64"
+        "no proplet is online with arch=x86_64; there are arch=aarch64"
     )
 
 
