@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from importlib.resources import files
+
 import numpy as np
 import pytest
 import safetensors.numpy
+import wasmtime
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.totals import as_differences, read_total
 from roost.train.totals import Contribution
 
 from tests.round_protocol.secure_mean import encode, mean_changes, secure_sum
 
+from . import runner
 from .runner import IDS, Job, json_model, mount, random_layers, run, safetensors_model
 
 X = np.random.default_rng(0).standard_normal((40, 3)).astype("f4")
@@ -86,12 +90,14 @@ def test_the_guest_and_a_script_add_up_to_the_plain_update(devices, lr, tmp_path
         assert np.abs(change - expected).max() <= 1e-5 * np.abs(expected).max()
 
 
-def test_the_extension_follows_the_released_guests_bytes():
+def test_the_extension_follows_the_released_guests_bytes(monkeypatch):
     """So both guests can be in one sum (UPDATE-019)."""
     model = safetensors_model(random_layers((3, 4, 2), 1))
-    compact, extended = (
-        run(Job(model, mount(X, Y), HOW, env=env)).files["total"]
-        for env in (SUM, {**SUM, "SUM_DEVICES": "3"})
-    )
+    job = Job(model, mount(X, Y), HOW, env={**SUM, "SUM_DEVICES": "3"})
+    extended, engine = run(job).files["total"], wasmtime.Engine()
+    released = files("roost.client_wasm") / "released" / "fl-client-701c8990fe10.wasm"
+    module = wasmtime.Module(engine, released.read_bytes())
+    monkeypatch.setattr(runner, "_compiled", lambda: (engine, module))
+    compact = run(job).files["total"]
     assert extended.startswith(compact)
     assert len(extended) >= 4 * len(compact)

@@ -269,3 +269,18 @@ def test_a_fresh_run_counts_from_zero(earlier, version):
     world.happen(EvaluationArrived(world.now, "rows", "a", {"num_samples": 412}, is_private=True))
     expected = (*count.sums(), *DP_SGD.sums(3 if version else 1))
     assert train(world, "r") == spending.spent(expected, 1e-5)
+
+
+@pytest.mark.parametrize(("reason", "evaluates"), [("data_refused", False), ("exit_code", True)])
+def test_no_final_evaluation_is_charged_after_every_device_refused(reason, evaluates):
+    """As when a restored server repeats a secure sum (SUM-054)."""
+    world = lively()
+    deliver(world, begin(world, hyperparams=NOISE))
+    deliver(world, answer(world, "e:0001", evaluation=GOOD))
+    effects = []
+    for device in "ab":
+        effects += world.task(device, TaskStatus.FAILED, "e:0002", reason)
+    effects += world.pass_time(3)
+    topics = {effect.topic for effect in effects if isinstance(effect, Publish)}
+    assert world.experiment("e").state == "failed"
+    assert ("fl/rounds/evaluate" in topics) is evaluates

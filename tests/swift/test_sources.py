@@ -80,7 +80,7 @@ def test_the_c_builds_for_apples_processors(tmp_path: Path) -> None:
     listing = ""
     for source in PACKAGE.glob("Sources/**/*.c"):
         subprocess.run([*compiler, "-S", source, "-o", tmp_path / "one.s"], check=True)
-        listing += (tmp_path / "one.s").read_text()
+        listing += (tmp_path / "one.s").read_text(errors="replace")
     assert "_roost_training_main:" in listing
     assert re.search(r"\bfmul\b", listing)
     assert re.findall(r"\b(?:fn?madd|fn?msub|fmla|fmls)\b", listing) == []

@@ -19,6 +19,7 @@ from roost.coordinator.core.round_outcome import (
     measurers,
     metrics,
 )
+from roost.coordinator.core.spending import all_refused
 from roost.coordinator.core.states import Experiment, Outcome, PastRound, Round
 from roost.coordinator.core.status import count_refusal, show_running
 from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus
@@ -100,6 +101,8 @@ def round_ended(changes: Changes, round_: Round, at: float) -> None:
         else:
             measured, trained = evaluation(context) or metrics(context), context
         last = _last(trained if round_.status is RoundStatus.COMPLETED else before)
+        if round_.policy.dp_sgd is not None and all_refused(context):
+            last = lifecycle.NOBODY  # An unrequested evaluation would spend their budgets.
         experiment_curves.add(changes, known, round_.round_id)
         outcome: Outcome = changes.get("outcome", round_.round_id)
         traffic, privacy = known.traffic + outcome.traffic, round_.privacy or known.privacy

@@ -89,11 +89,12 @@ def restart(changes: Changes, base: str) -> None:
 def _own(context: RoundContext) -> Sums:
     """Return what a round released: nothing if it was not launched, or every device refused it."""
     dp_sgd = context.round.policy.dp_sgd
-    is_free = context.round.reason == NOT_LAUNCHED.name or _all_refused(context)
+    is_free = context.round.reason == NOT_LAUNCHED.name or all_refused(context)
     return () if dp_sgd is None or is_free else dp_sgd.sums()
 
 
-def _all_refused(context: RoundContext) -> bool:
+def all_refused(context: RoundContext) -> bool:
+    """Return whether every participant refused the round, so that it released nothing."""
     round_ = context.round
     if round_.updates or not 0 < round_.invited <= round_.failures:
         return False
