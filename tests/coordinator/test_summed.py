@@ -200,7 +200,7 @@ def test_a_difference_from_the_plain_round_is_reported(reported, warning):
 
 def test_a_clipped_change_fails_the_round_and_names_the_tensor():
     done = extended_outcome(overflow=OutOfRange(3, (0,)))
-    assert done.reason == "no_sum"
+    assert done.reason == "not_finite"
     assert "on 3 devices, 'w' changed by more than secure aggregation can hold" in done.message
 
 

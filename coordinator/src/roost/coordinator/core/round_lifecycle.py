@@ -18,6 +18,7 @@ from roost.coordinator.core.round_outcome import (
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.refusals import (
     NO_SUM,
+    NOT_FINITE,
     NOT_LAUNCHED,
     NOT_MEASURED,
     NOT_PRIVATE,
@@ -227,7 +228,7 @@ def _judge_total(context: RoundContext, numbers: int) -> Transition | None:
     if not round_.measures and not context.base_tensors:
         return None  # until the base was read
     if overflow := sum_limits.overflow_problem(context):
-        return Transition(Trigger.NO_SUM, NO_SUM, overflow)
+        return Transition(Trigger.NO_SUM, NOT_FINITE, overflow)
     wanted = sum(math.prod(shape) for _, shape in context.base_tensors)
     if numbers == wanted + mark or (round_.measures and not mark):
         return _judge_count(context)

@@ -20,7 +20,7 @@ def overflow_problem(context: RoundContext) -> str | None:
     return (
         f"{_where(context, extension.overflow)} changed by more than secure aggregation can hold "
         f"(samples times change must be at most {extension.limit:.2g}): standardize the features, "
-        "lower the learning rate, or leave the tensor on the devices with `keep=` in the script"
+        "or leave the tensor on the devices with `keep=` in the script"
     )
 
 

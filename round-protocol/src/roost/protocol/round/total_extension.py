@@ -7,7 +7,7 @@ it, so none of these constants can change without a new magic number.
 import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import accumulate, pairwise
+from itertools import accumulate, islice, pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -118,7 +118,8 @@ def read_extension(
     size = sum(_FIELD_DIGITS)
     starts = range(0, FIXED_WORDS - _TRAILER_WORDS, size)
     cells = [_fields(digits[start : start + size], _FIELD_DIGITS) for start in starts]
-    entries = sorted(_peel(cells))
+    # Each entry empties one cell, so only a corrupt table could yield more.
+    entries = sorted(islice(_peel(cells), len(cells)))
     excluded: dict[str, int] = {}
     for entry in entries:
         if entry.excluded:
@@ -146,13 +147,11 @@ def _fields(digits: list[int], sizes: Iterable[int]) -> list[int]:
 def _peel(cells: list[list[int]]) -> Iterator[_Entry]:
     """Remove and yield entries for as long as some cell holds a single key."""
     pending = set(range(len(cells)))
-    for _ in cells:  # Each entry empties one cell, which bounds the work on a corrupt table.
-        key = None
-        while pending and key is None:
-            cell = cells[pending.pop()].copy()
-            key = _single_key(cell)
+    while pending:
+        cell = cells[pending.pop()].copy()
+        key = _single_key(cell)
         if key is None:
-            break
+            continue
         checksum = zlib.crc32(key)
         for bank in range(_BANKS):
             checksum, index = divmod(checksum, _CELLS_PER_BANK)
