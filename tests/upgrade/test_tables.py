@@ -4,6 +4,8 @@ from pathlib import Path
 
 import pytest
 from roost.client_wasm import guest_path, released_guests
+from roost.protocol.round.model import parse_model
+from roost.tables import PublicColumns, schema_from_json
 
 from tests.client_wasm import runner
 from tests.client_wasm.runner import Job, run
@@ -33,3 +35,12 @@ def test_a_recorded_table_is_learned_from(
     assert done.code == 0, done.stderr
     assert done.events[-1]["accuracy"] == 1
     assert run(Job(None, files, argv=["describe"])).code == 0
+
+
+def test_the_recorded_public_columns_are_read() -> None:
+    """A model that was built from a public sample stores the sample's levels and bounds."""
+    model = parse_model((Path(__file__).parent / "tables/3/model.safetensors").read_bytes())
+    columns = PublicColumns.from_json(model.metadata["columns"])
+    colour, grams = columns.features
+    assert (colour.levels, grams.bounds) == (("green", "red", "yellow"), (118, 190))
+    assert schema_from_json(model.metadata["schema"]) == columns.schema()
