@@ -3,13 +3,21 @@
 import numpy as np
 import pytest
 from roost.cli.commands import experiment
+from roost.cli.comparing import side_by_side
 from roost.cli.output import Output
 from roost.cli.progress import evaluation_text, metrics_text, share_text
+from roost.client.lines import Result
 from roost.coordinator.core.spending import spent
 from roost.dashboard.core.results import going
 from roost.dashboard.core.steps import Step
 from roost.protocol.round.means import mean_evaluation
-from roost.protocol.round.messages import ExperimentState, ExperimentStatus, ModelLine
+from roost.protocol.round.messages import (
+    CurvePoint,
+    ExperimentState,
+    ExperimentStatus,
+    ModelLine,
+    RoundStatus,
+)
 from roost.protocol.round.privacy import DpSgd, shown
 from roost.train import Misused, class_shares
 
@@ -100,7 +108,19 @@ def test_the_terminal_and_the_dashboard_show_the_baseline_and_the_calibration():
     assert evaluation_text(mean) == f"{text} on 400 samples"
     assert metrics_text(mean).startswith(text)
     assert share_text(mean).startswith("accuracy 78.0% (majority class 77.4%)")
-    step = Step(1, "fl/models/m_v1", 1, 0, "e:0001", mean, {}, {}, None, None)
+    point = CurvePoint(round=1, outcome=RoundStatus.COMPLETED, evaluation=mean)
+    step = Step(
+        1, "fl/models/m_v1", 1, 0, "e:0001", Result.of(point).evaluation, {}, {}, None, None
+    )
     assert going([step], "after round").detail.endswith(
         "Majority-class baseline: 77.4%. Mean predicted probability: 6.4% (observed 22.6%)."
     )
+
+
+@pytest.mark.parametrize("prefix", ["", "test "])
+def test_a_comparison_of_experiments_shows_the_baseline(prefix):
+    end = ExperimentState(
+        experiment_id="e", state=ExperimentStatus.COMPLETED, rounds=1, rounds_completed=1, order={}
+    )
+    row = {"round": 1, "seconds": 1, f"{prefix}accuracy": 0.8, f"{prefix}baseline_accuracy": 0.75}
+    assert side_by_side([(end, [row])])[0]["majority class"] == 0.75

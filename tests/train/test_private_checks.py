@@ -130,7 +130,8 @@ REJECTED: dict[str, tuple[Any, Loss, str]] = {
         table, lambda m, x, y: F.cross_entropy(F.linear(x, m.head.weight), y),
         LOST + "'head.weight'"),
     "behind zero weights": (
-        table, lambda m, x, y: F.cross_entropy(m.head(m.body.forward(x)), y), LOST + "'body"),
+        table, lambda m, x, y: F.cross_entropy(m.head(m.body.forward(x)), y),
+        LOST + "'body.weight', 'body.bias'"),
     "tied by hand": (
         texts, lambda m, x, y: F.cross_entropy((m.words(x) @ m.words.weight.T).transpose(1, 2), y),
         LOST + "'words.weight'"),

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from roost.cli.repeated import order_of
 from roost.cli.views import Row
 from roost.client import experiments
+from roost.protocol.round.baseline import BASELINE
 from roost.protocol.round.messages import ExperimentState
 
 #: Fields of an order that hold settings of their own, and what their columns begin with.
@@ -54,4 +55,6 @@ def _best(curve: Sequence[experiments.Row], quality: str | None) -> Row:
         return {}
     sign = 1 if _QUALITIES[quality] else -1
     number, row = max(measured, key=lambda each: sign * each[0])
-    return {f"best {quality}": number, "in round": row["round"]}
+    baseline = row.get(quality.replace("accuracy", BASELINE)) if sign > 0 else None
+    beside = {} if baseline is None else {"majority class": baseline}
+    return {f"best {quality}": number, **beside, "in round": row["round"]}

@@ -9,6 +9,7 @@ from math import inf
 from typing import Final, NamedTuple, Self, TypeAlias
 
 from roost.client.waits import Wait
+from roost.protocol.round.baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
 from roost.protocol.round.messages import CurvePoint, MeasureOn, RoundComplete
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
@@ -16,7 +17,7 @@ from roost.protocol.task.state import TaskState
 
 Name: TypeAlias = tuple[tuple[int, str], ...]
 Place: TypeAlias = tuple[float, Name, str]
-DRAWN: Final = ("accuracy", "loss", "num_samples")
+DRAWN: Final = ("accuracy", "loss", "num_samples", BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE)
 _DIGITS: Final = re.compile(r"([0-9]+)")
 
 

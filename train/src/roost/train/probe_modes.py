@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, NoReturn
 
-from roost.train.sample_gradients import SampleGradients, bypass_message
+from roost.train.sample_gradients import SampleGradients
 
 _QUANTILE = 0.75
 """Replaces uniform random numbers; a hand-written dropout of up to one half then keeps all."""
@@ -57,7 +57,7 @@ def constant_randomness(gradients: SampleGradients) -> Any:
 def traced_parameters(  # noqa: C901 - counts the hooks that it defines
     gradients: SampleGradients, parameters: Sequence[Any], fail: Callable[[str], NoReturn]
 ) -> Iterator[None]:
-    """Fail if any gradient, however small, reaches a parameter from outside its layer's call."""
+    """Note each parameter that any gradient, however small, reaches from outside its layer."""
     torch = sys.modules["torch"]
     leaves = torch.utils._pytree.tree_leaves  # noqa: SLF001 - it has no public name
     base: Any = torch.overrides.TorchFunctionMode
@@ -72,9 +72,9 @@ def traced_parameters(  # noqa: C901 - counts the hooks that it defines
         running.pop()
         finished.append(gradients.names[id(layer)])
 
-    def on_gradient(name: str, index: int, inputs: Sequence[Any], _outputs: Any) -> None:
+    def on_gradient(key: int, index: int, inputs: Sequence[Any], _outputs: Any) -> None:
         if inputs[index] is not None and inputs[index].to_dense().nan_to_num().any():
-            fail(bypass_message(name))
+            gradients.bypassed.add(key)
 
     class Traced(base):  # type: ignore[misc]
         def __torch_function__(
@@ -92,7 +92,7 @@ def traced_parameters(  # noqa: C901 - counts the hooks that it defines
                 for output in leaves(result) if outside else ():
                     for node, index, key in _edges(getattr(output, "grad_fn", None), earlier):
                         if key in outside:
-                            node.register_hook(partial(on_gradient, gradients.names[key], index))
+                            node.register_hook(partial(on_gradient, key, index))
                 return result
             return fail(
                 f"the output of layer {finished[-1]!r} is modified in place, which Opacus cannot "

@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any, NoReturn
 
 from roost.train.privacy import LINE
+from roost.train.unchanged import in_words
 
 ONE_BATCH = (
     "a private step is one `backward()` of one batch, its rows in the first dimension, "
@@ -24,13 +25,13 @@ _NEGLIGIBLE = 1e-2
 """Share of the whole model's gradient norm below which a tensor's gradient may be rounding."""
 
 
-def bypass_message(name: str) -> str:
-    """Explain that part of a tensor's gradient does not come from calling its layer."""
+def _bypass_message(*names: str) -> str:
+    """Explain that part of these tensors' gradient does not come from calling their layer."""
     return (
-        f"DP-SGD would lose gradient of {name!r}, which is used outside its layer's call. Call "
-        "the layer instead of using its weights or `.forward()`; tie weights with `head.weight = "
-        "embedding.weight`; replace a penalty in the loss with the optimizer's `weight_decay`; or "
-        "freeze the tensor with `requires_grad_(False)`"
+        f"DP-SGD would lose gradient of {in_words(names)}, used outside the layer's call. "
+        "Call the layer instead of using its weights or `.forward()`; tie weights with "
+        "`head.weight = embedding.weight`; replace a penalty in the loss with the optimizer's "
+        "`weight_decay`; or freeze the tensor with `requires_grad_(False)`"
     )
 
 
@@ -46,6 +47,7 @@ class SampleGradients:
         names: The name of each parameter and layer, by ``id``.
         layers: The layers for which Opacus computes per-sample gradients.
         is_low_precision: Whether a layer may have computed with fewer digits than float32.
+        bypassed: The ``id`` of each parameter that a probe saw used outside its layer.
     """
 
     def __init__(self, module: Any, loss_reduction: str, fail: Callable[[str], NoReturn]) -> None:
@@ -54,6 +56,7 @@ class SampleGradients:
         named = (*module.named_parameters(), *module.named_modules())
         self.names = {id(item): name or type(item).__name__ for name, item in named}
         self.is_low_precision = False
+        self.bypassed: set[int] = set()
         self._totals: dict[int, Any] = {}
         self._handles: dict[int, Any] = {}
         on_forward, on_backward = self._on_forward, self._on_backward
@@ -94,6 +97,9 @@ class SampleGradients:
 
     def check_complete(self, parameters: Sequence[Any], rows: int) -> None:
         """Fail unless the per-sample gradients add up to the gradient that a plain step uses."""
+        if self.bypassed:
+            names = [name for key, name in self.names.items() if key in self.bypassed]
+            self._fail(_bypass_message(*names))
         divisor = rows if self._is_mean else 1
         tolerance = _LOW_PRECISION_TOLERANCE if self.is_low_precision else _TOLERANCE
         for parameter in parameters:
@@ -104,8 +110,8 @@ class SampleGradients:
             if samples is None:
                 if total.nan_to_num().any():
                     self._fail(
-                        f"{bypass_message(name)}. Run forward passes that are not part of the loss "
-                        "under `torch.no_grad()`"
+                        f"{_bypass_message(name)}. Run forward passes that are not part of the "
+                        "loss under `torch.no_grad()`"
                     )
                 continue
             # Comparisons with NaN are false: a row that is not finite must not cause a failure.
@@ -113,7 +119,7 @@ class SampleGradients:
             if error > tolerance * total.norm():
                 scale = _size(parameter) + _NEGLIGIBLE * sum(map(_size, parameters))
                 if error > tolerance * scale / divisor:
-                    self._fail(bypass_message(name))
+                    self._fail(_bypass_message(name))
         self._check_not_edited(parameters)
 
     def clear(self) -> None:

@@ -21,6 +21,7 @@ from roost.client.ids import fresh_id, require_id
 from roost.client.orders import Fields, complete, with_labels
 from roost.client.rule import keeping_rule
 from roost.client.validation import check_features
+from roost.protocol.round.baseline import BASELINE
 from roost.protocol.round.compatibility import Feature
 from roost.protocol.round.messages import RoundPolicy
 
@@ -123,6 +124,9 @@ def _tell(call: Call, tuning: Tuning, measure: Measure, picture: Path) -> None:
 def _row(entry: Entry, measure: Measure) -> Row:
     tried, values = entry.tried, entry.tried.values(measure)
     row: Row = {**tried.setting, f"best {measure.name}": tried.value(measure) if values else None}
+    baselines = [result[BASELINE] for result in entry.rows[0] if BASELINE in result]
+    if baselines and measure.name == "accuracy":
+        row["majority class"] = baselines[-1]
     if len(entry.experiments) > 1:
         row |= {"least": min(values, default=None), "most": max(values, default=None)}
     first = tried.curves[0]
