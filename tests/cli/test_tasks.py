@@ -270,5 +270,7 @@ def test_a_service_gets_a_new_version_or_keeps_the_one_before(
     good = roost(*run, "--env", "V=good", "--update", "--monitor", "0")
     assert (good.code, "2 of 2 devices have the new version" in good.out) == (0, True), good
     bad = roost(*run, "--env", "V=bad", "--update", "--monitor", "60")
-    assert (bad.code, "proplet-1: started again" in bad.out) == (1, True), bad
+    assert (bad.code, "proplet-1: exit_code: it ended with exit code 3" in bad.out) == (1, True), (
+        bad
+    )
     assert roost("task", "cancel", "display", *running.at).code == 0
