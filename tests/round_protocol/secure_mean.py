@@ -9,12 +9,12 @@ from roost.protocol.round.tensorfile import Entry, read_layout, view
 from roost.protocol.round.totals import as_differences, read_total
 from roost.sums.adder import Floats, add
 from roost.sums.numbers import steps
-from roost.train.totals import Contribution, write_total
+from roost.train.totals import Contribution, write_contribution
 
 
 def encode(folder: Path, result: Contribution, devices: int, **env: str) -> bytes:
     """Return what a script writes; with 0 devices, the compact encoding of earlier releases."""
-    write_total(folder / "total", result, {"SUM_DEVICES": str(devices), **env})
+    write_contribution(folder / "total", result, {"SUM_DEVICES": str(devices), **env})
     return (folder / "total").read_bytes()
 
 

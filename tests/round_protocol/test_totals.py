@@ -8,7 +8,7 @@ import pytest
 from roost.protocol.round.tensorfile import Entry, read_layout, view
 from roost.protocol.round.totals import HEAD, as_differences, cap_of, read_total
 from roost.sums.numbers import steps
-from roost.train.totals import Contribution, write_total
+from roost.train.totals import Contribution, write_contribution
 from roost.wire.refusal import Refused
 
 from tests.sums.program import run
@@ -66,7 +66,7 @@ def test_the_mean_is_as_exact_as_without_a_sum(
     parts = []
     for number, new in zip(samples, news, strict=True):
         result = Contribution(int(number), base={"w": base}, new={"w": new})
-        write_total(tmp_path / "total", result, {})
+        write_contribution(tmp_path / "total", result, {})
         parts.append((tmp_path / "total").read_bytes())
     fine = steps(1.0, devices)
     files = [f"f32:1.0:{fine!r}:/in/{number}" for number in range(devices)]

@@ -33,7 +33,7 @@ from roost.train.repeats import Repeats
 from roost.train.seeds import seed_all, seed_of
 from roost.train.steps import METRIC
 from roost.train.tasks import Task
-from roost.train.totals import Contribution, write_total
+from roost.train.totals import Contribution, write_contribution
 from roost.train.unchanged import in_words, unchanged
 
 Measure = Callable[[], Mapping[str, Any]]
@@ -211,7 +211,7 @@ class Participation:
     ) -> None:
         samples, is_private = self._samples if new else 0, self._task.privacy is not None
         result = Contribution(samples, metrics or {}, self._measured, self._base, new, is_private)
-        write_total(self._task.outputs / "total", result, self._task.env)
+        write_contribution(self._task.outputs / "total", result, self._task.env)
 
     def end(self) -> None:
         """End the round, whether or not anything was handed in."""

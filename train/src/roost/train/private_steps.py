@@ -95,7 +95,7 @@ class Steps:
         optimizer: Any,
         loss_reduction: str,
         stepped: Callable[[int], None],
-        rejected: Callable[[], None],
+        rejected: Callable[[], None] = lambda: None,
     ) -> None:
         if loss_reduction not in ("mean", "sum"):
             raise Misused(f'loss_reduction must be "mean" or "sum", got {loss_reduction!r}')

@@ -79,7 +79,38 @@ class Contribution:
             yield np.subtract(after[chunk], before[chunk], dtype=np.float64)
 
 
-def write_total(file: Path, result: Contribution, environ: Mapping[str, str]) -> None:
+def share_of(samples: float, environ: Mapping[str, str]) -> float:
+    """Return a device's weight in the compact encoding: its samples over the cap, at most 1."""
+    max_samples = int(environ.get("MAX_SAMPLES") or _MAX_SAMPLES)
+    return min(1.0, samples / (_COMPACT_CAP if max_samples >= _MAX_SAMPLES else max_samples))
+
+
+def write_total(
+    file: Path,
+    shares: tuple[float, float],
+    metrics: Mapping[str, float],
+    measured: Mapping[str, float],
+    base: Tensors,
+    new: Tensors,
+    *,
+    is_private: bool = False,
+) -> None:
+    """Write only the compact encoding, without a range check; prefer `write_contribution`.
+
+    Args:
+        file: The output file.
+        shares: The weights of the training data and of the held-out data, from `share_of`.
+        metrics: Training metrics by name.
+        measured: Metrics of the base model by name.
+        base: The round's model.
+        new: The trained model; empty if the device only evaluates.
+        is_private: Whether it was made with differential privacy.
+    """
+    with file.open("wb") as out:
+        _write_compact(out, Contribution(0, metrics, measured, base, new, is_private), *shares)
+
+
+def write_contribution(file: Path, result: Contribution, environ: Mapping[str, str]) -> None:
     """Write a device's input to the secure sum.
 
     Args:
@@ -92,12 +123,11 @@ def write_total(file: Path, result: Contribution, environ: Mapping[str, str]) ->
     """
     max_samples = int(environ.get("MAX_SAMPLES") or _MAX_SAMPLES)
     devices = int(environ.get("SUM_DEVICES") or 0)
-    cap = _COMPACT_CAP if max_samples >= _MAX_SAMPLES else max_samples
     largest = {
         name: max((float(np.abs(chunk).max()) for chunk in result.changes(name)), default=0.0)
         for name in sorted(result.new)
     }
-    share = min(1.0, result.samples / cap)
+    share = share_of(result.samples, environ)
     for name, change in largest.items():
         if share * change <= 1:
             continue
@@ -110,7 +140,7 @@ def write_total(file: Path, result: Contribution, environ: Mapping[str, str]) ->
             )
         share = 1 / change  # Only rounds with older devices use it, and they report this limit.
     with file.open("wb") as out:
-        _write_compact(out, result, share, min(1.0, result.base_samples / cap))
+        _write_compact(out, result, share, share_of(result.base_samples, environ))
         if devices:
             _write_extension(out, result, largest, max_samples, devices)
 
