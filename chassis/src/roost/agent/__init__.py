@@ -1,13 +1,14 @@
-"""The life of a task on a task agent: the proplet on a board, the bridge for a phone.
+"""The task lifecycle shared by task agents: the proplet on a device, and the bridge for a phone.
 
 =============  ===============================================================
-``task``       what an agent remembers of a task, and how it names it
-``events``     what can happen to a task
-``effects``    what any agent wants done
-``orders``     the manager's orders, read
-``reports``    what the manager is told
-``lifecycle``  the table of transitions, from a success or failure to oblivion
+``task``       the state and key of a task that an agent holds
+``events``     task events and their triggers
+``effects``    effects common to all agents
+``orders``     decoding of the manager's requests
+``reports``    status reports to the manager
+``lifecycle``  state transitions, from success or failure to removal
 =============  ===============================================================
 
-Each agent adds what happens before the program ends. All of it is pure: no clock, no I/O.
+Each agent adds the transitions that occur before the program exits. The package is pure: it
+uses no clock and no I/O.
 """

@@ -1,4 +1,4 @@
-"""What every task agent wants done; its adapters do it. Doing any of it twice does no harm."""
+"""Effects common to all task agents. Adapters perform them, and all are idempotent."""
 
 from dataclasses import dataclass, field
 
@@ -8,11 +8,11 @@ from roost.protocol.task.request import TaskSpec
 
 @dataclass(frozen=True, slots=True)
 class TaskEffect:
-    """Something to do for one task, after all that was to be done for it before.
+    """An effect for one task, performed after that task's earlier effects.
 
     Attributes:
-        task_id: Which.
-        device: For which device, where one agent serves many.
+        task_id: The task's ID.
+        device: The device, if the agent serves several.
     """
 
     task_id: str
@@ -20,19 +20,19 @@ class TaskEffect:
 
     @property
     def lane(self) -> str:
-        """One thing at a time for one task."""
+        """The task's lane, which serializes its effects."""
         return f"task:{task_key(self.device, self.task_id)}"
 
 
 @dataclass(frozen=True, slots=True)
 class SendOutputs(TaskEffect):
-    """Publish the outputs of an attempt; comes back as OutputsSent or OutputsDelayed.
+    """An effect that publishes an attempt's outputs, resulting in OutputsSent or OutputsDelayed.
 
     Attributes:
-        attempt: Which.
-        spec: Where they go.
-        until: When the task's time is over.
-        access: What the attempt could read; None: nobody wrote that down.
+        attempt: The attempt number.
+        spec: The task spec, which defines where the outputs go.
+        until: The task's deadline.
+        access: The data the attempt could read, or None if that was not recorded.
     """
 
     attempt: int
@@ -40,11 +40,11 @@ class SendOutputs(TaskEffect):
     until: float
     access: Access | None = None
 
-    ahead = True  # whoever reads them must expect them twice
+    ahead = True  # Consumers must tolerate duplicate outputs.
 
 
 @dataclass(frozen=True, slots=True)
 class Discard(TaskEffect):
-    """Remove the files of a task's attempts before ``below``, and the blobs that carry them."""
+    """An effect that deletes the files and blobs of a task's attempts numbered under ``below``."""
 
     below: int

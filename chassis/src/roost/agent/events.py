@@ -1,4 +1,4 @@
-"""What can happen to a task, and what that means to the attempt that is held."""
+"""Task events, and the trigger that each one maps to for the current attempt."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -15,9 +15,9 @@ RETRY_TIMER: Final = "retry"
 
 
 class Trigger(StrEnum):
-    """What an event means to a task, given the attempt that is held; agents may have more."""
+    """The meaning of an event for a task's current attempt. Agents may define more triggers."""
 
-    NEW_START = "new start"  # of an attempt not heard of before
+    NEW_START = "new start"  # for an attempt not seen before
     SAME_START = "same start"
     STOP = "stop"
     RECORDED = "recorded"
@@ -32,35 +32,35 @@ class Trigger(StrEnum):
     DELAYED = "outputs delayed"
     RETRY = "time to repeat"
     DEADLINE = "deadline"
-    STALE = "stale"  # of an attempt before the one that counts
+    STALE = "stale"  # for an attempt other than the current one
 
 
 @dataclass(frozen=True, slots=True)
 class TaskEvent(Event):
-    """Something that happens to one task.
+    """An event that concerns one task.
 
     Attributes:
-        task_id: Which.
-        device: On which device, where one agent serves many.
+        task_id: The task's ID.
+        device: The device, if the agent serves several.
     """
 
     task_id: str
     device: str = field(default="", kw_only=True)
 
     trigger: ClassVar[StrEnum]
-    """What it means, where that does not depend on what it says."""
+    """The trigger, for event types whose meaning does not depend on their fields."""
 
 
 @dataclass(frozen=True, slots=True)
 class AttemptEvent(TaskEvent):
-    """News of one attempt of a task; of any other than the held one they are stale."""
+    """An event for one attempt of a task. See ``trigger_of`` for when it is stale."""
 
     attempt: int
 
 
 @dataclass(frozen=True, slots=True)
 class StartArrived(AttemptEvent):
-    """The manager orders an attempt of a task."""
+    """The manager requested an attempt of a task."""
 
     remaining_s: float
     spec: TaskSpec
@@ -68,24 +68,24 @@ class StartArrived(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class StopArrived(AttemptEvent):
-    """The manager ends an attempt and all before it, or has recorded its final report."""
+    """The manager stopped an attempt and all earlier ones, or recorded its final report."""
 
     reason: StopReason
 
 
 @dataclass(frozen=True, slots=True)
 class ResendArrived(TaskEvent):
-    """Someone missed the outputs of a task."""
+    """A consumer missed a task's outputs and requested them again."""
 
     trigger = Trigger.RESEND
 
 
 @dataclass(frozen=True, slots=True)
 class TurnCame(TaskEvent):
-    """The agent has time for this task.
+    """The agent is ready to work on this task.
 
     Attributes:
-        patience_s: How long it may keep others waiting while image and inputs are on their way.
+        patience_s: How long the task may block others while its image and inputs download.
     """
 
     patience_s: float = 0.0
@@ -95,7 +95,7 @@ class TurnCame(TaskEvent):
 
 @dataclass(frozen=True, slots=True)
 class GuestStarted(AttemptEvent):
-    """Image and inputs are there, the guest begins."""
+    """The image and inputs are available, and the guest is starting."""
 
     trigger = Trigger.STARTED
 
@@ -111,11 +111,11 @@ class GuestProgressed(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class GuestEnded(AttemptEvent):
-    """The attempt is over, whether or not its guest ever began.
+    """The attempt finished, whether or not its guest started.
 
     Attributes:
-        outcome: How.
-        access: What the guest could read of the device's data; None: it never began.
+        outcome: The attempt's result.
+        access: The device data the guest could read, or None if it never started.
     """
 
     outcome: Outcome
@@ -124,10 +124,10 @@ class GuestEnded(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class OutputsSent(AttemptEvent):
-    """The broker has all outputs of the attempt.
+    """The broker received all of the attempt's outputs, unless they were refused.
 
     Attributes:
-        refused: Why they can never be sent; None: they were.
+        refused: The reason the outputs can never be sent, or None if they were sent.
     """
 
     refused: Outcome | None = None
@@ -135,36 +135,36 @@ class OutputsSent(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class OutputsDelayed(AttemptEvent):
-    """The outputs could not be sent just now."""
+    """Sending the outputs failed temporarily."""
 
     trigger = Trigger.DELAYED
 
 
 @dataclass(frozen=True, slots=True)
 class RetryDue(TaskEvent):
-    """It is time to send again what was not answered."""
+    """It is time to resend unacknowledged outputs or the final report."""
 
     trigger = Trigger.RETRY
 
 
 @dataclass(frozen=True, slots=True)
 class DeadlinePassed(TaskEvent):
-    """The task's time is over."""
+    """The task's deadline passed."""
 
     trigger = Trigger.DEADLINE
 
 
 def trigger_of(event: TaskEvent, held: int) -> StrEnum:
-    """Tell what an event means to a task.
+    """Return the trigger that an event maps to.
 
     Args:
         event: The event.
-        held: The attempt that is held; 0: none.
+        held: The current attempt number, or 0 if there is none.
     """
     if isinstance(event, AttemptEvent):
-        is_order = isinstance(event, (StartArrived, StopArrived))
-        # Orders alone may bring an attempt that was not heard of before.
-        if event.attempt < held or (event.attempt > held and not is_order):
+        is_request = isinstance(event, (StartArrived, StopArrived))
+        # Only start and stop requests may introduce a new attempt.
+        if event.attempt < held or (event.attempt > held and not is_request):
             return Trigger.STALE
     match event:
         case StartArrived():
@@ -179,7 +179,7 @@ def trigger_of(event: TaskEvent, held: int) -> StrEnum:
 
 
 def due(fired: TimerFired) -> RetryDue | DeadlinePassed:
-    """Return what a task's timer means; its key is ``kind/task`` or ``kind/device/task``."""
+    """Convert a timer, keyed ``kind/task`` or ``kind/device/task``, to a task event."""
     kind, *device, task_id = fired.key.split("/")
-    event = DeadlinePassed if kind == DEADLINE_TIMER else RetryDue
-    return event(fired.at, task_id, device="".join(device))
+    event_type = DeadlinePassed if kind == DEADLINE_TIMER else RetryDue
+    return event_type(fired.at, task_id, device="".join(device))

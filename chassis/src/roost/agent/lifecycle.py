@@ -1,7 +1,7 @@
-"""The life of one held task, as a table: (phase, trigger) -> what to do (rules TASK-030 ff.).
+"""The task state machine, as a table of (phase, trigger) -> action (rules TASK-030 ff.).
 
-What the table does not list changes nothing and is counted. Only the highest attempt counts:
-what comes of an earlier one is ``stale`` whatever the phase.
+Combinations missing from the table are counted and otherwise ignored. Only the highest attempt
+matters: events of an earlier one are ``stale`` in every phase.
 """
 
 from collections.abc import Callable, Mapping
@@ -34,11 +34,11 @@ from roost.protocol.task.report import FailureReason, ReportStatus
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What one event makes of a task.
+    """The result of applying one event to a task.
 
     Attributes:
-        held: Its new state; None: it is forgotten.
-        effects: What to do.
+        held: The task's new state, or None to remove the task.
+        effects: The effects to perform.
     """
 
     held: HeldTask | None
@@ -46,106 +46,106 @@ class Step:
 
 
 Action: TypeAlias = Callable[[Any, Any, Identity], Step]
-"""Given the task, the event and who reports, what becomes of the task."""
+"""A transition: takes the task, the event and the agent's identity, and returns a step."""
 Rows: TypeAlias = Mapping[StrEnum, Action]
-"""What each trigger does in one phase."""
+"""The action for each trigger in one phase."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lifecycle:
-    """How one kind of agent leads its tasks from their start to oblivion.
+    """The task state machine of one kind of agent.
 
     Attributes:
-        kind: What it remembers of a task.
-        table: Every transition.
+        kind: The class that holds a task's state.
+        table: All transitions.
     """
 
     kind: type[HeldTask]
     table: Mapping[tuple[Phase, StrEnum], Action]
 
     def step(self, held: HeldTask | None, event: Any, me: Identity) -> Step:
-        """Let one event happen to the task it names.
+        """Apply an event to the task it refers to.
 
         Args:
             held: The task, or None if this agent holds no such task.
             event: Any ``TaskEvent``.
-            me: Who reports.
+            me: The identity to use in reports.
         """
-        # What was never heard of is like what was stopped before its first attempt.
+        # Treat an unknown task as one that was stopped before its first attempt.
         unknown = self.kind(event.task_id, 0, Phase.STOPPED, 0.0, device=event.device)
         before = held or unknown
         trigger = trigger_of(event, before.attempt)
         action = self.table.get((before.phase, trigger))
         if action is None or (held is None and trigger is Trigger.DEADLINE):
             return Step(held, (ignored(before, trigger),))
-        made = action(before, event, me)
-        return replace(made, held=None) if made.held == unknown else made
+        result = action(before, event, me)
+        return replace(result, held=None) if result.held == unknown else result
 
 
 def ignored(held: HeldTask, trigger: StrEnum) -> Note:
-    """Return what counts an event that changes nothing."""
-    why = trigger.value.replace(" ", "_")
+    """Return a note that logs and counts an ignored event."""
+    reason = trigger.value.replace(" ", "_")
     phase = held.phase.value if held.attempt else "unknown"
-    who = about(held.task_id, held.device)
-    return note("event.ignored", "debug", why, **who, phase=phase)
+    log_fields = about(held.task_id, held.device)
+    return note("event.ignored", "debug", reason, **log_fields, phase=phase)
 
 
 def accept(held: HeldTask, event: StartArrived, me: Identity) -> Step:
-    """Take a new attempt, in the place of what is held."""
-    who = about(event.task_id, event.device)
+    """Accept a new attempt, replacing the current one, unless it has already expired."""
+    log_fields = about(event.task_id, event.device)
     if event.remaining_s <= 0:
-        return Step(held, (note("start.ignored", "warning", "expired", **who),))
-    until = event.at + (FOREVER_S if event.spec.stays_up else event.remaining_s)
+        return Step(held, (note("start.ignored", "warning", "expired", **log_fields),))
+    deadline = event.at + (FOREVER_S if event.spec.stays_up else event.remaining_s)
     new = type(held)(
-        event.task_id, event.attempt, Phase.QUEUED, until, event.spec, device=event.device
+        event.task_id, event.attempt, Phase.QUEUED, deadline, event.spec, device=event.device
     )
-    said = note("task.accepted", **who, attempt=new.attempt, image=event.spec.image)
-    told = report(new, me, ReportStatus.ACCEPTED)
-    timer = SetTimer(new.timer(DEADLINE_TIMER), until)
-    return Step(new, (*clear_away(held, event.attempt), timer, told, said))
+    log_note = note("task.accepted", **log_fields, attempt=new.attempt, image=event.spec.image)
+    accepted_report = report(new, me, ReportStatus.ACCEPTED)
+    timer = SetTimer(new.timer(DEADLINE_TIMER), deadline)
+    return Step(new, (*clear_away(held, event.attempt), timer, accepted_report, log_note))
 
 
 def stop(held: HeldTask, event: StopArrived, _me: Identity) -> Step:
-    """End the attempt, and leave a tombstone: a start that the stop overtook must not run."""
-    forever = held.spec is not None and held.spec.stays_up
-    until = max(0.0 if forever else held.deadline, event.at + TOMBSTONE_S)
+    """Stop the attempt and leave a tombstone, so that a start delivered late does not run."""
+    is_service = held.spec is not None and held.spec.stays_up
+    until = max(0.0 if is_service else held.deadline, event.at + TOMBSTONE_S)
     if held.phase is Phase.RECORDED and held.attempt == event.attempt:
-        until = held.deadline  # its start came long ago, so none was overtaken
-    stone = type(held)(held.task_id, event.attempt, Phase.STOPPED, until, device=held.device)
-    # The manager says it again to every report that crossed the first stop.
+        until = held.deadline  # Its start already arrived, so none can be delivered late.
+    tombstone = type(held)(held.task_id, event.attempt, Phase.STOPPED, until, device=held.device)
+    # The manager repeats the stop for every report that was in flight when it sent the first.
     repeated = held.phase is Phase.STOPPED and held.attempt == event.attempt
-    who = about(held.task_id, held.device)
-    said = note(
+    log_fields = about(held.task_id, held.device)
+    log_note = note(
         "task.stopped" if held.attempt else "task.stopped_early",
-        **who,
+        **log_fields,
         attempt=event.attempt,
         why=event.reason.value,
     )
     return Step(
-        stone,
+        tombstone,
         (
             *clear_away(held, event.attempt + 1),
             SetTimer(held.timer(DEADLINE_TIMER), until),
-            *(() if repeated else (said,)),
+            *(() if repeated else (log_note,)),
         ),
     )
 
 
 def clear_away(held: HeldTask, below: int) -> tuple[Effect, ...]:
-    """Remove what earlier attempts left."""
+    """Return effects that discard the files of earlier attempts and clear the retry timer."""
     if held.spec is None:
         return ()
-    files = Discard(held.task_id, below, device=held.device)
-    return files, ClearTimer(held.timer(RETRY_TIMER))
+    discard = Discard(held.task_id, below, device=held.device)
+    return discard, ClearTimer(held.timer(RETRY_TIMER))
 
 
 def tell_accepted(held: HeldTask, _event: Any, me: Identity) -> Step:
-    """Say that the attempt is here."""
+    """Report that the attempt was accepted."""
     return Step(held, (report(held, me, ReportStatus.ACCEPTED),))
 
 
 def tell_running(held: HeldTask, _event: Any, me: Identity) -> Step:
-    """Say that the attempt goes on."""
+    """Report that the attempt is running."""
     return Step(held, (report(held, me, ReportStatus.RUNNING),))
 
 
@@ -167,7 +167,7 @@ def _succeeded(held: HeldTask, event: GuestEnded, me: Identity) -> Step:
 
 
 def failed(held: HeldTask, event: Any, me: Identity) -> Step:
-    """There is nothing to send: say how it ended."""
+    """End an attempt that has no outputs to send, and report its outcome."""
     return _end(held, event.outcome, event.at, me)
 
 
@@ -184,7 +184,7 @@ def _refused(held: HeldTask, event: OutputsSent, me: Identity) -> Step:
 
 
 def _end(held: HeldTask, outcome: Outcome, at: float, me: Identity) -> Step:
-    """Say how the attempt ended, and say it again until the manager has recorded it."""
+    """Send the final report, and schedule retries until the manager records it."""
     ended = replace(held, phase=Phase.ENDED, outcome=outcome, tries=1, again=False)
     timer = SetTimer(held.timer(RETRY_TIMER), at + backoff_s(1))
     return Step(ended, (final_report(ended, me), timer, end_note(ended, outcome)))
@@ -195,7 +195,7 @@ def _tell_end(held: HeldTask, _event: Any, me: Identity) -> Step:
 
 
 def _later(held: HeldTask, at: float, effect: Effect) -> Step:
-    """Do something now, and try again after a while: a longer one each time."""
+    """Emit an effect now and schedule a retry with increasing backoff."""
     tried = replace(held, tries=held.tries + 1)
     return Step(tried, (effect, SetTimer(held.timer(RETRY_TIMER), at + backoff_s(tried.tries))))
 
@@ -205,18 +205,18 @@ def _repeat_report(held: HeldTask, event: RetryDue, me: Identity) -> Step:
 
 
 def _delayed(held: HeldTask, event: OutputsDelayed, _me: Identity) -> Step:
-    said = note("outputs.delayed", "debug", **about(held.task_id, held.device))
-    return _later(replace(held, again=False), event.at, said)
+    log_note = note("outputs.delayed", "debug", **about(held.task_id, held.device))
+    return _later(replace(held, again=False), event.at, log_note)
 
 
 def _send(held: HeldTask, _event: Any, _me: Identity) -> Step:
     assert held.spec is not None
-    what = (held.task_id, held.attempt, held.spec, held.deadline, held.access)
-    return Step(held, (SendOutputs(*what, device=held.device),))
+    args = (held.task_id, held.attempt, held.spec, held.deadline, held.access)
+    return Step(held, (SendOutputs(*args, device=held.device),))
 
 
 def _send_again(held: HeldTask, event: Any, me: Identity) -> Step:
-    """Send the outputs once more, but not while they are on their way already (TASK-037)."""
+    """Resend the outputs, unless a resend is already in progress (TASK-037)."""
     if held.again:
         return Step(held, (ignored(held, event.trigger),))
     return _send(replace(held, again=True), event, me)
@@ -231,7 +231,7 @@ def _resend(held: HeldTask, event: ResendArrived, me: Identity) -> Step:
 
 
 def sent_again(held: HeldTask, _event: Any, _me: Identity) -> Step:
-    """Send them once more if somebody still misses them, however this sending went."""
+    """Mark a resend as finished, whatever its result, so that another can be requested."""
     return Step(replace(held, again=False))
 
 
@@ -240,35 +240,35 @@ def _recorded(held: HeldTask, _event: Any, _me: Identity) -> Step:
 
 
 def _give_up(held: HeldTask, _event: Any, me: Identity) -> Step:
-    """End an attempt whose time is over: nobody waits for it any more."""
+    """Fail and remove an attempt whose deadline has passed."""
     where = f" for {held.device}" if held.device else ""
     why = f"the task's deadline passed while it was {held.phase.value}{where}: allow it more time"
     outcome = Outcome(FailureReason.TIME_LIMIT, why)
-    late = replace(held, outcome=outcome)
-    cleared = clear_away(held, held.attempt + 1)
-    return Step(None, (final_report(late, me), *cleared, end_note(late, outcome)))
+    expired = replace(held, outcome=outcome)
+    cleanup = clear_away(held, held.attempt + 1)
+    return Step(None, (final_report(expired, me), *cleanup, end_note(expired, outcome)))
 
 
 def _forget(held: HeldTask, _event: Any, _me: Identity) -> Step:
-    unheard = held.phase is Phase.ENDED
-    said = note(
+    never_recorded = held.phase is Phase.ENDED
+    log_note = note(
         "task.forgotten",
-        "warning" if unheard else "debug",
-        "never_recorded" if unheard else "deadline",
+        "warning" if never_recorded else "debug",
+        "never_recorded" if never_recorded else "deadline",
         **about(held.task_id, held.device),
     )
-    return Step(None, (*clear_away(held, held.attempt + 1), said))
+    return Step(None, (*clear_away(held, held.attempt + 1), log_note))
 
 
 WAITING: Final[Rows] = {
     Trigger.NEW_START: accept,
     Trigger.SAME_START: tell_accepted,
     Trigger.STOP: stop,
-    # The manager knows an end that this agent does not: it waits for nothing more.
+    # The manager recorded an outcome that this agent does not know, and expects nothing more.
     Trigger.RECORDED: stop,
     Trigger.DEADLINE: _give_up,
 }
-"""What holds of any attempt that has not ended."""
+"""Transitions for any attempt that has not ended."""
 WORKING: Final[Rows] = {
     **WAITING,
     Trigger.SAME_START: tell_running,
@@ -277,7 +277,7 @@ WORKING: Final[Rows] = {
     Trigger.SUCCEEDED: _succeeded,
     Trigger.FAILED: failed,
 }
-"""What holds while the guest runs."""
+"""Transitions while the guest is running."""
 _OVER: Final[Rows] = {
     Trigger.NEW_START: accept,
     Trigger.SAME_START: _tell_end,
@@ -304,10 +304,10 @@ _AFTER_THE_RUN: Final[Mapping[Phase, Rows]] = {
 
 
 def table(own: Mapping[Phase, Rows]) -> dict[tuple[Phase, StrEnum], Action]:
-    """Return an agent's whole table.
+    """Build an agent's complete transition table.
 
     Args:
-        own: What it adds: the phases before ``sending``, and further triggers of the others.
+        own: The agent's own rows: the phases before ``sending``, and extra triggers for the rest.
     """
     return {
         (phase, trigger): action

@@ -1,4 +1,4 @@
-"""The manager's orders about a task, read as they arrive."""
+"""Decoding of the manager's task requests into events."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -10,13 +10,15 @@ from roost.wire.topic import Topic
 
 
 def _start(payload: bytes, at: float, task_id: str, device: str) -> StartArrived:
-    order = StartTask.decode(payload)
-    return StartArrived(at, task_id, order.attempt, order.remaining_s, order.task, device=device)
+    request = StartTask.decode(payload)
+    return StartArrived(
+        at, task_id, request.attempt, request.remaining_s, request.task, device=device
+    )
 
 
 def _stop(payload: bytes, at: float, task_id: str, device: str) -> StopArrived:
-    order = StopTask.decode(payload)
-    return StopArrived(at, task_id, order.attempt, order.reason, device=device)
+    request = StopTask.decode(payload)
+    return StopArrived(at, task_id, request.attempt, request.reason, device=device)
 
 
 def _resend(_payload: bytes, at: float, task_id: str, device: str) -> ResendArrived:
@@ -28,4 +30,4 @@ ORDERS: Final[Mapping[Topic, Callable[[bytes, float, str, str], TaskEvent]]] = {
     topics.STOP: _stop,
     topics.RESEND_OUTPUTS: _resend,
 }
-"""Each topic of such orders, and what makes an event of payload, time, task and device."""
+"""The decoder for each request topic. It takes the payload, time, task ID and device."""

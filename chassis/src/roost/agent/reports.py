@@ -1,7 +1,7 @@
-"""What an agent reports of an attempt.
+"""Status reports that an agent sends about an attempt.
 
-Reports are not journalled: the final one is repeated until it is answered, and the others are
-said again when the manager asks, by starting the same attempt once more.
+Reports are not journaled. The final report is repeated until it is acknowledged, and the manager
+can request the others again by resending the start of the same attempt.
 """
 
 from typing import Any
@@ -24,9 +24,9 @@ def report(
     preparing: bool = False,
     compiling: bool = False,
 ) -> Publish:
-    """Return the message that says how an attempt stands."""
+    """Return a message that reports an attempt's current status."""
     message = held.said if message is None else message
-    said = Report(
+    status_report = Report(
         attempt=held.attempt,
         boot_id=me.boot_id,
         status=status,
@@ -36,30 +36,30 @@ def report(
         message=None if message is None else message[:TEXT_CHARS],
         service=held.service,
     )
-    return _publish(held, me, said)
+    return _publish(held, me, status_report)
 
 
 def final_report(held: HeldTask, me: Identity) -> Publish:
-    """Return the message that says how an attempt ended."""
+    """Return a message that reports an attempt's outcome."""
     assert held.outcome is not None
     return _publish(held, me, held.outcome.report(held.attempt, me.boot_id))
 
 
 def no_room(event: StartArrived, me: Identity, why: str) -> tuple[Effect, ...]:
-    """Return what turns a start away, because the agent holds as many tasks as it may."""
+    """Return effects that reject a start because the agent holds its maximum number of tasks."""
     outcome = Outcome(FailureReason.INTERNAL, why)
     refused = HeldTask(event.task_id, event.attempt, Phase.ENDED, event.at, outcome=outcome)
-    who = about(event.task_id, event.device)
-    return final_report(refused, me), note("start.ignored", "error", "full", **who)
+    log_fields = about(event.task_id, event.device)
+    return final_report(refused, me), note("start.ignored", "error", "full", **log_fields)
 
 
 def about(task_id: str, device: str) -> dict[str, Any]:
-    """Return the fields by which a log line names a task."""
+    """Return the log fields that identify a task."""
     return {"device": device, "task": task_id} if device else {"task": task_id}
 
 
 def end_note(held: HeldTask, outcome: Outcome) -> Note:
-    """Return the one log line that tells all about how a task ended."""
+    """Return the log event that summarizes a task's outcome and resource usage."""
     usage = {} if outcome.usage is None else outcome.usage.model_dump(exclude_none=True)
     return note(
         "task.finished",

@@ -1,4 +1,4 @@
-"""What a task agent remembers of a task until the task's deadline."""
+"""The state that an agent keeps for a task until the task's deadline."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -9,31 +9,31 @@ from roost.protocol.task.request import TaskSpec
 
 
 class Phase(StrEnum):
-    """Where a held task stands; which phases come before ``sending`` is up to the agent."""
+    """The phase of a held task. Each agent chooses which phases precede ``sending``."""
 
-    QUEUED = "queued"  # accepted; waits until the agent has time for it
-    PREPARING = "preparing"  # image and inputs are on their way, on a board for long already
-    READY = "ready"  # for a phone: it may begin
-    RUNNING = "running"  # the program runs; on a board, image and inputs may still be on their way
-    SENDING = "sending"  # the program succeeded; its outputs are on their way
-    ENDED = "ended"  # the final report is repeated until the manager has recorded it
-    RECORDED = "recorded"  # outputs are kept, in case someone missed them
-    STOPPED = "stopped"  # a tombstone: this attempt shall not run
+    QUEUED = "queued"  # accepted, and waiting for its turn
+    PREPARING = "preparing"  # downloading image and inputs; on a proplet, only if that is slow
+    READY = "ready"  # a phone may start it
+    RUNNING = "running"  # running; a proplet may still be downloading image and inputs
+    SENDING = "sending"  # the program succeeded, and its outputs are being sent
+    ENDED = "ended"  # the final report is repeated until the manager records it
+    RECORDED = "recorded"  # outputs are retained in case a consumer missed them
+    STOPPED = "stopped"  # a tombstone: this attempt must not run
 
     @property
     def present(self) -> bool:
-        """Whether the manager still waits for news of it, so that presence must list it."""
+        """Whether the manager still expects reports on the task, so presence must list it."""
         return self not in (Phase.RECORDED, Phase.STOPPED)
 
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """What an attempt could read of the device's private data.
+    """The private device data that an attempt could read.
 
     Attributes:
-        mounts: The mounts that it got.
-        image: SHA-256 of its program.
-        charged: The mounts to whose budgets it was charged.
+        mounts: The mounts it was given.
+        image: The SHA-256 of its program.
+        charged: The mounts whose budgets it was charged to.
     """
 
     mounts: tuple[str, ...]
@@ -43,24 +43,24 @@ class Access:
 
 @dataclass(frozen=True, slots=True)
 class HeldTask:
-    """One task as its agent holds it; durable.
+    """The durable state of one task on its agent.
 
     Attributes:
-        task_id: Which.
-        attempt: The highest attempt heard of, the only one that counts.
-        phase: Where it stands.
-        deadline: When it is forgotten, on the agent's clock, fixed at the attempt's receipt.
-        spec: What to run; None for a tombstone.
-        outcome: How it ended, from ``sending`` on.
-        access: What it could read of the device's data, as soon as that is known.
-        tries: Sendings without an answer, of the final report or of the outputs; before that,
-            preparations that were put off, or restarts of a service.
-        again: Whether its outputs are on their way once more.
-        resting: Whether it has its next turn after a pause: it is a service that has ended, or was
-            put off.
-        service: How it does, if it is a service whose program has run.
-        said: What there is to tell of such a service.
-        device: For which device, where one agent serves many.
+        task_id: The task's ID.
+        attempt: The highest attempt number seen. Earlier attempts are ignored.
+        phase: The current phase.
+        deadline: When the task is removed, on the agent's clock. Set when the attempt arrives.
+        spec: The task to run, or None for a tombstone.
+        outcome: The attempt's result, from ``sending`` onward.
+        access: The device data it could read, once that is known.
+        tries: The number of unacknowledged sends of the final report or the outputs. In earlier
+            phases, the number of postponed preparations or of service restarts.
+        again: Whether a resend of the outputs is in progress.
+        resting: Whether it is backing off before its next turn, because it is a service that
+            exited or because it was postponed.
+        service: The status of a service whose program has run.
+        said: The status message of that service.
+        device: The device, if the agent serves several.
     """
 
     task_id: str
@@ -79,22 +79,22 @@ class HeldTask:
 
     @property
     def unanswered(self) -> bool:
-        """Whether a new connection is a reason to send its outputs or its end again."""
+        """Whether the outputs or the final report should be resent after a reconnect."""
         delayed = self.phase is Phase.SENDING and self.tries > 0 and not self.again
         return delayed or self.phase is Phase.ENDED
 
     def timer(self, kind: str) -> str:
-        """Return the key of one of its timers."""
+        """Return the key of this task's timer of the given kind."""
         return f"{kind}/{task_key(self.device, self.task_id)}"
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """Who reports.
+    """The identity that an agent puts in its reports.
 
     Attributes:
-        proplet_id: The proplet that the manager knows.
-        boot_id: Changes with every start of the process that holds the tasks.
+        proplet_id: The proplet ID known to the manager.
+        boot_id: An ID that changes each time the process holding the tasks starts.
     """
 
     proplet_id: str
@@ -102,5 +102,5 @@ class Identity:
 
 
 def task_key(device: str, task_id: str) -> str:
-    """Return what names a task among all that one agent holds."""
+    """Return the key that identifies a task within one agent."""
     return f"{device}/{task_id}" if device else task_id

@@ -1,18 +1,18 @@
-"""What every Roost service shares: MQTT session, runner, settings, logs, metrics, health.
+"""Infrastructure shared by all Roost services: MQTT, runner, settings, logs, metrics, health.
 
-Error tree of this package::
+Exception hierarchy::
 
     ChassisError
-    ├── BrokerRefused       the broker turned the connection or a publish down
-    ├── FetchTimeout        a retained topic or a blob's chunk did not come in time
+    ├── BrokerRefused       the broker rejected the connection or a publish
+    ├── FetchTimeout        a retained topic or a blob chunk did not arrive in time
     │   └── BrokerAway      there is no connection to the broker
-    ├── BlobCorrupt         a blob's bytes do not have its digest
-    ├── StateLocked         another process uses the state folder
-    ├── StateDamaged        the state's file cannot be read
+    ├── BlobCorrupt         a blob's content does not match its digest
+    ├── StateLocked         another process is using the state folder
+    ├── StateDamaged        the state file cannot be read
     ├── StateNewer          the state was written by a newer Roost
-    ├── PerformerMissing    nothing carries out one of the core's effects
-    ├── SettingUnusable     a folder or port that a setting names cannot be used
+    ├── PerformerMissing    one of the core's effects has no performer
+    ├── SettingUnusable     a configured folder or port cannot be used
     ├── TrustUnusable       a certificate or key file cannot be used
-    └── Unwritable          what a core decided cannot be stored or sent
-    NotDurable              the disk lost a file: the process ends, its message comes again
+    └── Unwritable          a core's decision cannot be stored or sent
+    NotDurable              a file sync failed: the process exits and the message is redelivered
 """

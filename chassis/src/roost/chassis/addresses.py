@@ -1,4 +1,4 @@
-"""Other addresses of the broker: its machine tells them while it is there, for the day it moves."""
+"""Fallback broker addresses, which the broker's host announces in case it moves later."""
 
 import json
 from pathlib import Path
@@ -13,12 +13,12 @@ _MOST_PORT: Final = 65_535
 
 
 def file_of(settings: BrokerSettings) -> Path | None:
-    """Where they are kept: beside the certificates that say whom to trust there."""
+    """Return the path of the address file, next to the CA file, or None without a CA file."""
     return None if settings.ca_file is None else settings.ca_file.with_name("addresses.json")
 
 
 def known_addresses(settings: BrokerSettings) -> list[tuple[str, int]]:
-    """Return the addresses that were told; none where nobody did, or the file is damaged."""
+    """Return the stored addresses, or an empty list if the file is missing or corrupt."""
     file = file_of(settings)
     try:
         return [] if file is None else read_addresses(file.read_text(encoding="utf-8"))
@@ -27,29 +27,29 @@ def known_addresses(settings: BrokerSettings) -> list[tuple[str, int]]:
 
 
 def read_addresses(text: str) -> list[tuple[str, int]]:
-    """Read a list of hosts and ports.
+    """Parse a JSON list of host and port pairs, keeping at most ``MOST``.
 
     Raises:
-        ValueError: it is none.
+        ValueError: If the text is not such a list.
     """
-    found = json.loads(text)
-    if not isinstance(found, list) or not all(map(_is_address, found)):
+    entries = json.loads(text)
+    if not isinstance(entries, list) or not all(map(_is_address, entries)):
         raise ValueError(f"no list of hosts and ports: {text:.80}")
-    return [(host, port) for host, port in found[:MOST]]
+    return [(host, port) for host, port in entries[:MOST]]
 
 
 def keep(settings: BrokerSettings, text: str) -> bool:
-    """Keep what the broker's machine told; tells whether it is news.
+    """Store the addresses announced by the broker's host, and return whether the file changed.
 
     Raises:
-        ValueError: it makes no sense.
-        OSError: it cannot be written.
+        ValueError: If the text is not a list of addresses.
+        OSError: If the file cannot be written.
     """
     file = file_of(settings)
-    told = read_addresses(text)
-    if file is None or told == known_addresses(settings):
+    addresses = read_addresses(text)
+    if file is None or addresses == known_addresses(settings):
         return False
-    write_whole(file, json.dumps(told).encode())
+    write_whole(file, json.dumps(addresses).encode())
     return True
 
 

@@ -1,9 +1,9 @@
-"""A newer authority of the broker: fetched from whom the present one vouches for, then trusted.
+"""Rotation of the broker's certificate authority (CA) on a device.
 
-A board trusts the authority it joined with. Before that one ends its successor is fetched from the
-broker's machine, over TLS that the present one verifies; it is trusted once a second connection,
-which trusts it alone, succeeds there too. What was trusted before stays trusted until it ends: so
-nobody is locked out, whichever of them the broker shows.
+A device trusts the CA it enrolled with. Before that CA expires, the device fetches its successor
+from the broker's host, over TLS verified by the current CA. The successor is trusted once a second
+connection, verified by the successor alone, also succeeds. The old CA stays trusted until it
+expires, so the device can connect whichever certificate the broker presents.
 """
 
 import hashlib
@@ -28,21 +28,21 @@ ADDRESSES_PATH: Final = "/v1/addresses"
 CARD_PATH: Final = "/v1/card"
 EVERY_S: Final = 6 * 3600.0
 SOON_S: Final = (5.0, 60.0)
-"""When a process that has just started asks: not at the same moment as all others."""
+"""The range of the random delay before the first check, so that devices do not poll together."""
 _ANSWER_S: Final = 15.0
 _MAX_ANSWER: Final = 65_536
 _OK: Final = 200
 _KEPT: Final = 4
-_SEQUENCE: Final = b"\x30"  # how the bytes of every certificate begin
+_SEQUENCE: Final = b"\x30"  # the first byte of every DER certificate
 _BEGIN, _END = "-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----"
 
 
 class AuthorityRefused(Exception):  # noqa: N818 - names what happened
-    """What came is no authority to trust; the message says why."""
+    """The response does not contain a trustworthy CA. The message gives the reason."""
 
 
 class AuthorityWatch:
-    """Asks for a newer authority, and where else the broker may be: at the start and every 6 h."""
+    """A thread that polls for a new CA and fallback addresses, at startup and every 6 hours."""
 
     def __init__(
         self,
@@ -50,24 +50,24 @@ class AuthorityWatch:
         peer: Callable[[], tuple[str, int] | None],
         rng: random.Random,
     ) -> None:
-        """Prepare; ``start`` begins.
+        """Initialize the watch without starting it.
 
         Args:
-            settings: Whom to trust now, and the port to ask at.
-            peer: Address and port of the broker while it is connected.
-            rng: Spreads the asking of many boards.
+            settings: The currently trusted CA and the enrollment port to poll.
+            peer: Returns the broker's address and port, or None while disconnected.
+            rng: The source of jitter, which spreads out the requests of many devices.
         """
         self._settings, self._peer, self._rng = settings, peer, rng
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="authority", daemon=True)
 
     def start(self) -> None:
-        """Begin, where there is somebody to ask."""
+        """Start polling, if TLS, a CA file and an enrollment port are configured."""
         if self._settings.join_port and self._settings.ca_file and self._settings.tls:
             self._thread.start()
 
     def stop(self) -> None:
-        """End; a question that is being asked is left alone."""
+        """Stop polling, without interrupting a request in progress."""
         self._ended.set()
 
     def _run(self) -> None:
@@ -76,7 +76,7 @@ class AuthorityWatch:
             pause = self.look()
 
     def look(self) -> float:
-        """Ask once, if the broker is there; returns after how many seconds to ask again."""
+        """Poll once if the broker is connected, and return the seconds until the next poll."""
         peer = self._peer()
         if peer is None:
             return SOON_S[1]
@@ -85,40 +85,40 @@ class AuthorityWatch:
             added = renew(self._settings, peer[0])
             if added:
                 log.info("authority.renewed", file=str(self._settings.ca_file), added=added)
-            with suppress(AuthorityRefused):  # a server from before 0.3 does not tell them
+            with suppress(AuthorityRefused):  # Servers before 0.3 do not announce addresses.
                 if keep(self._settings, ask(self._settings, peer[0], ADDRESSES_PATH)):
                     log.info("broker.addresses_told", at=known_addresses(self._settings))
-        except (OSError, http.client.HTTPException, AuthorityRefused, TrustUnusable) as problem:
-            log.warning("authority.not_renewed", why=str(problem))
-        except ValueError as problem:
-            log.warning("broker.addresses_unusable", why=str(problem))
+        except (OSError, http.client.HTTPException, AuthorityRefused, TrustUnusable) as error:
+            log.warning("authority.not_renewed", why=str(error))
+        except ValueError as error:
+            log.warning("broker.addresses_unusable", why=str(error))
         return EVERY_S
 
 
 def renew(settings: BrokerSettings, host: str) -> int:
-    """Fetch the authorities of the broker's machine and trust those that are new.
+    """Fetch the CA certificates from the broker's host and trust any new ones.
 
     Args:
-        settings: Whom to trust now; its ``ca_file`` is written.
+        settings: The current trust settings. Their ``ca_file`` is rewritten.
         host: The broker's address.
 
     Returns:
-        How many are new.
+        The number of new certificates.
 
     Raises:
-        OSError: nobody answers, nobody trusted does, or the file cannot be written.
-        AuthorityRefused: what came cannot be trusted.
+        OSError: If the host is unreachable or untrusted, or the file cannot be written.
+        AuthorityRefused: If the fetched certificates cannot be trusted.
     """
     file = settings.ca_file
     assert file is not None, "without it there is nothing to renew"
     known = _read(str(file), file.read_text("utf-8", "replace"))
-    told = _read(f"what {host}:{settings.join_port} told", ask(settings, host, AUTHORITY_PATH))
-    new = [each for each in told if each not in known]
+    fetched = _read(f"what {host}:{settings.join_port} told", ask(settings, host, AUTHORITY_PATH))
+    new = [cert for cert in fetched if cert not in known]
     if not new:
         return 0
     _try_alone(settings, host, new)
-    kept = "".join(ssl.DER_cert_to_PEM_cert(each) for each in [*new, *known][:_KEPT])
-    write_whole(file, kept.encode("ascii"))
+    bundle = "".join(ssl.DER_cert_to_PEM_cert(cert) for cert in [*new, *known][:_KEPT])
+    write_whole(file, bundle.encode("ascii"))
     trust_as_well(file)
     return len(new)
 
@@ -126,66 +126,66 @@ def renew(settings: BrokerSettings, host: str) -> int:
 def _read(source: str, text: str) -> list[bytes]:
     try:
         return certificates_in(text)
-    except AuthorityRefused as problem:
-        raise AuthorityRefused(f"{source}: {problem}") from problem
+    except AuthorityRefused as error:
+        raise AuthorityRefused(f"{source}: {error}") from error
 
 
 def certificates_in(text: str) -> list[bytes]:
-    """Return the certificates of a PEM text (DER).
+    """Return the certificates in a PEM text, DER-encoded.
 
     Raises:
-        AuthorityRefused: there is none, or one is damaged.
+        AuthorityRefused: If there is no certificate, or one is malformed.
     """
     parts = [part.partition(_END)[0] for part in text.split(_BEGIN)[1:]]
     try:
-        found = [ssl.PEM_cert_to_DER_cert(f"{_BEGIN}{part}{_END}") for part in parts]
-    except ValueError as problem:
-        raise AuthorityRefused(f"this is not a certificate: {problem}") from problem
-    if not found or not all(each.startswith(_SEQUENCE) for each in found):
+        certs = [ssl.PEM_cert_to_DER_cert(f"{_BEGIN}{part}{_END}") for part in parts]
+    except ValueError as error:
+        raise AuthorityRefused(f"this is not a certificate: {error}") from error
+    if not certs or not all(cert.startswith(_SEQUENCE) for cert in certs):
         raise AuthorityRefused("no certificate, or a damaged one")
-    return found
+    return certs
 
 
 def fingerprints(text: str) -> list[str]:
-    """Return the SHA-256 of each certificate in a PEM text, in hexadecimal digits."""
-    return [hashlib.sha256(each).hexdigest() for each in certificates_in(text)]
+    """Return the hex SHA-256 fingerprint of each certificate in a PEM text."""
+    return [hashlib.sha256(cert).hexdigest() for cert in certificates_in(text)]
 
 
 def ask(settings: BrokerSettings, host: str, path: str, body: str | None = None) -> str:
-    """Return what the broker's machine answers at the port where boards join.
+    """Send an HTTPS request to the enrollment port of the broker's host and return the body.
 
     Args:
-        settings: Whom to trust, and the port.
+        settings: The trust settings and the port.
         host: The broker's address.
-        path: Of what is asked for.
-        body: What is sent along; None: nothing.
+        path: The URL path.
+        body: The body to POST, or None for a GET request.
 
     Raises:
-        OSError: nobody answers, or nobody trusted does.
-        AuthorityRefused: it refuses to.
+        OSError: If the host is unreachable or untrusted.
+        AuthorityRefused: If the response status is not 200.
     """
     with _connected(settings, host, tls_context(settings)) as sock:
-        asking = http.client.HTTPSConnection(settings.server_name, settings.join_port)
-        asking.sock = sock
-        asking.request("GET" if body is None else "POST", path, body)
-        answer = asking.getresponse()
-        told = answer.read(_MAX_ANSWER)
-    if answer.status != _OK:
-        raise AuthorityRefused(f"{host}:{settings.join_port} answered {answer.status} to {path}")
-    return told.decode("ascii", "replace")
+        connection = http.client.HTTPSConnection(settings.server_name, settings.join_port)
+        connection.sock = sock
+        connection.request("GET" if body is None else "POST", path, body)
+        response = connection.getresponse()
+        content = response.read(_MAX_ANSWER)
+    if response.status != _OK:
+        raise AuthorityRefused(f"{host}:{settings.join_port} answered {response.status} to {path}")
+    return content.decode("ascii", "replace")
 
 
 def _try_alone(settings: BrokerSettings, host: str, authorities: list[bytes]) -> None:
-    """Connect trusting nobody else: a file that does not fit its broker must lock nobody out."""
+    """Connect trusting only these CAs, so that a mismatched CA cannot lock the device out."""
     context = new_context(settings.least_time)
     try:
         context.load_verify_locations(cadata=b"".join(authorities))
         _connected(settings, host, context).close()
-    except ssl.SSLError as problem:
+    except ssl.SSLError as error:
         raise AuthorityRefused(
             f"{host}:{settings.join_port} told of an authority that did not sign its own "
-            f"certificate: {problem}"
-        ) from problem
+            f"certificate: {error}"
+        ) from error
 
 
 def _connected(settings: BrokerSettings, host: str, context: ssl.SSLContext) -> ssl.SSLSocket:

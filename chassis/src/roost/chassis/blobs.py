@@ -1,4 +1,4 @@
-"""A blob's messages: what its owner publishes, and how a reader checks what it got."""
+"""Publishing blobs as a manifest plus chunks, and sharing them through a local folder."""
 
 import contextlib
 import hashlib
@@ -19,7 +19,7 @@ from roost.wire.blob import (
 
 
 def file_sha256(path: Path) -> str:
-    """Return the SHA-256 of a file as hexadecimal digits."""
+    """Return the hex SHA-256 digest of a file."""
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
@@ -38,12 +38,12 @@ def manifest_of(
 
 
 def manifest_message(topic: str, manifest: Manifest, *, retain: bool = False) -> Publish:
-    """Return the message that stands for a large payload on its own topic."""
+    """Return a message that carries a blob's manifest in place of a large payload."""
     return Publish(topic, manifest.encode(), retain=retain, content_type=MANIFEST_CONTENT_TYPE)
 
 
 def topics_of(manifest: Manifest) -> Iterator[str]:
-    """Yield the topics that hold a blob: its manifest's, then those of its chunks in order."""
+    """Yield a blob's topics: the manifest topic, then the chunk topics in order."""
     owner, sha256 = manifest.owner, manifest.sha256
     yield BLOB_MANIFEST.format(owner=owner, sha256=sha256)
     for n in range(manifest.chunks):
@@ -53,15 +53,15 @@ def topics_of(manifest: Manifest) -> Iterator[str]:
 def offer(manifest: Manifest, path: Path, expiry_s: float | None = None) -> Iterator[Publish]:
     """Yield the messages that offer a blob: its chunks, then its manifest.
 
-    They are not journalled: the owner keeps the file and offers it again after a reconnect.
+    The messages are not journaled: the owner keeps the file and republishes after a reconnect.
     """
-    first, *chunks = topics_of(manifest)
+    manifest_topic, *chunk_topics = topics_of(manifest)
     with path.open("rb") as file:
-        for topic in chunks:
+        for topic in chunk_topics:
             chunk = file.read(manifest.chunk_bytes)
             yield Publish(topic, chunk, retain=True, expiry_s=expiry_s, durable=False)
     yield Publish(
-        first,
+        manifest_topic,
         manifest.encode(),
         retain=True,
         expiry_s=expiry_s,
@@ -77,39 +77,39 @@ def withdraw(manifest: Manifest) -> Iterator[Publish]:
 
 
 class BlobFolder:
-    """Through which the services of one machine hand blobs to each other; else by the broker alone.
+    """An optional folder through which services on one machine share blobs, bypassing the broker.
 
-    Who offers a blob links its file there as well. Who fetches it looks there first, and verifies
-    what it finds as if it had come from the broker. So the message that refers to the blob may go
-    first, and the chunks, for which only readers elsewhere wait, after it.
+    The publisher hard-links the blob's file into the folder. A reader looks there first, and
+    verifies the file as if it had come from the broker. The message that refers to the blob can
+    therefore be sent before the chunks, which only remote readers need.
     """
 
     def __init__(self, folder: Path | None = None) -> None:
-        """Use a folder, which is made at once: programs can be kept only from one that is there."""
+        """Create the folder immediately, because a sandbox can only hide a folder that exists."""
         self._folder = folder
         if folder is not None:
             with contextlib.suppress(OSError):
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def manifest_of(self, owner: str, file: Path) -> Manifest:
-        """Return the manifest of a file that services of this machine read: with few chunks."""
+        """Return a file's manifest, with larger chunks if local readers can use the folder."""
         chunk_bytes = CHUNK_BYTES if self._folder is None else INLINE_LIMIT
         return manifest_of(owner, file, chunk_bytes=chunk_bytes)
 
     def put(self, manifest: Manifest, file: Path) -> bool:
-        """Link a blob's file; False: this system does not allow it.
+        """Hard-link a blob's file into the folder, and return whether that was possible.
 
-        A link takes neither time nor room.
+        Linking copies nothing and uses no extra disk space.
         """
         if self._folder is None or sys.platform == "win32":
             return False
         self.remove(manifest)
         try:
-            place = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:  # with the place's number, it follows the links of /proc to files that are open
-                os.link(file, _name(manifest), dst_dir_fd=place, follow_symlinks=True)
+            folder_fd = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            try:  # With dst_dir_fd, os.link follows /proc symlinks to open files.
+                os.link(file, _name(manifest), dst_dir_fd=folder_fd, follow_symlinks=True)
             finally:
-                os.close(place)
+                os.close(folder_fd)
         except OSError:
             return False
         return True
@@ -118,12 +118,12 @@ class BlobFolder:
         """Link a blob's file, and remove all others."""
         if self._folder is None or not self.put(manifest, file):
             return
-        for each in self._folder.iterdir():
-            if each.name != _name(manifest):
-                each.unlink(missing_ok=True)
+        for entry in self._folder.iterdir():
+            if entry.name != _name(manifest):
+                entry.unlink(missing_ok=True)
 
     def link(self, manifest: Manifest, into: Path) -> bool:
-        """Give a blob's file another name, if it is here and whole; nobody may write to it then."""
+        """Hard-link the blob to ``into`` if it is present and intact. Do not write to it."""
         if self._folder is None:
             return False
         try:
@@ -136,14 +136,14 @@ class BlobFolder:
         return False
 
     def read(self, manifest: Manifest) -> Iterator[memoryview] | None:
-        """Return the blob's chunks, each overwritten by the next; None: it is not here."""
+        """Return the blob's chunks, which share one buffer, or None if it is not in the folder."""
         if self._folder is None:
             return None
         try:
-            handle = os.open(self._folder / _name(manifest), os.O_RDONLY)
+            fd = os.open(self._folder / _name(manifest), os.O_RDONLY)
         except OSError:
             return None
-        return _chunks(handle, manifest)
+        return _chunks(fd, manifest)
 
     def withdraw(self, manifest: Manifest) -> Iterator[Publish]:
         """Remove a blob's link, and return the messages that clear the blob at the broker."""
@@ -164,8 +164,8 @@ def _name(manifest: Manifest) -> str:
 def _chunks(handle: int, manifest: Manifest) -> Iterator[memoryview]:
     buffer = memoryview(bytearray(min(manifest.chunk_bytes, manifest.size)))
     with os.fdopen(handle, "rb", buffering=0) as file:
-        left = manifest.size
-        while left > 0:
-            read = file.readinto(buffer[:left])
+        remaining = manifest.size
+        while remaining > 0:
+            read = file.readinto(buffer[:remaining])
             yield buffer[:read]
-            left -= read or left  # whoever verifies it finds that it is cut off
+            remaining -= read or remaining  # Verification detects a truncated file.

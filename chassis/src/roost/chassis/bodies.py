@@ -1,7 +1,7 @@
-"""States and effects as the bytes that are stored, made before anything changes.
+"""Serialization of states and effects for the store.
 
-What a core decided is written down, and read back, before it counts: so a state that cannot be
-stored, or could not be loaded at the next start, spoils one event and not the service.
+A core's decision is serialized and parsed back before it is applied. A state that cannot be stored,
+or could not be loaded at the next start, therefore fails one event instead of the whole service.
 """
 
 import json
@@ -19,17 +19,17 @@ from roost.chassis.packets import publish_properties
 from roost.wire.topic import text_problem, topic_problem
 
 PUBLISH: Final = "Publish"
-_MAX_PAYLOAD: Final = 268_435_455 - 65_536  # MQTT 5.0, section 2.1.4, less all that is beside it
+_MAX_PAYLOAD: Final = 268_435_455 - 65_536  # MQTT 5.0, section 2.1.4, minus room for headers
 _ADAPTERS: Final[dict[type[Any], TypeAdapter[Any]]] = {}
 
 
 class Body(bytes):
-    """A state as it is stored."""
+    """A serialized state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """An effect as the outbox holds it: the name of its class, JSON, and a publish's payload."""
+    """An outbox entry: the effect's class name, its JSON and, for a publish, the payload."""
 
     kind: str
     body: bytes
@@ -37,23 +37,23 @@ class Row:
 
 
 class Bodies:
-    """Writes and reads what one service stores."""
+    """The serializer for one service's states and effects."""
 
     def __init__(self, kinds: Mapping[str, type[Any]], effects: Iterable[type[Any]]) -> None:
-        """Know what is stored by kind, and the service's own effects."""
+        """Register the state type of each kind, and the service's own effect types."""
         self._states = {kind: _adapter(type_) for kind, type_ in kinds.items()}
         self._effects = {type_.__name__: _adapter(type_) for type_ in effects}
 
     @property
     def kinds(self) -> list[str]:
-        """The kinds of states."""
+        """The registered state kinds."""
         return list(self._states)
 
     def of_state(self, key: Key, state: Any) -> Body:
-        """Return a state's bytes.
+        """Serialize a state.
 
         Raises:
-            Unwritable: there are none, or nobody could read them.
+            Unwritable: If the state cannot be serialized or parsed back.
         """
         kind, id_ = key
         with _told(state):
@@ -63,10 +63,10 @@ class Bodies:
         return body
 
     def of_effect(self, effect: Any) -> Row | None:
-        """Return an effect's row, None for what is not journalled; a timer is only looked at.
+        """Validate an effect and return its outbox row, or None if it is not journaled.
 
         Raises:
-            Unwritable: it cannot be stored, sent or set.
+            Unwritable: If the effect cannot be stored, sent or scheduled.
         """
         with _told(effect):
             match effect:
@@ -88,19 +88,19 @@ class Bodies:
                     return row
 
     def state(self, kind: str, body: bytes) -> Any:
-        """Read a state.
+        """Deserialize a state.
 
         Raises:
-            ValueError: it cannot be read.
+            ValueError: If the body is invalid.
         """
         return self._states[kind].validate_json(body)
 
     def effect(self, row: Row) -> Any:
-        """Read an effect.
+        """Deserialize an effect.
 
         Raises:
-            KeyError: this service does not know its class.
-            ValueError: it cannot be read.
+            KeyError: If the service has no effect class of that name.
+            ValueError: If the row is invalid.
         """
         if row.kind == PUBLISH:
             return publish(row)
@@ -109,7 +109,7 @@ class Bodies:
 
 @contextmanager
 def _told(what: object) -> Iterator[None]:
-    """Say what cannot be written, and why; whatever a core made of strangers' words."""
+    """Convert any exception to ``Unwritable``, since a decision may contain untrusted input."""
     try:
         yield
     except Exception as error:
@@ -118,7 +118,7 @@ def _told(what: object) -> Iterator[None]:
 
 
 def _check_publish(message: Publish) -> None:
-    """Refuse what would end the connection, again at each reconnect, or the process."""
+    """Reject a message that would crash the process or drop the connection on every reconnect."""
     texts = [message.content_type or "", *(text for pair in message.properties for text in pair)]
     problem = topic_problem(message.topic)
     problem = problem or next(filter(None, map(text_problem, texts)), None)
@@ -132,7 +132,7 @@ def _check_publish(message: Publish) -> None:
 
 
 def of_publish(message: Publish) -> Row:
-    """Return a publish as it is stored."""
+    """Serialize a publish as an outbox row."""
     body = {
         "topic": message.topic,
         "retain": message.retain,
@@ -147,7 +147,7 @@ def of_publish(message: Publish) -> Row:
 
 
 def publish(row: Row, expiry_s: float | None = None) -> Publish:
-    """Read a publish; ``expiry_s`` replaces its own."""
+    """Deserialize a publish, overriding its expiry with ``expiry_s`` if given."""
     fields = json.loads(row.body)
     correlation = fields.pop("correlation")
     properties = tuple((name, value) for name, value in fields.pop("properties"))
@@ -162,7 +162,7 @@ def publish(row: Row, expiry_s: float | None = None) -> Publish:
 
 
 def _adapter(type_: type[Any]) -> TypeAdapter[Any]:
-    """Return the adapter of a type, made once: that takes milliseconds."""
+    """Return the cached adapter for a type. Building one takes milliseconds."""
     if type_ not in _ADAPTERS:
         _ADAPTERS[type_] = TypeAdapter(type_)
     return _ADAPTERS[type_]

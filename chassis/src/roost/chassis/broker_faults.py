@@ -1,8 +1,8 @@
-"""What a broker says is wrong, in words that name the cure; and whether another try is of use.
+"""Diagnosis of broker errors: an actionable message, and whether retrying can help.
 
-A broker refuses a connection in its CONNACK, names there what it does not support, and may end a
-connection with a reason (MQTT 5.0, sections 3.2.2 and 3.14.2). One that speaks only MQTT 3.1.1
-answers in the form of its own version, not at all, or by closing the connection.
+A broker can refuse a connection in its CONNACK, list unsupported features there, or disconnect
+with a reason code (MQTT 5.0, sections 3.2.2 and 3.14.2). A broker that supports only MQTT 3.1.1
+replies in that version's format, does not reply, or closes the connection.
 """
 
 import threading
@@ -29,14 +29,14 @@ _LACKS: Final = {
     _NO_QOS: "takes no messages of QoS 1, which Roost needs (mosquitto: max_qos 1 or 2)",
     _NO_WILDCARDS: "takes no subscriptions with wildcards, which Roost needs",
 }
-"""By reason codes: what no second try helps against."""
+"""Messages for the reason codes that retrying cannot fix."""
 _ANNOUNCED: Final = {
     "RetainAvailable": _NO_RETAIN,
     "MaximumQoS": _NO_QOS,
     "WildcardSubscriptionAvailable": _NO_WILDCARDS,
 }
-"""Properties of a CONNACK that are 0 where the feature is missing."""
-# Server unavailable, server busy, quota, connection rate: these pass.
+"""CONNACK properties that are 0 if a feature is unsupported, with the matching reason code."""
+# Transient errors: server unavailable, server busy, quota exceeded, connection rate exceeded.
 _PASSING: Final = frozenset({136, 137, 151, 159, 3})
 _CURES: Final = {
     133: "it takes no such client id",
@@ -48,9 +48,9 @@ _CURES: Final = {
 }
 _PROBE_S: Final = 5.0
 PATIENCE_S: Final = 10.0
-"""So long a broker may take connections without an answer before it is asked what it speaks."""
+"""How long a broker may leave connections unanswered before its MQTT version is probed."""
 TAKEN_OVER: Final = 142
-"""The reason of a DISCONNECT (MQTT 5.0, section 3.14.2.1)."""
+"""The DISCONNECT reason code "Session taken over" (MQTT 5.0, section 3.14.2.1)."""
 _SETTLED_S: Final = 10.0
 _SHORT_LIFE_S: Final = 1.0
 _SHORT_LIVES: Final = 8
@@ -58,11 +58,11 @@ _SHORT_LIVES: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """Why a service cannot go on with its broker.
+    """A broker problem that stops a service.
 
     Attributes:
-        why: One line that names the cause.
-        lasts: Whether a restart is of no use until somebody changes the broker or the settings.
+        why: A one-line description of the cause.
+        lasts: Whether restarting is pointless until the broker or the settings are changed.
     """
 
     why: str
@@ -70,12 +70,12 @@ class Fault:
 
 
 class RivalWatch:
-    """Tells from how connections end whether another process with this client id takes them away.
+    """A detector for another process that connects with the same client ID.
 
-    A broker ends the older of two such connections. MQTT 5 has a reason for that, which mosquitto
-    sends from 2.0.15 on; an older one only closes the connection. Each process connects again, so
-    they take turns. The one that came later has to end: it was most likely started by mistake, and
-    the other one does the work.
+    A broker closes the older of two connections with one ID. MQTT 5 has a reason code for this,
+    which mosquitto sends since 2.0.15; older versions just close the connection. Both processes
+    reconnect, so they keep displacing each other. The newer process must exit: it was most likely
+    started by mistake, and the older one is doing the work.
     """
 
     def __init__(self) -> None:
@@ -84,70 +84,72 @@ class RivalWatch:
         self._is_settled = False
 
     def began(self, now: float) -> None:
-        """Take note of a connection.
+        """Record the start of a connection.
 
         Args:
-            now: Seconds of a clock that never goes back.
+            now: The time in seconds on a monotonic clock.
         """
         self._began = now
 
     def ended(self, now: float, *, taken_over: bool = False) -> bool:
-        """Take note of its end, and return whether this process has to end.
+        """Record the end of a connection, and return whether this process must exit.
 
         Args:
             now: As for ``began``.
-            taken_over: Whether the broker said so. A process that was connected for ten seconds
-                before takes its connection back, and the other one hears the same.
+            taken_over: Whether the broker reported a session takeover. A process that has ever
+                stayed connected for ten seconds reconnects, so the newer process exits instead.
 
         Returns:
-            True also if eight connections in a row lasted less than a second each: nothing but
-            two processes that take turns looks like that.
+            True after a takeover of a newer process, or if eight consecutive connections each
+            lasted under a second, which indicates two processes displacing each other.
         """
-        life = now - self._began
-        self._is_settled = self._is_settled or life >= _SETTLED_S
-        self._short_lives = self._short_lives + 1 if life < _SHORT_LIFE_S else 0
+        duration_s = now - self._began
+        self._is_settled = self._is_settled or duration_s >= _SETTLED_S
+        self._short_lives = self._short_lives + 1 if duration_s < _SHORT_LIFE_S else 0
         return (taken_over and not self._is_settled) or self._short_lives >= _SHORT_LIVES
 
 
 class FaultFinder:
-    """Judges the answers of one connection's broker."""
+    """A classifier of the broker's responses to one client."""
 
     def __init__(self, client_id: str) -> None:
-        """Begin.
+        """Initialize the classifier.
 
         Args:
-            client_id: Of the connection.
+            client_id: The connection's MQTT client ID.
         """
         self._client_id = client_id
         self._rivals = RivalWatch()
 
     def refused(self, reason: ReasonCode, properties: Properties | None) -> Fault | None:
-        """Judge a refused connection; None: it may be accepted later."""
+        """Return the fault for a refused connection, or None if the refusal is transient."""
         if reason.value in _PASSING:
             return None
         if reason.value in _LACKS:
             return _lacking(reason.value)
-        cure = _CURES.get(reason.value)
-        said = in_words(reason, properties)
-        return Fault(f"the broker refused the connection: {said}{f'; {cure}' if cure else ''}")
+        hint = _CURES.get(reason.value)
+        description = in_words(reason, properties)
+        return Fault(
+            f"the broker refused the connection: {description}{f'; {hint}' if hint else ''}"
+        )
 
     def accepted(self, now: float, properties: Properties | None) -> Fault | None:
-        """Judge what a broker that accepted a connection does not support.
+        """Record an accepted connection, and return a fault if the broker lacks a needed feature.
 
         Args:
-            now: Seconds of a clock that never goes back.
-            properties: Of the CONNACK.
+            now: The time in seconds on a monotonic clock.
+            properties: The CONNACK properties.
         """
         self._rivals.began(now)
         missing = (code for name, code in _ANNOUNCED.items() if getattr(properties, name, 1) == 0)
         return next(map(_lacking, missing), None)
 
     def ended(self, now: float, reason: ReasonCode | None) -> Fault | None:
-        """Judge the end of a connection that was accepted.
+        """Return the fault for a closed connection, or None if the client should reconnect.
 
         Args:
             now: As for ``accepted``.
-            reason: What the broker said; None: it was lost without a word.
+            reason: The broker's reason code, or None if the connection was simply lost.
         """
         value = None if reason is None else reason.value
         if value in _LACKS:
@@ -163,9 +165,9 @@ class FaultFinder:
 
 
 def in_words(reason: ReasonCode, properties: Properties | None) -> str:
-    """Return a reason with what the broker added to it."""
-    more = [getattr(properties, name, None) for name in ("ReasonString", "ServerReference")]
-    return ", ".join([str(reason), *(text for text in more if text)])
+    """Format a reason code with the broker's reason string and server reference, if any."""
+    details = [getattr(properties, name, None) for name in ("ReasonString", "ServerReference")]
+    return ", ".join([str(reason), *(text for text in details if text)])
 
 
 def _lacking(code: int) -> Fault:
@@ -173,18 +175,18 @@ def _lacking(code: int) -> Fault:
 
 
 def find_old_broker(settings: BrokerSettings, client_id: str) -> Fault | None:
-    """Find out whether a broker that does not answer MQTT 5 answers MQTT 3.1.1.
+    """Return a fault if the broker responds to MQTT 3.1.1 but not to MQTT 5.
 
     Args:
-        settings: Where the broker is and how to speak to it.
-        client_id: Of the connection that gets no answer; the tries have others.
+        settings: The broker's address and connection settings.
+        client_id: The ID of the unanswered connection. The probes use IDs derived from it.
     """
     is_old = _answers(settings, client_id, paho.MQTTv311)
     return _lacking(_OLD) if is_old and not _answers(settings, client_id, paho.MQTTv5) else None
 
 
 def _answers(settings: BrokerSettings, client_id: str, protocol: MQTTProtocolVersion) -> bool:
-    """Try to connect once; return whether the broker answers this version, be it by a refusal."""
+    """Connect once, and return whether the broker responds to this version, even by refusing."""
     answered = threading.Event()
 
     def hear(_client: Any, _userdata: Any, _flags: Any, reason: ReasonCode, _more: Any) -> None:
@@ -203,33 +205,33 @@ def _answers(settings: BrokerSettings, client_id: str, protocol: MQTTProtocolVer
         client.connect(settings.host, settings.port, keepalive=settings.keepalive_s)
     except (OSError, TrustUnusable):
         return False
-    end = time.monotonic() + _PROBE_S
-    while not answered.is_set() and time.monotonic() < end:
+    deadline = time.monotonic() + _PROBE_S
+    while not answered.is_set() and time.monotonic() < deadline:
         if client.loop(timeout=0.1) != paho.MQTT_ERR_SUCCESS:
             break
     client.disconnect()
-    client._reset_sockets()  # noqa: SLF001 - else its wake-up sockets stay open
+    client._reset_sockets()  # noqa: SLF001 - otherwise its wake-up sockets stay open
     return answered.is_set()
 
 
 class Silence:
-    """Measures for how long a broker takes connections and answers none."""
+    """A watchdog for a broker that accepts connections but never responds."""
 
     def __init__(
         self, ask: Callable[[], Fault | None], tell: Callable[[Fault | None], None]
     ) -> None:
-        """Prepare.
+        """Initialize the watchdog.
 
         Args:
-            ask: Finds out why, on a thread of its own, when that was for too long; again and again.
-            tell: Hears what was found, unless the broker answered meanwhile.
+            ask: Diagnoses the cause. Called on a separate thread each time the timeout expires.
+            tell: Receives the diagnosis, unless the broker responded in the meantime.
         """
         self._ask, self._tell = ask, tell
         self._lock = threading.Lock()
         self._timer: threading.Timer | None = None
 
     def begin(self) -> None:
-        """Take note of an open connection that waits for its answer."""
+        """Start the timer, if it is not running, for a connection that awaits a response."""
         with self._lock:
             if self._timer is None:
                 self._timer = threading.Timer(PATIENCE_S, self._last)
@@ -237,16 +239,16 @@ class Silence:
                 self._timer.start()
 
     def over(self) -> None:
-        """Take note of an answer, or that nothing takes connections."""
+        """Cancel the timer, because the broker responded or is not accepting connections."""
         with self._lock:
             if self._timer is not None:
                 self._timer.cancel()
                 self._timer = None
 
     def _last(self) -> None:
-        found = self._ask()
+        fault = self._ask()
         with self._lock:
             if self._timer is not threading.current_thread():
                 return
             self._timer = None
-        self._tell(found)
+        self._tell(fault)

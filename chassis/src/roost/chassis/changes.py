@@ -1,4 +1,4 @@
-"""The changes that a core gathers while it decides about one event."""
+"""An accumulator for the changes a core makes while handling one event."""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -9,26 +9,26 @@ from roost.chassis.effects import Effect
 
 
 class Changes:
-    """New states and effects of one event, over the states before it.
+    """The pending states and effects of one event, layered over the current states.
 
-    What was put is seen by whatever reads next.
+    Reads see earlier writes.
     """
 
     def __init__(self, view: View) -> None:
-        """Begin without any change of these states."""
+        """Start with no changes on top of ``view``."""
         self._view = view
         self._puts: defaultdict[str, dict[str, Any]] = defaultdict(dict)
         self._effects: list[Effect] = []
 
     def get(self, kind: str, id_: str) -> Any:
-        """Return an entity as it will be, or None."""
+        """Return an entity, including pending changes, or None if it does not exist."""
         changed = self._puts.get(kind)
         if changed is not None and id_ in changed:
             return changed[id_]
         return self._view.get(kind, id_)
 
     def all(self, kind: str) -> Mapping[str, Any]:
-        """Return all entities of a kind as they will be, oldest first."""
+        """Return all entities of a kind, including pending changes, oldest first."""
         changed = self._puts.get(kind)
         if not changed:
             return self._view.all(kind)
@@ -40,12 +40,14 @@ class Changes:
         self._puts[kind][id_] = state
 
     def emit(self, *effects: Effect) -> None:
-        """Ask for effects, after those that were asked for."""
+        """Append effects to the decision."""
         self._effects.extend(effects)
 
     def decision(self) -> Decision:
-        """Return what was gathered."""
+        """Return the accumulated changes as a decision."""
         puts = {
-            (kind, id_): state for kind, found in self._puts.items() for id_, state in found.items()
+            (kind, id_): state
+            for kind, states in self._puts.items()
+            for id_, state in states.items()
         }
         return Decision(puts, tuple(self._effects))

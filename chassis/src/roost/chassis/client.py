@@ -1,4 +1,4 @@
-"""How every connection of Roost is made: MQTT 5, acknowledged by hand, TLS, nothing delayed."""
+"""The MQTT client for all Roost connections: MQTT 5, manual acks, TLS and TCP_NODELAY."""
 
 import socket
 import ssl
@@ -17,9 +17,9 @@ from roost.chassis.settings import BrokerSettings
 from roost.chassis.tls import tls_context
 
 RECEIVE_MAXIMUM: Final = 128
-"""So many messages may be on their way to this side unacknowledged; the broker keeps the rest."""
+"""The maximum number of unacknowledged incoming messages. The broker queues the rest."""
 SEND_MAXIMUM: Final = 20
-"""So many may be on their way to the broker, unless it takes fewer."""
+"""The maximum number of outgoing messages in flight, unless the broker's limit is lower."""
 
 _MID_BYTES: Final = 2
 _FAILURE: Final = b"\x80"
@@ -30,22 +30,21 @@ _UNSUPPORTED_VERSION: Final = b"\0\1"
 
 
 class Client(paho.Client):
-    """Does by itself what paho does wrong.
+    """A paho client with workarounds for paho's bugs and inefficiencies.
 
     Attributes:
-        on_expired: Hears the packet id of each message that expired before it could be sent.
-        resends: Whether a connection begins with what the last one left unanswered.
+        on_expired: Called with the packet ID of each message that expired before it was sent.
+        resends: Whether a new connection resends the previous one's unacknowledged messages.
     """
 
     on_expired: Callable[[int], None] = staticmethod(lambda _mid: None)
     resends = True
 
     def _handle_publish(self) -> MQTTErrorCode:
-        """Read what others publish.
+        """Parse an incoming PUBLISH without using paho's parser.
 
-        paho takes a time that grows with the square of the properties' length, which their sender
-        chooses, and ends the connection over texts that brokers let pass; the message then comes
-        again.
+        paho's parsing time is quadratic in the length of the properties, which the sender controls.
+        It also disconnects on strings that brokers accept, after which the message is redelivered.
         """
         try:
             message = read_publish(self._in_packet["command"], self._in_packet["packet"])
@@ -55,10 +54,10 @@ class Client(paho.Client):
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
     def _handle_connack(self) -> MQTTErrorCode:
-        """Publish what has waited for the connection: before all else, and within its limit.
+        """Handle a CONNACK, then send queued messages first and within the in-flight limit.
 
-        An answer without properties is one of MQTT 3.1.1. paho cannot read it, unless it says
-        that it refuses the version.
+        A CONNACK without properties comes from an MQTT 3.1.1 broker. paho can only parse one that
+        rejects the protocol version, so it is rewritten to that form.
         """
         is_old = len(self._in_packet["packet"]) == _OLD_CONNACK_BYTES
         if is_old and self.protocol == paho.MQTTv5:
@@ -68,11 +67,11 @@ class Client(paho.Client):
                 self._out_messages.clear()
             for message in self._out_messages.values():
                 message.state = MessageState.MQTT_MS_QUEUED
-            problem = super()._handle_connack()
-            return problem or self._update_inflight()
+            error_code = super()._handle_connack()
+            return error_code or self._update_inflight()
 
     def _handle_pubackcomp(self, cmd: Literal["PUBACK", "PUBCOMP"]) -> MQTTErrorCode:
-        """Take an answer to what was published: paho makes tables of 6 kB for each."""
+        """Handle a successful ack directly, since paho builds 6 kB of tables for each."""
         packet = self._in_packet["packet"]
         if len(packet) < _MID_BYTES or packet[_MID_BYTES:] >= _FAILURE:
             return super()._handle_pubackcomp(cmd)
@@ -83,47 +82,48 @@ class Client(paho.Client):
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
     def _packet_queue(self, command: int, packet: Any, *more: Any) -> MQTTErrorCode:
-        """Send a view: of a packet that leaves in parts, paho copies the rest each time."""
+        """Queue a memoryview, or paho would copy the remainder after each partial write."""
         return super()._packet_queue(command, memoryview(packet), *more)  # type: ignore[arg-type]
 
     def _update_inflight(self) -> MQTTErrorCode:
-        """Send what there is room for, and drop what has expired while it waited."""
+        """Send queued messages up to the in-flight limit, dropping any that have expired."""
         if self._inflight_messages == len(self._out_messages):
             return MQTTErrorCode.MQTT_ERR_SUCCESS
         expired = self._expired()
         for mid in expired:
             del self._out_messages[mid]
-        problem = super()._update_inflight()
+        error_code = super()._update_inflight()
         for mid in expired:
             self.on_expired(mid)
-        return problem
+        return error_code
 
     def _expired(self) -> list[int]:
-        """Return the messages that would be sent now, were they not too old."""
-        room = self._max_inflight_messages - self._inflight_messages
+        """Return the packet IDs of expired messages among those next in line to be sent."""
+        free_slots = self._max_inflight_messages - self._inflight_messages
         expired = []
         for message in self._out_messages.values():
-            if room <= 0:
+            if free_slots <= 0:
                 break
             if message.state == MessageState.MQTT_MS_QUEUED:
                 properties = message.properties
                 if isinstance(properties, Expiring) and properties.left_s <= 0:
                     expired.append(message.mid)
                 else:
-                    room -= 1
+                    free_slots -= 1
         return expired
 
     def _send_publish(self, *packet: Any, **more: Any) -> MQTTErrorCode:
-        """Send nothing before the broker has accepted the connection and told its limits."""
+        """Hold back messages until the broker has accepted the connection and sent its limits."""
         if not self.is_connected():
             return MQTTErrorCode.MQTT_ERR_NO_CONN
         return super()._send_publish(*packet, **more)
 
 
 class FindingClient(Client):
-    """Connects to wherever its broker is now; host and port that it was given do not count.
+    """A client that asks a ``Locator`` for the broker, ignoring the host and port it was given.
 
-    paho names no hook for that. TLS is verified for the host, which becomes the name to verify.
+    paho has no public hook for this. It verifies TLS against its host attribute, so that is set to
+    the expected server name.
     """
 
     locator: Locator
@@ -155,19 +155,20 @@ def make_client(
     """Return a client that is not connected yet.
 
     Args:
-        settings: Where the broker is and how to speak to it.
-        client_id: MQTT client id; below the topic prefix, as Roosts with another one have the same.
-        username: User name; None: none.
-        password: Overrides the settings' password.
-        reconnects: Whether paho connects again by itself.
-        will: What the broker publishes when this side vanishes.
-        protocol: MQTT 5, but to find out what a broker speaks.
+        settings: The broker's address and connection settings.
+        client_id: The MQTT client ID. The topic prefix is prepended, because deployments with
+            different prefixes use the same IDs.
+        username: The username, or None to connect anonymously.
+        password: Overrides the password in the settings.
+        reconnects: Whether paho reconnects automatically.
+        will: The last will, which the broker publishes if the client disappears.
+        protocol: The MQTT version. Always 5, except when probing a broker's version.
 
     Raises:
-        TrustUnusable: a certificate or key file cannot be used.
+        TrustUnusable: If a certificate or key file cannot be used.
     """
-    kind = FindingClient if settings.may_move else Client
-    client = kind(
+    client_class = FindingClient if settings.may_move else Client
+    client = client_class(
         CallbackAPIVersion.VERSION2,
         client_id=settings.topic_prefix + client_id,
         protocol=protocol,
@@ -188,33 +189,33 @@ def make_client(
 
 
 def leave(client: paho.Client, prefix: str, will: Publish) -> None:
-    """Let the next connection have this last will."""
+    """Set the last will for the next connection."""
     properties = publish_properties(will)
     topic = prefix + will.topic
     client.will_set(topic, will.payload, qos=1, retain=will.retain, properties=properties)
 
 
 def keep_to_limits(client: paho.Client, properties: Properties | None) -> int | None:
-    """Keep to what the broker said at the connect that it takes; call it as soon as it did.
+    """Apply the limits in the broker's CONNACK. Call this as soon as the CONNACK arrives.
 
-    paho does not look at the broker's Receive Maximum ([MQTT-3.3.4-9]), and lets nobody change its
-    own limit once there is a connection.
+    paho ignores the broker's Receive Maximum ([MQTT-3.3.4-9]), and does not allow changing its own
+    limit once connected.
 
     Args:
-        client: Whose connection was accepted.
-        properties: Of the CONNACK.
+        client: The client whose connection was accepted.
+        properties: The CONNACK properties.
 
     Returns:
-        How many bytes a packet may have; None: as many as it likes.
+        The maximum packet size in bytes, or None if there is no limit.
     """
-    takes = getattr(properties, "ReceiveMaximum", SEND_MAXIMUM)
-    client._max_inflight_messages = min(SEND_MAXIMUM, takes)  # noqa: SLF001
+    receive_maximum = getattr(properties, "ReceiveMaximum", SEND_MAXIMUM)
+    client._max_inflight_messages = min(SEND_MAXIMUM, receive_maximum)  # noqa: SLF001
     limit: int | None = getattr(properties, "MaximumPacketSize", None)
     return limit
 
 
 def session_expiry(seconds: int) -> Properties:
-    """Return the properties of a CONNECT whose session outlives the connection by this much."""
+    """Return CONNECT properties for a session that outlives the connection by ``seconds``."""
     properties = Properties(PacketTypes.CONNECT)  # type: ignore[no-untyped-call]
     properties.SessionExpiryInterval = seconds
     properties.ReceiveMaximum = RECEIVE_MAXIMUM

@@ -1,9 +1,9 @@
-"""A service's own clock: Unix seconds that never jump, whatever happens to the wall clock.
+"""A monotonic service clock in Unix seconds, unaffected by changes to the wall clock.
 
-Deadlines are moments on this clock. It takes the wall clock's time once and then counts by
-``CLOCK_BOOTTIME``, which runs evenly, through suspensions too, until the machine restarts. The
-difference is kept in the state folder, so that a process that starts again goes on with it.
-After a restart of the machine it begins anew, but never before the latest time it remembers.
+Deadlines are times on this clock. It reads the wall clock once and then advances with
+``CLOCK_BOOTTIME``, which keeps counting during suspend, until the machine reboots. The offset is
+stored in the state folder, so a restarted process continues on the same clock. After a reboot the
+clock is reset from the wall clock, but never to before the last saved time.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 Clock: TypeAlias = Callable[[], float]
-"""Returns Unix seconds."""
+"""A function that returns Unix seconds."""
 
 FILE: Final = "clock.json"
 REMEMBER_EVERY_S: Final = 600.0
@@ -24,24 +24,24 @@ _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 
 
 def boot_time() -> float:
-    """Return the seconds since the machine started, with those in which it slept."""
+    """Return the seconds since boot, including time spent suspended."""
     if sys.platform == "linux":
         return time.clock_gettime(time.CLOCK_BOOTTIME)
-    if sys.platform == "darwin":  # there ``time.monotonic`` stands still while the lid is closed
+    if sys.platform == "darwin":  # On macOS, ``time.monotonic`` stops during sleep.
         return time.clock_gettime(time.CLOCK_MONOTONIC)
     return time.monotonic()
 
 
 def boot_id() -> str:
-    """Return what tells one run of the machine from another."""
+    """Return an ID that is unique to this boot, or an empty string if there is none."""
     try:
         return _BOOT_ID.read_text(encoding="ascii").strip()
     except OSError:
-        return ""  # without it every start is taken for one of the machine
+        return ""  # Every process start is then treated as a reboot.
 
 
 class SteadyClock:
-    """Callable: Unix seconds, close to the wall clock's at the beginning, and even since."""
+    """A callable monotonic clock in Unix seconds, initialized from the wall clock."""
 
     def __init__(
         self,
@@ -51,24 +51,24 @@ class SteadyClock:
         count: Callable[[], float] = boot_time,
         boot: Callable[[], str] = boot_id,
     ) -> None:
-        """Go on where the last process stopped.
+        """Resume the previous process's clock, or reset it after a reboot.
 
         Args:
-            folder: Where the difference is kept.
+            folder: The folder in which the offset is stored.
             wall: The wall clock.
-            count: Counts evenly while ``boot`` stays the same.
-            boot: Tells the runs of the machine apart.
+            count: A counter of seconds that is monotonic within one boot.
+            boot: Returns the boot ID.
         """
         self._path, self._count, self._boot = folder / FILE, count, boot()
-        known, offset, latest = self._load()
-        if known != self._boot or not self._boot:
+        saved_boot, offset, latest = self._load()
+        if saved_boot != self._boot or not self._boot:
             offset = max(wall(), latest) - count()
         self._offset = offset
         self._remembered = -REMEMBER_EVERY_S
         self()
 
     def __call__(self) -> float:
-        """Return the time, and remember it now and then."""
+        """Return the current time, saving it periodically."""
         now = self._offset + self._count()
         if now - self._remembered >= REMEMBER_EVERY_S:
             self._remembered = now
@@ -77,15 +77,15 @@ class SteadyClock:
 
     def _load(self) -> tuple[str, float, float]:
         try:
-            kept = json.loads(self._path.read_text(encoding="utf-8"))
-            return str(kept["boot"]), float(kept["offset"]), float(kept["latest"])
+            saved = json.loads(self._path.read_text(encoding="utf-8"))
+            return str(saved["boot"]), float(saved["offset"]), float(saved["latest"])
         except (OSError, ValueError, KeyError, TypeError):
-            return "", 0.0, 0.0  # the first start, or a file that a loss of power cut
+            return "", 0.0, 0.0  # First start, or the file was truncated by a power loss.
 
     def _save(self, now: float) -> None:
         content = json.dumps({"boot": self._boot, "offset": self._offset, "latest": now})
-        part = self._path.with_suffix(f".{os.getpid()}.part")
-        # Best effort: on a full disk the latest time that was kept will do.
+        temp_file = self._path.with_suffix(f".{os.getpid()}.part")
+        # Best effort: if the disk is full, the last saved time is good enough.
         with contextlib.suppress(OSError):
-            part.write_text(content, encoding="utf-8")
-            part.replace(self._path)
+            temp_file.write_text(content, encoding="utf-8")
+            temp_file.replace(self._path)

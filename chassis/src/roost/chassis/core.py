@@ -1,4 +1,4 @@
-"""What a core is: a pure function from an event and the present states to a decision."""
+"""The core interface: a pure function from an event and the current states to a decision."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -12,7 +12,7 @@ Key: TypeAlias = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """Anything that happened, with its time in Unix seconds on this service's clock."""
+    """The base class of events. ``at`` is the time in Unix seconds on this service's clock."""
 
     at: float
 
@@ -27,7 +27,7 @@ class Connected(Event):
     """The broker accepted the connection.
 
     Attributes:
-        generation: Counts the connections of this process from 1.
+        generation: The connection's number within this process, starting at 1.
     """
 
     generation: int
@@ -40,12 +40,12 @@ class Disconnected(Event):
 
 @dataclass(frozen=True, slots=True)
 class TimerFired(Event):
-    """A timer's time came; the timer is gone.
+    """A timer expired and was removed.
 
     Attributes:
-        key: Names the timer.
-        heard_at: All messages that came before this time were processed; silence after it proves
-            nothing. None: all that came before ``at``.
+        key: The timer's key.
+        heard_at: The time up to which all incoming messages have been processed. The absence of
+            messages after it proves nothing. None means ``at``.
     """
 
     key: str
@@ -54,14 +54,14 @@ class TimerFired(Event):
 
 @dataclass(frozen=True, slots=True)
 class Published(Event):
-    """The broker answered a publish that asked to be told of it.
+    """The broker responded to a publish that requested a notification with ``tell``.
 
-    It is lost with the process only. What is journalled is published again by the next one and
-    answered anew; who asks for it of what is not journalled begins anew at ``Started``.
+    This event is lost only if the process exits. The next process republishes journaled messages,
+    which produces the event again. For non-journaled messages, the core must retry on ``Started``.
 
     Attributes:
-        key: What the publish asked for it by.
-        problem: Why the broker did not take it, or why it was not sent; None: the broker has it.
+        key: The publish's ``tell`` value.
+        problem: Why the message was rejected or not sent, or None if the broker accepted it.
     """
 
     key: str
@@ -70,17 +70,17 @@ class Published(Event):
 
 @dataclass(frozen=True, slots=True)
 class SetAside(Event):
-    """A message, or another event, could not be digested here: it changed nothing.
+    """A message or other event could not be processed, and was dead-lettered without effect.
 
     Attributes:
-        text: What it was and why, for the service's own state where it has one; short.
+        text: A short description of the event and the cause, which a service may store.
     """
 
     text: str
 
 
 class View(Protocol):
-    """The present states, read only."""
+    """A read-only view of the current states."""
 
     def get(self, kind: str, id_: str, /) -> Any:
         """Return the state of one entity, or None."""
@@ -91,12 +91,7 @@ class View(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What shall change and be done because of one event.
-
-    Attributes:
-        puts: New states by (kind, id); None deletes. Committed in one transaction.
-        effects: Carried out after the commit, in order.
-    """
+    """The state changes and effects that result from one event."""
 
     puts: Mapping[Key, Any] = field(default_factory=dict)
     effects: tuple[Effect, ...] = ()
@@ -106,20 +101,20 @@ NOTHING = Decision()
 
 
 Rewrite: TypeAlias = Callable[[dict[str, Any]], dict[str, Any] | None]
-"""Makes the JSON object of an older state, or effect, one of the next version; None: forget it."""
+"""A function that upgrades a stored state or effect by one version, or returns None to drop it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """One step of the form in which a core's states and effects are stored.
+    """One version step of the stored format of a core's states and effects.
 
-    A new field with a default needs none, nor does a new value of an enum. A field that is
-    renamed, removed or new without a default does, and so does a kind that is renamed.
+    Adding an enum value or a field with a default needs no migration. Renaming or removing a
+    field, adding one without a default, or renaming a kind does.
 
     Attributes:
-        about: What has changed.
-        states: Rewrites the states of a kind; other kinds stay as they are.
-        effects: Rewrites effects that were committed and not done yet, by the name of their class.
+        about: A description of the change.
+        states: Rewrites by state kind. Other kinds are unchanged.
+        effects: Rewrites for committed but unfinished effects, by class name.
     """
 
     about: str
@@ -128,17 +123,17 @@ class Migration:
 
 
 class Core(Protocol):
-    """All decisions of one service. Pure: no clock, I/O, randomness or logging inside.
+    """The decision logic of one service. It is pure: no clock, I/O, randomness or logging.
 
     Attributes:
         kinds: Durable kinds of entities and their frozen dataclasses, stored as JSON.
         volatile: Kinds that live in memory only.
         effects: The service's own effect classes, stored as JSON.
 
-    A core may also have ``cold``, a set of durable kinds that live on disk only, because they grow
-    for ever: ``View.get`` looks them up one by one, ``View.all`` does not know them. And it may
-    have ``migrations``, which make states of older Roosts those of this one: the first one those
-    of version 1 of version 2, and so on; new ones are added at the end, and none is ever removed.
+    A core may also define ``cold``, a set of durable kinds that are kept on disk only because they
+    grow without bound: ``View.get`` loads them individually, and ``View.all`` omits them. It may
+    also define ``migrations``, which upgrade states stored by older releases: the first from
+    version 1 to 2, and so on. Append new migrations, and never remove one.
     """
 
     kinds: Mapping[str, type[Any]]
@@ -150,12 +145,12 @@ class Core(Protocol):
 
 
 def cold_kinds(core: Core) -> frozenset[str]:
-    """Return the kinds of a core that live on disk only."""
-    found: frozenset[str] = getattr(core, "cold", frozenset())
-    return found
+    """Return the kinds that a core keeps on disk only."""
+    kinds: frozenset[str] = getattr(core, "cold", frozenset())
+    return kinds
 
 
 def migrations_of(core: Core | type[Core]) -> Sequence[Migration]:
-    """Return the steps from the first form of a core's states to the present one."""
-    found: Sequence[Migration] = getattr(core, "migrations", ())
-    return found
+    """Return a core's migrations, from its first stored format to the current one."""
+    migrations: Sequence[Migration] = getattr(core, "migrations", ())
+    return migrations

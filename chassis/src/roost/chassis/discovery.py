@@ -1,8 +1,8 @@
-"""Multicast DNS (zeroconf): advertise what is here, and look for what others advertise.
+"""Service advertisement and discovery over multicast DNS (zeroconf).
 
-``python -m roost.chassis.discovery INTERFACES SECONDS`` prints what is seen, one JSON object a
-line. Services look that way, in a process of its own: the library would else stay in their memory
-(17 MB), though they look only when the broker cannot be found.
+``python -m roost.chassis.discovery INTERFACES SECONDS`` prints the discovered services as JSON
+lines. Services run it as a subprocess: they only browse when the broker cannot be found, and the
+library would otherwise occupy 17 MB of their memory permanently.
 """
 
 import ipaddress
@@ -38,18 +38,18 @@ _HOST_BYTES: Final = 63
 _NETWORKS: Final = Path("/sys/class/net")
 
 Describe = Callable[[], Sighting]
-"""What to say now; without addresses: all of this machine's are told."""
+"""A function that returns the record to advertise. Empty addresses mean all local addresses."""
 
 
 def look(interfaces: str, seconds: float) -> list[Sighting]:
-    """Return what is advertised, by name.
+    """Browse the local network and return the advertised services, sorted by name.
 
     Args:
-        interfaces: ``all``, ``off``, or addresses of interfaces joined by commas.
-        seconds: How long to wait for answers.
+        interfaces: ``all``, ``off``, or comma-separated interface addresses.
+        seconds: How long to wait for responses.
 
     Raises:
-        OSError: there is no such interface, or it takes no multicast.
+        OSError: If an interface does not exist or does not support multicast.
     """
     if interfaces == OFF:
         return []
@@ -63,16 +63,16 @@ def look(interfaces: str, seconds: float) -> list[Sighting]:
         browser = ServiceBrowser(network, SERVICE_TYPE, handlers=[seen])
         time.sleep(seconds)
         browser.cancel()
-        found = [_known(network, name) for name in sorted(names)]
+        sightings = [_known(network, name) for name in sorted(names)]
     finally:
         network.close()
-    return [each for each in found if each is not None]
+    return [sighting for sighting in sightings if sighting is not None]
 
 
 def _known(network: Zeroconf, name: str) -> Sighting | None:
-    """Return what was said of a name, with it or since.
+    """Return the cached record for a service name, or None if it is missing or invalid.
 
-    Nobody is asked for more: who says a hundred names that nobody has would be waited for.
+    No query is sent, because a peer could stall discovery by announcing many nonexistent names.
     """
     try:
         info = ServiceInfo(SERVICE_TYPE, name)
@@ -84,46 +84,46 @@ def _known(network: Zeroconf, name: str) -> Sighting | None:
 
 
 class Advertiser:
-    """Says what is here until it is stopped, and says it anew when it, or our address, changed."""
+    """A thread that advertises a service, and re-advertises when its record or address changes."""
 
     def __init__(self, describe: Describe, interfaces: str, *, check_s: float = _CHECK_S) -> None:
-        """Prepare; ``start`` begins.
+        """Initialize the advertiser without starting it.
 
         Args:
-            describe: What to say, asked every few seconds.
-            interfaces: ``all``, ``off``, or addresses of interfaces joined by commas.
-            check_s: How often it is asked.
+            describe: Returns the record to advertise.
+            interfaces: ``all``, ``off``, or comma-separated interface addresses.
+            check_s: The interval between calls to ``describe``.
         """
         self._describe, self._interfaces, self._check_s = describe, interfaces, check_s
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="advertiser", daemon=True)
 
     def start(self) -> None:
-        """Begin."""
+        """Start advertising, unless mDNS is turned off."""
         if self._interfaces != OFF:
             self._thread.start()
 
     def stop(self) -> None:
-        """Say that it is gone, and end."""
+        """Withdraw the advertisement and wait for the thread to exit."""
         self._ended.set()
         if self._thread.is_alive():
             self._thread.join()
 
     def _run(self) -> None:
         log = get_logger()
-        trouble: str | None = None
+        last_error: str | None = None
         while not self._ended.is_set():
             try:
                 self._say(self._now())
-                trouble = None
-            except (OSError, ValueError, Error) as error:  # a network that is not there yet
-                if repr(error) != trouble:
-                    trouble = repr(error)
-                    log.warning("advertiser.failed", why=trouble)
+                last_error = None
+            except (OSError, ValueError, Error) as error:  # The network may not be up yet.
+                if repr(error) != last_error:
+                    last_error = repr(error)
+                    log.warning("advertiser.failed", why=last_error)
                 self._ended.wait(self._check_s)
 
     def _say(self, sighting: Sighting) -> None:
-        """Advertise this until something else is to be said."""
+        """Advertise a record until it changes or the advertiser is stopped."""
         network = Zeroconf(interfaces=_choice(self._interfaces), ip_version=IPVersion.V4Only)
         try:
             network.register_service(_record(sighting), allow_name_change=True)
@@ -141,21 +141,21 @@ class Advertiser:
 
 
 def own_addresses(interfaces: str) -> list[str]:
-    """Return the IPv4 addresses under which others reach this machine."""
+    """Return the IPv4 addresses at which other hosts can reach this machine."""
     if interfaces != ALL:
         return interfaces.split(",")
-    found = [
+    addresses = [
         ipaddress.IPv4Address(address.ip)
         for adapter in ifaddr.get_adapters()
         if not _is_inner_bridge(_NETWORKS / adapter.name)
         for address in adapter.ips
-        if isinstance(address.ip, str)  # IPv6 ones are tuples
+        if isinstance(address.ip, str)  # IPv6 addresses are tuples.
     ]
-    return sorted(str(each) for each in found if not each.is_loopback)
+    return sorted(str(ip) for ip in addresses if not ip.is_loopback)
 
 
 def _is_inner_bridge(network: Path) -> bool:
-    """Tell whether only containers or virtual machines of this machine are on a network."""
+    """Return whether an interface is a bridge for local containers or virtual machines only."""
     return (network / "bridge").exists() and not _has_hardware(network)
 
 
@@ -165,10 +165,10 @@ def _has_hardware(network: Path) -> bool:
 
 
 def _record(sighting: Sighting) -> ServiceInfo:
-    # A dot would end the label; a name that another machine has gets a number.
+    # A dot would terminate the label. Zeroconf appends a number if the name is already taken.
     label = f"{sighting.site}-{sighting.kind}".replace(".", "-").encode()[:_LABEL_BYTES].decode()
-    # The machine's own name is its responder's (avahi, systemd-resolved): that would see another
-    # one take it, and rename the machine.
+    # The plain hostname belongs to the system's responder (avahi, systemd-resolved), which would
+    # detect a conflict and rename the machine.
     host = f"roost-{socket.gethostname().partition('.')[0]}-{label}"[:_HOST_BYTES].rstrip("-")
     return ServiceInfo(
         SERVICE_TYPE,

@@ -1,7 +1,7 @@
-"""A full disk and its like: this machine's trouble, which passes, and no fault of a message.
+"""Handling of temporary storage errors, such as a full disk, that no message is to blame for.
 
-What cannot be written is not acknowledged; it is tried again until it can be, and the trouble is
-named in the log, by ``/healthz``, and to the operators who listen at the broker.
+A message whose result cannot be written is not acknowledged, and the write is retried until it
+succeeds. The error is reported in the log, by ``/healthz``, and to operators through the broker.
 """
 
 import errno
@@ -33,7 +33,7 @@ _FULL: Final = "database or disk is full"
 
 
 def is_temporary(error: BaseException) -> bool:
-    """Tell whether an error is the machine's, so that the same may succeed later."""
+    """Return whether an error is caused by the host's storage, so that a retry may succeed."""
     if isinstance(error, OSError):
         return error.errno in _ERRNOS
     if isinstance(error, sqlite3.OperationalError):
@@ -43,72 +43,73 @@ def is_temporary(error: BaseException) -> bool:
 
 
 def in_words(folder: Path, error: BaseException) -> str:
-    """Say which folder cannot be written to, why, and what to do."""
-    there = next(each for each in (folder, *folder.absolute().parents) if each.exists())
+    """Return a message that names the unwritable folder, the cause and the fix."""
+    existing = next(path for path in (folder, *folder.absolute().parents) if path.exists())
     if sys.platform == "win32":
-        free = shutil.disk_usage(there).free // 1_000_000
+        free = shutil.disk_usage(existing).free // 1_000_000
         return f"cannot write to {folder} ({error}; {free} MB are free): make room there"
-    disk = os.statvfs(there)
+    disk = os.statvfs(existing)
     if disk.f_flag & os.ST_RDONLY:
         return f"cannot write to {folder} ({error}; its disk is read-only): `dmesg | tail` says why"
-    left = f"{disk.f_bavail * disk.f_frsize // 1_000_000} MB are free"
+    capacity = f"{disk.f_bavail * disk.f_frsize // 1_000_000} MB are free"
     if disk.f_files and not disk.f_favail:
-        left = "no inodes are left, of which each file takes one"
-    return f"cannot write to {folder} ({error}; {left}): make room there"
+        capacity = "no inodes are left, of which each file takes one"
+    return f"cannot write to {folder} ({error}; {capacity}): make room there"
 
 
 class DiskHealth:
-    """Whether a service can write now.
+    """A tracker of whether a service can currently write to its state folder.
 
     Attributes:
-        problem: What is wrong with which folder; None: nothing.
+        problem: A description of the current error, or None if the folder is writable.
     """
 
     def __init__(self, folder: Path, tell: Callable[[str], None] = lambda _text: None) -> None:
-        """Watch over a service's state folder.
+        """Initialize the tracker.
 
         Args:
             folder: The state folder.
-            tell: Called with what is wrong, each time that writing failed.
+            tell: Called with the error description each time a write fails.
         """
         self._folder, self._tell = folder, tell
         self.problem: str | None = None
 
     def failed(self, error: BaseException) -> None:
-        """Take note that writing failed; logged once, however often it is tried."""
+        """Record a failed write. Only the first failure in a row is logged."""
         if self.problem is None:
             self.problem = in_words(self._folder, error)
             get_logger().error("state.unwritable", why=self.problem)
         self._tell(self.problem)
 
     def recovered(self) -> None:
-        """Take note that writing succeeded."""
+        """Record a successful write."""
         if self.problem is not None:
             get_logger().info("state.writable_again", folder=str(self._folder))
         self.problem = None
 
 
 class TroubleReporter:
-    """Tells operators what keeps a service from writing: every few seconds, while it lasts.
+    """A publisher of a service's storage errors, repeated every few seconds while they persist.
 
-    So whoever begins to wait for the service hears of it soon, and nothing has to be cleared.
+    Repeating means that a client that starts waiting for the service sees the error soon, and that
+    no retained message has to be cleared.
     """
 
     def __init__(
         self, name: str, session: SessionPort, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        """Speak for the service of this name."""
+        """Initialize the reporter for the named service."""
         self._name, self._session, self._clock = name, session, clock
         self._next_at = float("-inf")
 
     def __call__(self, text: str) -> None:
-        """Tell it, unless that was done a moment ago."""
+        """Publish the error, at most once every ``TELL_EVERY_S`` seconds."""
         now = self._clock()
         if now < self._next_at:
             return
         self._next_at = now + TELL_EVERY_S
-        # A folder's name may be no text.
+        # A folder name may not be valid Unicode.
         sendable = text.encode(errors="replace").decode()[:MAX_TROUBLE]
-        told = ServiceTrouble(service=self._name, machine=socket.gethostname(), trouble=sendable)
+        report = ServiceTrouble(service=self._name, machine=socket.gethostname(), trouble=sendable)
         topic = TROUBLE.format(service=self._name)
-        self._session.publish(Publish(topic, told.encode(), expiry_s=TELL_EVERY_S, durable=False))
+        self._session.publish(Publish(topic, report.encode(), expiry_s=TELL_EVERY_S, durable=False))

@@ -1,12 +1,12 @@
-"""Effects that every core may return; the runner carries them out after the commit.
+"""Effects that any core may return. The runner performs them after the commit.
 
-A core's other effects are frozen dataclasses of its own with a ``lane``: effects of one lane
-are performed one after the other. Every effect may be performed twice (after a crash between
-doing it and marking it done), so doing it twice must be harmless.
+A core's other effects are its own frozen dataclasses with a ``lane``. Effects in the same lane run
+sequentially. Every effect must be idempotent, because a crash between performing it and marking it
+done makes it run again.
 
-One with ``ahead = True`` begins while its decision is being committed, so that nobody waits for the
-disk in between. That is for effects that only read or calculate, and for those that do no harm if
-the process ends before the commit and decides anew.
+An effect with ``ahead = True`` starts while its decision is still being committed, which hides the
+disk latency. Use it only for effects that just read or compute, or that are harmless if the process
+exits before the commit and handles the event again.
 """
 
 from dataclasses import dataclass
@@ -17,19 +17,20 @@ Level: TypeAlias = Literal["debug", "info", "warning", "error"]
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """Publish one message, QoS 1, done when the broker acknowledged it.
+    """An effect that publishes one message at QoS 1. It completes when the broker acknowledges it.
 
     Attributes:
-        topic: Without the configured prefix.
-        payload: The bytes; empty with ``retain`` clears the topic.
-        retain: Whether the broker keeps it. If ``durable``, it is also kept in the store, and
-            published again after every reconnect, because a broker may forget.
+        topic: The topic, without the configured prefix.
+        payload: The payload. An empty payload with ``retain`` clears the topic.
+        retain: Whether the broker retains the message. If ``durable``, it is also stored and
+            republished after every reconnect, because a broker may lose it.
+        expiry_s: MQTT 5 message expiry in seconds, or None for no expiry.
         expiry_s: MQTT 5 message expiry in seconds; None: never.
         content_type: MQTT 5 content type.
         correlation: MQTT 5 correlation data.
         properties: MQTT 5 user properties, in order.
-        durable: False: sent once after the commit, neither journalled nor repeated.
-        tell: Asks for ``Published(tell)`` once the broker has answered.
+        durable: If False, the message is sent once after the commit, and not journaled or retried.
+        tell: If set, the core receives ``Published(tell)`` when the broker responds.
     """
 
     topic: str
@@ -45,13 +46,13 @@ class Publish:
 
 @dataclass(frozen=True, slots=True)
 class SetTimer:
-    """Ask for ``TimerFired(key)`` at a time; replaces the timer of that key.
+    """An effect that schedules ``TimerFired(key)``, replacing any timer with the same key.
 
     Attributes:
-        key: Names the timer.
-        at: Unix seconds on this service's clock.
-        durable: False: it costs no commit, and ends with the process. A key is always the one, or
-            always the other.
+        key: The timer's key.
+        at: When to fire, in Unix seconds on this service's clock.
+        durable: If False, the timer needs no commit and is lost when the process exits. Always
+            use the same value for a given key.
     """
 
     key: str
@@ -61,20 +62,22 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class ClearTimer:
-    """Forget the timer of that key, if there is one."""
+    """An effect that cancels the timer with this key, if there is one."""
 
     key: str
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Write a log event, and count it in ``roost_events_total{event,reason}``. Not journalled.
+    """An effect that logs an event and counts it in ``roost_events_total{event,reason}``.
+
+    Notes are not journaled.
 
     Attributes:
-        event: ``noun.verb_past``.
-        level: Log level.
-        reason: Why, when something was refused, ignored or failed.
-        fields: Further log fields, in order.
+        event: The event name, in the form ``noun.verb_past``.
+        level: The log level.
+        reason: The reason code, if something was rejected, ignored or failed.
+        fields: Additional log fields, in order.
     """
 
     event: str
@@ -85,16 +88,16 @@ class Note:
 
 @runtime_checkable
 class ServiceEffect(Protocol):
-    """An effect of one service, journalled as JSON and performed by its registered function."""
+    """A service-specific effect, journaled as JSON and performed by its registered function."""
 
     @property
     def lane(self) -> str:
-        """Effects of one lane are performed in order."""
+        """The effect's lane. Effects in the same lane are performed in order."""
 
 
 Effect: TypeAlias = Publish | SetTimer | ClearTimer | Note | ServiceEffect
 
 
 def note(event: str, level: Level = "info", reason: str | None = None, **fields: Any) -> Note:
-    """Return a Note with its fields as keywords."""
+    """Build a ``Note`` whose log fields are the keyword arguments."""
     return Note(event, level, reason, tuple(fields.items()))

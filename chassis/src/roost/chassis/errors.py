@@ -1,36 +1,36 @@
-"""The error tree of the chassis; drawn in the package's docstring."""
+"""Exceptions raised by the chassis. The package docstring shows the hierarchy."""
 
 
 class ChassisError(Exception):
-    """Something outside went wrong; the message says what, to what, and what to do."""
+    """The base class for external failures. The message states what failed and how to fix it."""
 
 
 class BrokerRefused(ChassisError):  # noqa: N818 - names an outcome
-    """The broker turned the connection or a publish down."""
+    """The broker rejected the connection or a publish."""
 
 
 class PacketTooLarge(BrokerRefused):
-    """A message is larger than the broker takes; it was not sent."""
+    """A message exceeds the broker's maximum packet size and was not sent."""
 
 
 class FetchTimeout(ChassisError):  # noqa: N818 - names an outcome
-    """A retained topic or a blob's chunk did not come in time."""
+    """A retained topic or a blob chunk did not arrive in time."""
 
 
 class BrokerAway(FetchTimeout):
-    """There is no connection to the broker; once there is one, the same may succeed."""
+    """There is no connection to the broker. A retry may succeed after reconnecting."""
 
 
 class BlobCorrupt(ChassisError):  # noqa: N818 - names an outcome
-    """A blob's bytes do not have the digest of its manifest."""
+    """A blob's content does not match the digest in its manifest."""
 
 
 class StateLocked(ChassisError):  # noqa: N818 - names an outcome
-    """Another process uses the state folder."""
+    """Another process is using the state folder."""
 
 
 class StateDamaged(ChassisError):  # noqa: N818 - names an outcome
-    """The state folder's file cannot be read."""
+    """The state file cannot be read."""
 
 
 class StateNewer(ChassisError):  # noqa: N818 - names an outcome
@@ -38,23 +38,24 @@ class StateNewer(ChassisError):  # noqa: N818 - names an outcome
 
 
 class SettingUnusable(ChassisError):  # noqa: N818 - names what cannot be used
-    """A folder or port that a setting names cannot be used."""
+    """A configured folder or port cannot be used."""
 
 
 class TrustUnusable(ChassisError):  # noqa: N818 - names what cannot be used
-    """A file that says whom to trust, or who we are, cannot be used."""
+    """A CA certificate, client certificate or key file cannot be used."""
 
 
 class PerformerMissing(ChassisError):  # noqa: N818 - names what is not there
-    """A core may want an effect that nobody would carry out."""
+    """A core declares an effect that has no performer."""
 
 
 class Unwritable(ChassisError):  # noqa: N818 - names what cannot be done
-    """What a core decided cannot be stored or sent."""
+    """A core's decision cannot be stored or sent."""
 
 
 class NotDurable(Exception):  # noqa: N818 - names an outcome
-    """The disk did not keep a file; the process ends before a commit names it.
+    """A file could not be synced to disk, so the process exits before a commit refers to it.
 
-    No ``ChassisError``: those end a service with exit code 2, and this one is to be started again.
+    This is not a ``ChassisError``, because those stop a service with exit code 2, whereas this
+    error should lead to a restart.
     """

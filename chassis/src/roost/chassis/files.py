@@ -1,4 +1,4 @@
-"""Making what is on disk durable, replacing it as a whole, and reading it without copying."""
+"""File helpers for durable syncs, atomic replacement and memory-mapped reads."""
 
 import errno
 import hashlib
@@ -17,14 +17,14 @@ from typing import BinaryIO, Final
 from roost.chassis.errors import NotDurable
 
 _USUAL: Final = 0o666
-"""Less what the process's umask takes away."""
+"""The default file mode, before the umask is applied."""
 _OWNER_ONLY: Final = 0o600
 _LONGEST_NAME: Final = 48
 _SYNCS: Final = 8
 _UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 _DEVICES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
 
-if sys.platform == "win32":  # as text, a file would lose a last byte 0x1A when it is opened
+if sys.platform == "win32":  # Opening in text mode would strip a trailing 0x1A byte.
     READ_WRITE: Final = os.O_RDWR | os.O_BINARY
 else:
     import fcntl
@@ -33,10 +33,10 @@ else:
 
 
 def name_on_disk(id_: str) -> str:
-    """Return what to call the file or folder of an id, so that no other id has the same.
+    """Return a file or folder name for an ID that cannot collide with another ID's name.
 
-    macOS and Windows take ``A`` for ``a``. Windows also takes ``a.`` for ``a`` and ``aux`` for a
-    device, has no ``:``, and no more than 260 letters for a whole path.
+    macOS and Windows are case-insensitive. Windows also ignores a trailing dot, reserves device
+    names such as ``aux``, forbids ``:``, and limits paths to 260 characters.
     """
     if sys.platform == "linux":
         return id_
@@ -62,37 +62,37 @@ def sync_descriptor(descriptor: int) -> None:
 
 
 def sync(path: Path) -> None:
-    """Wait until a file's bytes, or the names in a folder, survive the loss of power."""
-    if sys.platform == "win32" and path.is_dir():  # nobody can open one, and NTFS has a journal
+    """Flush a file's content, or a folder's entries, so that they survive a power loss."""
+    if sys.platform == "win32" and path.is_dir():  # Folders cannot be opened; NTFS is journaled.
         return
-    handle = os.open(path, READ_WRITE if sys.platform == "win32" else os.O_RDONLY)
+    fd = os.open(path, READ_WRITE if sys.platform == "win32" else os.O_RDONLY)
     try:
-        sync_descriptor(handle)
+        sync_descriptor(fd)
     finally:
-        os.close(handle)
+        os.close(fd)
 
 
 class Unsynced:
-    """New files below a folder, which a service makes durable before the commit that names them."""
+    """New files under a folder that must be synced before the commit that refers to them."""
 
     def __init__(self, folder: Path) -> None:
-        """Begin with none."""
+        """Start with no pending files."""
         self._folder = folder
         self._paths: list[Path] = []
         self._syncing = ThreadPoolExecutor(_SYNCS, thread_name_prefix="sync")
 
     def add(self, path: Path) -> None:
-        """Take note of a file, from any thread."""
+        """Add a file to sync. Thread-safe."""
         self._paths.append(path)
 
     def settle(self) -> None:
-        """Return when all that are still there survive the loss of power, with their names.
+        """Sync all pending files that still exist, and their folders.
 
-        They are synced side by side: a disk writes many at once hardly later than one.
+        The files are synced concurrently, which takes little longer than syncing one.
 
         Raises:
-            NotDurable: the disk did not keep one. Trying again would be no use: a second sync does
-                not tell what the first one lost.
+            NotDurable: If a sync fails. Retrying would not help, because a second sync does not
+                report data that the first one lost.
         """
         paths = self._paths[:]
         if not paths:
@@ -106,7 +106,7 @@ class Unsynced:
 
 
 def _sync_if_there(path: Path) -> None:
-    with suppress(FileNotFoundError):  # refused and dropped meanwhile
+    with suppress(FileNotFoundError):  # It was rejected and deleted in the meantime.
         sync(path)
 
 
@@ -118,7 +118,7 @@ def write_whole(
     owner: str | None = None,
     at: float | None = None,
 ) -> None:
-    """Replace a file, as ``replacing`` does it."""
+    """Write a file atomically and durably. See ``replacing`` for the arguments."""
     with replacing(file, mode=mode, owner=owner, at=at) as out:
         out.write(content)
 
@@ -126,9 +126,9 @@ def write_whole(
 def write_together(
     files: Mapping[Path, bytes], *, mode: int | None = None, owner: str | None = None
 ) -> None:
-    """Replace files that are of use together alone, such as a certificate and its key.
+    """Replace files that only work as a set, such as a certificate and its key.
 
-    All of them are on the disk before the first one is replaced; if that fails nothing changed.
+    All are written and synced before the first is replaced, so a failed write changes nothing.
     """
     partials = {file: _partial_of(file) for file in files}
     try:
@@ -148,20 +148,21 @@ def write_together(
 def replacing(
     file: Path, *, mode: int | None = None, owner: str | None = None, at: float | None = None
 ) -> Iterator[BinaryIO]:
-    """Open what will replace a file, durably: readers see the old or the new content, whole.
+    """Open a temporary file that atomically and durably replaces ``file`` on exit.
 
-    It is written under another name beside the file. That one is made new, so it leads nowhere
-    else, whoever may write to the folder. If the context ends with an exception nothing changed.
+    The temporary file is created exclusively in the same folder, so another user with write access
+    cannot redirect it with a symlink. If the block raises an exception, nothing changes.
 
     Args:
-        file: What is replaced, or made.
-        mode: Who may read it, from its first byte on; None: as it was, or as is usual.
-        owner: Name of the user whom it shall belong to; None: who writes.
-        at: When it was changed, in seconds since 1970; None: now, by the disk's clock.
+        file: The file to replace or create.
+        mode: The permissions. The content is never more widely readable than this. None keeps
+            the existing file's mode, or uses the default for a new file.
+        owner: The name of the user to own the file, or None for the current user.
+        at: The modification time in Unix seconds, or None for the file system's current time.
 
     Raises:
-        OSError: it cannot be written, or given away.
-        LookupError: there is no such user.
+        OSError: If the file cannot be written or its owner cannot be changed.
+        LookupError: If the user does not exist.
     """
     partial = _partial_of(file)
     try:
@@ -181,16 +182,16 @@ def _partial_of(file: Path) -> Path:
 def _writing(
     partial: Path, file: Path, *, mode: int | None, owner: str | None, at: float | None = None
 ) -> Iterator[BinaryIO]:
-    """Open what will replace a file; at the end of the context it is on the disk."""
+    """Create the temporary file for a replacement, and sync it on exit."""
     if mode is None and file.exists():
         mode = stat.S_IMODE(file.stat().st_mode)
-    partial.unlink(missing_ok=True)  # a killed process of this number left it
+    partial.unlink(missing_ok=True)  # A killed process with the same PID may have left it.
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
     descriptor = os.open(partial, flags, _USUAL if mode is None else _OWNER_ONLY)
     with os.fdopen(descriptor, "wb") as out:
         yield out
         out.flush()
-        if mode is not None and sys.platform != "win32":  # there the folder says who may read
+        if mode is not None and sys.platform != "win32":  # Windows inherits the folder's ACL.
             os.fchmod(descriptor, mode)
         if owner is not None:
             shutil.chown(descriptor, owner)
@@ -201,11 +202,11 @@ def _writing(
 
 @contextmanager
 def mapped(path: Path) -> Iterator[memoryview]:
-    """Map a file read-only; an empty one, which cannot be mapped, gives an empty view.
+    """Memory-map a file read-only. An empty file, which cannot be mapped, yields an empty view.
 
-    Whoever keeps a part of the view beyond the context makes its end fail with ``BufferError``,
-    unless the context ends with an exception: its traceback keeps parts of the view in its
-    frames, so the mapping goes with the exception, and says nothing instead of it.
+    Holding a slice of the view past the end of the block raises ``BufferError``. If the block
+    raises, the traceback's frames may still hold slices, so the mapping is not closed explicitly:
+    it is freed with the exception instead of masking it.
     """
     with path.open("rb") as file:
         if os.fstat(file.fileno()).st_size == 0:

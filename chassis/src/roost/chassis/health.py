@@ -1,4 +1,4 @@
-"""``/healthz`` and ``/metrics`` over HTTP, on a port that the settings name."""
+"""An HTTP server for ``/healthz`` and ``/metrics`` on a configured port."""
 
 import threading
 from collections.abc import Callable
@@ -9,11 +9,11 @@ from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_l
 from roost.chassis.errors import SettingUnusable
 
 PATIENCE_S: Final = 10.0
-"""Who says nothing for so long is hung up on."""
+"""The idle timeout after which a client is disconnected."""
 
 
 class HealthServer:
-    """Answers ``/healthz`` (200 or 503 with the reason) and ``/metrics``."""
+    """A server for ``/healthz`` (200, or 503 with the reason) and ``/metrics``."""
 
     def __init__(
         self, host: str, port: int, registry: CollectorRegistry, problem: Callable[[], str | None]
@@ -23,11 +23,11 @@ class HealthServer:
         Args:
             host: Address to listen on.
             port: Port; 0 lets the system choose one.
-            registry: What ``/metrics`` shows.
-            problem: Says what is wrong, or None.
+            registry: The metrics to serve at ``/metrics``.
+            problem: Returns the reason the service is unhealthy, or None if it is healthy.
 
         Raises:
-            SettingUnusable: it is taken, or no such address is here.
+            SettingUnusable: If the port is in use or the address is not local.
         """
         try:
             self._server = ThreadingHTTPServer((host, port), _handler(registry, problem))
@@ -41,11 +41,11 @@ class HealthServer:
         )
 
     def start(self) -> None:
-        """Begin to answer."""
+        """Start serving in a background thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End and free the port."""
+        """Stop serving and release the port."""
         self._server.shutdown()
         self._server.server_close()
 
@@ -74,6 +74,6 @@ def _handler(
             self.wfile.write(body)
 
         def log_message(self, format: str, *args: object) -> None:  # noqa: A002
-            """Say nothing: health checks would fill the log."""
+            """Suppress access logs, which health checks would flood."""
 
     return Handler

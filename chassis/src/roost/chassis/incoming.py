@@ -1,12 +1,11 @@
-"""What comes over one connection: its subscriptions, and the order of its acknowledgements.
+"""The receiving side of a connection: subscriptions and acknowledgement order.
 
-The broker keeps a session while this side is away, so a subscription that ends meanwhile has to be
-ended there after the next connect; else its messages would come for ever, with nobody to take
-them. All changes are sent under one lock, so that the broker gets them in the order in which they
-were made.
+The broker keeps the session while the client is offline. A subscription removed during that time
+must be unsubscribed after the next connect, or its messages would keep arriving with no handler.
+All changes are sent under one lock, so the broker receives them in the order they were made.
 
-A filter may be wanted twice, when a topic is fetched to which somebody has subscribed anyway. The
-later handler gets its messages, and the earlier one again once the later one is removed.
+A filter can be added twice, such as when fetching a topic that is already subscribed. The newer
+handler receives its messages until it is removed, and then the older handler is restored.
 """
 
 import re
@@ -24,17 +23,14 @@ _SHARED: Final = "$share/"
 
 Subscribe: TypeAlias = Callable[[list[tuple[str, SubscribeOptions]]], int | None]
 Unsubscribe: TypeAlias = Callable[[list[str]], int | None]
-"""Each sends its packet and returns the packet's id; None if it could not be sent."""
+"""Functions that send a packet and return its ID, or None if it could not be sent."""
 
 
 class Subscriptions:
-    """Which filters are wanted, and who handles their messages; used by any thread.
-
-    Kept in step with what the broker's session holds.
-    """
+    """A thread-safe map of topic filters to handlers, kept in sync with the broker's session."""
 
     def __init__(self, subscribe: Subscribe, unsubscribe: Unsubscribe) -> None:
-        """Use these functions to tell the broker; they must not wait for the network thread."""
+        """Store the functions that send packets. They must not block on the network thread."""
         self._subscribe, self._unsubscribe = subscribe, unsubscribe
         self._lock = threading.RLock()
         self._answered = threading.Condition(self._lock)
@@ -52,9 +48,9 @@ class Subscriptions:
         """Subscribe now, if connected, and after every connect."""
         with self._lock:
             for name in names:
-                before = self._wanted.get(name)
-                if before is not None and before[0] != handler:
-                    self._earlier[name] = before
+                previous = self._wanted.get(name)
+                if previous is not None and previous[0] != handler:
+                    self._earlier[name] = previous
                 self._wanted[name] = (handler, options)
                 self._gone.pop(name, None)
             self._find_wild(names)
@@ -62,46 +58,46 @@ class Subscriptions:
                 self._send(names)
 
     def remove(self, names: Sequence[str]) -> None:
-        """End subscriptions, now or after the next connect, until the broker has confirmed it."""
+        """Unsubscribe now or after the next connect, retrying until the broker confirms."""
         with self._lock:
-            again = [name for name in names if name in self._earlier]
-            gone = [name for name in names if name not in self._earlier]
-            for name in again:
+            restored = [name for name in names if name in self._earlier]
+            removed = [name for name in names if name not in self._earlier]
+            for name in restored:
                 self._wanted[name] = self._earlier.pop(name)
-            for name in gone:
+            for name in removed:
                 self._wanted.pop(name, None)
                 self._gone[name] = None
-            self._find_wild(gone)
-            if self._open and again:
-                self._send(again)  # with the options of its own
-            if self._open and gone:
-                self._leave(gone)
+            self._find_wild(removed)
+            if self._open and restored:
+                self._send(restored)  # Resubscribe with the earlier handler's options.
+            if self._open and removed:
+                self._leave(removed)
 
     def opened(self) -> None:
-        """Tell the broker everything: there is a new connection."""
+        """Send all subscriptions and pending unsubscriptions on a new connection."""
         with self._lock:
             self._open = True
             self._joining.clear()
             self._leaving.clear()
             self._strays.clear()
-            for some in _packets(self._gone):
-                self._leave(some)
-            for some in _packets(self._wanted):
-                self._send(some)
+            for batch in _packets(self._gone):
+                self._leave(batch)
+            for batch in _packets(self._wanted):
+                self._send(batch)
 
     def closed(self) -> None:
-        """Send nothing until there is another connection."""
+        """Stop sending until the next connection opens."""
         with self._lock:
             self._open = False
             self._answered.notify_all()
 
     def asked(self, mid: int) -> Sequence[str]:
-        """Return the filters of a SUBSCRIBE, in their order."""
+        """Return the filters of a pending SUBSCRIBE, in order."""
         with self._lock:
             return self._joining.get(mid, ())
 
     def joined(self, mid: int) -> None:
-        """Take note that the broker has answered a SUBSCRIBE."""
+        """Record the broker's response to a SUBSCRIBE."""
         with self._lock:
             self._joining.pop(mid, None)
             self._answered.notify_all()
@@ -114,31 +110,31 @@ class Subscriptions:
             self._answered.notify_all()
 
     def wait_answered(self, timeout_s: float) -> bool:
-        """Wait until all is answered, or will be said again on the next connection."""
+        """Wait until all requests are acknowledged or the connection closes; False on timeout."""
         with self._lock:
             return self._answered.wait_for(
                 lambda: not (self._open and (self._joining or self._leaving)), timeout_s
             )
 
     def stray(self, topic: str) -> None:
-        """End the subscription that a message came by which nobody handles.
+        """Unsubscribe from a topic whose message has no handler.
 
-        An earlier process that was killed while it fetched an exact topic left it. Other filters
-        cannot be told from the topic; their messages are only dropped.
+        Such a subscription is left by a process that was killed while fetching that exact topic.
+        A wildcard filter cannot be derived from the topic, so its messages are just dropped.
         """
         with self._lock:
-            told = topic in self._strays or len(self._strays) >= _STRAYS_TOLD
-            if not told and self._open and self.handler(topic) is None:
+            skip = topic in self._strays or len(self._strays) >= _STRAYS_TOLD
+            if not skip and self._open and self.handler(topic) is None:
                 self._strays.add(topic)
                 self._unsubscribe([topic])
 
     def handler(self, topic: str) -> Handler | None:
-        """Return one handler: for overlapping filters the broker sends a copy each."""
+        """Return a single handler for a topic. The broker sends one copy per overlapping filter."""
         with self._lock:
-            found = self._wanted.get(topic)
-            if found is None and (name := self._wild.find(topic)) is not None:
-                found = self._wanted[name]
-            return None if found is None else found[0]
+            entry = self._wanted.get(topic)
+            if entry is None and (name := self._wild.find(topic)) is not None:
+                entry = self._wanted[name]
+            return None if entry is None else entry[0]
 
     def _find_wild(self, changed: Iterable[str]) -> None:
         if any(map(_is_wild, changed)):
@@ -156,7 +152,7 @@ class Subscriptions:
 
 
 class _Wild:
-    """Filters with wildcards as one expression: every message that comes is held against them."""
+    """Wildcard filters compiled into one regex, since every incoming message is matched."""
 
     def __init__(self, names: Iterable[str]) -> None:
         self._names = tuple(names)
@@ -165,43 +161,43 @@ class _Wild:
         )
 
     def find(self, topic: str) -> str | None:
-        """Return the first filter that covers a topic, or None."""
-        found = self._one_of_them.fullmatch(topic)
-        return None if found is None or not found.lastindex else self._names[found.lastindex - 1]
+        """Return the first filter that matches a topic, or None."""
+        match = self._one_of_them.fullmatch(topic)
+        return None if match is None or not match.lastindex else self._names[match.lastindex - 1]
 
 
 def _is_wild(name: str) -> bool:
-    """Tell whether a filter is not the topic of its messages."""
+    """Return whether a filter has a wildcard or is shared, and so differs from its topics."""
     return "+" in name or "#" in name or name.startswith(_SHARED)
 
 
 def _expression(name: str) -> str:
-    """Return the regular expression of what an MQTT filter covers (MQTT 5.0, section 4.7)."""
-    if name.startswith(_SHARED):  # a group's name follows (section 4.8.2)
+    """Convert an MQTT topic filter to a regular expression (MQTT 5.0, section 4.7)."""
+    if name.startswith(_SHARED):  # The share name follows the prefix (section 4.8.2).
         name = name.split("/", 2)[-1]
     levels = name.removesuffix("/#").split("/")
     parts = [{"+": "[^/]*", "#": ".*"}.get(level, re.escape(level)) for level in levels]
-    not_of_the_broker = r"(?!\$)" if levels[0] in ("+", "#") else ""
-    return not_of_the_broker + "/".join(parts) + ("(?:/.*)?" if name.endswith("/#") else "")
+    exclude_system = r"(?!\$)" if levels[0] in ("+", "#") else ""
+    return exclude_system + "/".join(parts) + ("(?:/.*)?" if name.endswith("/#") else "")
 
 
 def several(topic_filters: str | Sequence[str]) -> Sequence[str]:
-    """Return filters as a sequence, also a single one."""
+    """Wrap a single filter in a list, and return a sequence of filters unchanged."""
     return [topic_filters] if isinstance(topic_filters, str) else topic_filters
 
 
 def _packets(names: Iterable[str]) -> Iterator[Sequence[str]]:
-    every = list(names)
-    for first in range(0, len(every), FILTERS_A_PACKET):
-        yield every[first : first + FILTERS_A_PACKET]
+    filters = list(names)
+    for start in range(0, len(filters), FILTERS_A_PACKET):
+        yield filters[start : start + FILTERS_A_PACKET]
 
 
 class AckOrder:
-    """Sends acknowledgements in the order in which their messages came ([MQTT-4.6.0-2]).
+    """A queue that sends acknowledgements in the order the messages arrived ([MQTT-4.6.0-2]).
 
-    Any thread may finish a message, in any order: a fetched chunk at once, an event after its
-    commit. A broker may end a connection whose PUBACKs are out of order, so an early one waits for
-    those before it.
+    Messages can finish on any thread and in any order: a fetched chunk immediately, an event after
+    its commit. A broker may disconnect a client whose PUBACKs are out of order, so each one waits
+    for those before it.
     """
 
     def __init__(self, send: Callable[[int], object]) -> None:
@@ -213,19 +209,19 @@ class AckOrder:
         self._generation = 0
 
     def restart(self, generation: int) -> None:
-        """Forget the messages of the last connection; the broker sends them again."""
+        """Forget the previous connection's messages, which the broker will redeliver."""
         with self._lock:
             self._generation = generation
             self._came.clear()
             self._finished.clear()
 
     def came(self, mid: int) -> None:
-        """Take note of a message, in the order of arrival."""
+        """Record a message's arrival."""
         with self._lock:
             self._came.append(mid)
 
     def finish(self, generation: int, mid: int) -> None:
-        """Acknowledge a message once all before it are; one of another connection is nobody's."""
+        """Acknowledge a message after all earlier ones, unless it is from another connection."""
         with self._lock:
             if generation != self._generation:
                 return

@@ -1,4 +1,4 @@
-"""Where the broker is: at its address, or wherever on the local network it is advertised."""
+"""Locating the broker, at its configured address or through mDNS on the local network."""
 
 import json
 import socket
@@ -22,28 +22,28 @@ _PROCESS_S: Final = 30.0
 _SHOWN: Final = 8
 
 Look = Callable[[str], Sequence[Sighting]]
-"""Looks around on these interfaces."""
+"""A function that browses for advertised services on the given interfaces."""
 
 
 def look_around(interfaces: str) -> list[Sighting]:
-    """Return what is advertised on the local network; a process of its own looks.
+    """Return the services advertised on the local network, browsing in a subprocess.
 
     Raises:
-        NoBrokerSeen: there is no such network.
+        NoBrokerSeen: If browsing fails, for example because the interface does not exist.
     """
     if interfaces == OFF:
         return []
     argv = [sys.executable, "-m", "roost.chassis.discovery", interfaces, str(LOOK_S)]
     try:
-        run = subprocess.run(  # noqa: S603 - ourselves
+        result = subprocess.run(  # noqa: S603 - ourselves
             argv, capture_output=True, text=True, timeout=_PROCESS_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise NoBrokerSeen(f"cannot look for a broker: {error}") from error
-    if run.returncode:
-        lines = run.stderr.strip().splitlines() or ["no reason given"]
+    if result.returncode:
+        lines = result.stderr.strip().splitlines() or ["no reason given"]
         raise NoBrokerSeen(f"ROOST_MDNS={interfaces}: cannot look for a broker there: {lines[-1]}")
-    return [_read(json.loads(line)) for line in run.stdout.splitlines()]
+    return [_read(json.loads(line)) for line in result.stdout.splitlines()]
 
 
 def _read(found: dict[str, object]) -> Sighting:
@@ -52,48 +52,50 @@ def _read(found: dict[str, object]) -> Sighting:
 
 
 class Locator:
-    """Dials the broker of some settings, and looks for it where it is not found any more.
+    """A connector that tries the broker's known addresses, then falls back to discovery.
 
     Attributes:
-        server_name: What the certificate of the broker that was dialled must be good for.
+        server_name: The name that the last dialed broker's certificate must be valid for.
     """
 
     def __init__(self, settings: BrokerSettings, look: Look = look_around) -> None:
-        """Begin at the address that the settings name, if they do.
+        """Start with the configured address, if any, followed by the stored fallback addresses.
 
         Args:
-            settings: Whose broker.
-            look: Tells what is advertised.
+            settings: The broker settings.
+            look: Browses for advertised services.
         """
         self._settings, self._look = settings, look
-        known = not settings.is_looked_for
-        self._home = [(settings.host, settings.port)] if known else []
-        self._home += [each for each in known_addresses(settings) if each not in self._home]
+        has_address = not settings.is_looked_for
+        self._home = [(settings.host, settings.port)] if has_address else []
+        self._home += [
+            address for address in known_addresses(settings) if address not in self._home
+        ]
         self._places = list(self._home)
         self._said: str | None = None
         self._log = get_logger()
         self.server_name = settings.server_name
 
     def dial(self, timeout_s: float) -> socket.socket:
-        """Open a connection to the place that seems best; the next call may try another one.
+        """Connect to the most likely address. After a failure, the next call tries another.
 
         Raises:
-            OSError: nobody answers there.
-            NoBrokerSeen: it is not known where to try.
+            OSError: If the connection fails.
+            NoBrokerSeen: If there is no address to try.
         """
         if not self._places:
             self._places = self._find()
-        place = self._places[0]
+        address = self._places[0]
         try:
-            found = socket.create_connection(place, timeout=timeout_s)
+            sock = socket.create_connection(address, timeout=timeout_s)
         except OSError as error:
             self.doubt(error)
             raise
-        self.server_name = self._settings.site or place[0]
-        return found
+        self.server_name = self._settings.site or address[0]
+        return sock
 
     def doubt(self, error: OSError) -> None:
-        """Take the place that was dialled last for the wrong one."""
+        """Discard the last dialed address, and log the error if certificate verification failed."""
         host, port = self._places.pop(0)
         if isinstance(error, ssl.SSLCertVerificationError):
             self._tell(
@@ -110,43 +112,46 @@ class Locator:
 
     def _find(self) -> list[tuple[str, int]]:
         try:
-            fitting = _fitting(self._settings, self._look)
-        except NoBrokerSeen as problem:
-            self._tell("broker.not_found", str(problem))
+            brokers = _fitting(self._settings, self._look)
+        except NoBrokerSeen as error:
+            self._tell("broker.not_found", str(error))
             if not self._home:
                 raise
             return list(self._home)
         self._said = None
-        found = dict.fromkeys(
-            (address, each.port) for each in fitting for address in each.addresses
+        advertised = dict.fromkeys(
+            (address, broker.port) for broker in brokers for address in broker.addresses
         )
-        self._log.info("broker.found", site=fitting[0].site, at=[*found][:_SHOWN])
-        others = [place for place in found if place not in self._home]
-        # Anybody may say that it is at a hundred addresses where nobody answers.
-        return [place for other in others for place in (other, *self._home)] or list(found)
+        self._log.info("broker.found", site=brokers[0].site, at=[*advertised][:_SHOWN])
+        others = [candidate for candidate in advertised if candidate not in self._home]
+        # Interleave known addresses, since anyone can advertise a long list of dead ones.
+        return [candidate for other in others for candidate in (other, *self._home)] or list(
+            advertised
+        )
 
     def _tell(self, event: str, why: str) -> None:
-        """Say it once, until something else is the matter."""
+        """Log an error, unless it repeats the previous one."""
         if why != self._said:
             self._said = why
             self._log.error(event, why=why)
 
 
 def locate(settings: BrokerSettings, look: Look = look_around) -> str:
-    """Return the URL of a broker that is looked for.
+    """Discover the broker and return its URL.
 
     Raises:
-        NoBrokerSeen: there is none, or there are several.
+        NoBrokerSeen: If no broker matches, or several do.
     """
-    found = _fitting(settings, look)[0]
-    return f"mqtts://{found.addresses[0]}:{found.port}"
+    broker = _fitting(settings, look)[0]
+    return f"mqtts://{broker.addresses[0]}:{broker.port}"
 
 
 def _fitting(settings: BrokerSettings, look: Look) -> list[Sighting]:
-    """Return the brokers that may be meant.
+    """Return the advertised brokers that match the settings.
 
     Raises:
-        NoBrokerSeen: there is none, there are several, or nothing tells ours from a stranger's.
+        NoBrokerSeen: If none matches, the match is ambiguous, or a password is set without a CA
+            file or site to authenticate the broker.
     """
     if settings.password is not None and settings.ca_file is None and settings.site is None:
         raise NoBrokerSeen(
@@ -157,10 +162,10 @@ def _fitting(settings: BrokerSettings, look: Look) -> list[Sighting]:
 
 
 def authorities_in(file: Path | None) -> list[str]:
-    """Return the SHA-256 of each certificate in a PEM file, in hexadecimal digits."""
+    """Return the hex SHA-256 of each certificate in a PEM file, or none if it is unreadable."""
     if file is None:
         return []
     try:
         return fingerprints(file.read_text("ascii"))
     except (OSError, ValueError, AuthorityRefused):
-        return []  # whoever makes the connection says what is wrong with it
+        return []  # The error is reported when the connection is made.

@@ -1,6 +1,6 @@
-"""Logs: structlog events named ``noun.verb_past``, for people or as JSON lines.
+"""Structured logging: structlog events named ``noun.verb_past``, as console text or JSON lines.
 
-The level may change while the process runs (``set_level``); loggers that exist follow.
+``set_level`` changes the level at runtime, including for existing loggers.
 """
 
 import contextlib
@@ -21,20 +21,20 @@ LEVELS: Final = {
 
 
 LAST: Final = "last.log"
-"""In a state folder: the last lines of a service whose standard error nobody may keep."""
+"""The file in a state folder with the latest log lines, in case standard error is not captured."""
 _KEPT_BYTES: Final = 65_536
 _shown: int = logging.INFO
 _kept: Path | None = None
 
 
 def keep_last(file: Path) -> None:
-    """Let a file have the last lines, too, from now on."""
-    global _kept  # noqa: PLW0603 - as the level
+    """Also write subsequent log lines to a size-limited file."""
+    global _kept  # noqa: PLW0603 - process-wide, like the level
     _kept = file
 
 
 def _append(file: Path, line: str) -> None:
-    """Add a line to a file, which never becomes long."""
+    """Append a line to a file, dropping the older half when it exceeds the size limit."""
     with file.open("a", encoding="utf-8", errors="replace") as log:
         log.write(line + "\n")
         is_long = log.tell() > _KEPT_BYTES
@@ -43,20 +43,20 @@ def _append(file: Path, line: str) -> None:
 
 
 def set_level(level: str) -> None:
-    """Show events from this level on, from now on, whichever logger they come by."""
+    """Set the minimum log level for all loggers in this process."""
     global _shown  # noqa: PLW0603 - the one level of this process
     _shown = LEVELS[level]
 
 
 def _leveled() -> Any:
-    """Return a class of loggers that look at the present level before they do anything else."""
+    """Return a logger class that checks the current level first on every call."""
     base: Any = structlog.make_filtering_bound_logger(logging.DEBUG)
 
     def guarded(name: str, value: int) -> Any:
-        whole = getattr(base, name)
+        method = getattr(base, name)
 
         def log(self: Any, event: str, *args: Any, **fields: Any) -> Any:
-            return whole(self, event, *args, **fields) if value >= _shown else None
+            return method(self, event, *args, **fields) if value >= _shown else None
 
         return log
 
@@ -69,14 +69,14 @@ def format_in_environment() -> str:
 
 
 def configure(service: str, level: str, log_format: str) -> None:
-    """Set the process's logs up; lines go to standard error and name the service."""
+    """Configure logging to standard error, adding the service name to every line."""
     set_level(level)
     renderer: Any = structlog.processors.JSONRenderer()
     exception_text = [structlog.processors.format_exc_info]
     if log_format == "console":
         exception_text = []
         renderer = structlog.dev.ConsoleRenderer(
-            colors=sys.stderr.isatty() and sys.platform != "win32",  # it would want colorama
+            colors=sys.stderr.isatty() and sys.platform != "win32",  # Windows needs colorama.
             pad_event_to=0,
             # Plain: a traceback with local variables would show private data.
             exception_formatter=structlog.dev.plain_traceback,
@@ -101,11 +101,11 @@ def configure(service: str, level: str, log_format: str) -> None:
 
 
 class _StandardError:
-    """Writes lines to whatever standard error is now; it may be replaced while loggers live."""
+    """A logger that looks up ``sys.stderr`` on every write, since the stream may be replaced."""
 
     def msg(self, message: str) -> None:
-        with contextlib.suppress(OSError):  # a log on a full disk ends nobody
-            # One write a line: print makes two, and another thread's line comes between them.
+        with contextlib.suppress(OSError):  # A full disk must not make logging fatal.
+            # Write each line in one call. print makes two, so threads could interleave.
             sys.stderr.write(message + "\n")
             sys.stderr.flush()
         if _kept is not None:

@@ -9,7 +9,7 @@ from prometheus_client.registry import Collector
 
 
 class Metrics:
-    """The metrics that every service has, in a registry of its own."""
+    """The metrics common to all services, in a dedicated registry."""
 
     def __init__(self) -> None:
         self.registry = CollectorRegistry()
@@ -47,12 +47,12 @@ class Metrics:
         label: str,
         values: Callable[[], Mapping[str, Mapping[str, float]]],
     ) -> None:
-        """Add gauges that are read when somebody asks for the metrics.
+        """Register gauges whose values are computed on each scrape.
 
         Args:
-            gauges: What each one means, by its name.
-            label: What tells their values apart.
-            values: Returns the values of the gauges by the label's.
+            gauges: The help text of each gauge, by name.
+            label: The name of the label that the gauges share.
+            values: Returns the gauge values by label value, then by gauge name.
         """
         self.registry.register(_Readings(gauges, label, values))
 
@@ -64,17 +64,17 @@ class _Readings(Collector):
     values: Callable[[], Mapping[str, Mapping[str, float]]]
 
     def describe(self) -> Iterator[GaugeMetricFamily]:
-        """Yield the gauges without values: nothing is read when they are added."""
+        """Yield the gauges without values, so that registering them reads nothing."""
         return self._families({})
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
-        """Yield the gauges as they are now."""
+        """Yield the gauges with their current values."""
         return self._families(self.values())
 
     def _families(self, values: Mapping[str, Mapping[str, float]]) -> Iterator[GaugeMetricFamily]:
-        for name, about in self.gauges.items():
-            family = GaugeMetricFamily(name, about, labels=[self.label])
-            for of, found in values.items():
-                if name in found:
-                    family.add_metric([of], found[name])
+        for name, help_text in self.gauges.items():
+            family = GaugeMetricFamily(name, help_text, labels=[self.label])
+            for label_value, readings in values.items():
+                if name in readings:
+                    family.add_metric([label_value], readings[name])
             yield family

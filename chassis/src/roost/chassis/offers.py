@@ -1,4 +1,4 @@
-"""Files that leave as messages: inline, or as blobs that go with the task that made them."""
+"""Publishing files, either inline or as blobs that are withdrawn together with their task."""
 
 import threading
 from collections.abc import Callable, Collection, Iterable
@@ -21,18 +21,18 @@ WITHDRAW_TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Offers:
-    """Sends files, and keeps lists of the blobs that carry large ones.
+    """A file publisher that records the blobs it creates, so that they can be withdrawn.
 
     Attributes:
-        transport: The broker.
-        lists: Names all lists on disk: files of manifests, a JSON line each.
-        folder: Where services of this machine find blobs sooner.
+        transport: The connection to the broker.
+        lists: Returns the paths of all blob lists, which are files with one JSON manifest per line.
+        folder: The folder through which local services share blobs.
     """
 
     transport: Transport
     lists: Callable[[], Iterable[Path]]
     folder: BlobFolder = field(default_factory=BlobFolder)
-    # Between looking who else offers a blob and withdrawing it, nobody begins to offer it.
+    # Prevents a new offer of a blob between checking for other references and withdrawing it.
     _offering: threading.Lock = field(default_factory=threading.Lock)
 
     def send(
@@ -49,23 +49,23 @@ class Offers:
         """Publish a file on a topic: inline, or as a blob above ``INLINE_LIMIT``.
 
         Args:
-            source: The file.
-            topic: Where it goes.
-            owner: Whose the blob would be.
-            listed: The list that then names it.
-            expiry_s: How long the blob stays at the broker if nobody withdraws it.
-            check: Called with the blob's own topics before anything is written to them.
-            keep_s: How long the broker keeps the message; None: only who listens gets it. That of
-                a blob goes no later than the blob.
+            source: The file to publish.
+            topic: The destination topic.
+            owner: The blob's owner, if a blob is needed.
+            listed: The blob list to record it in.
+            expiry_s: How long the broker retains the blob unless it is withdrawn.
+            check: Called with the blob's topics before anything is published to them.
+            keep_s: How long the broker retains the message, at most as long as its blob. If None,
+                only current subscribers receive it.
 
         Raises:
-            roost.chassis.errors.ChassisError: as ``Transport.send``.
-            OSError: the file cannot be read, or the list not be written.
+            roost.chassis.errors.ChassisError: As for ``Transport.send``.
+            OSError: If the file cannot be read or the list cannot be written.
         """
         if source.stat().st_size <= INLINE_LIMIT:
-            kept = keep_s is not None
+            retain = keep_s is not None
             message = Publish(
-                topic, source.read_bytes(), retain=kept, expiry_s=keep_s, durable=False
+                topic, source.read_bytes(), retain=retain, expiry_s=keep_s, durable=False
             )
             self.transport.send([message], SEND_TIMEOUT_S)
             return
@@ -82,35 +82,37 @@ class Offers:
             self.transport.send(messages, SEND_TIMEOUT_S)
 
     def _note(self, manifest: Manifest, listed: Path) -> None:
-        """Write down what will have to be withdrawn, before it is offered."""
+        """Record a blob before it is offered, so that it can always be withdrawn."""
         with self._offering:
             if manifest not in read_list(listed):
                 with listed.open("ab") as file:
                     file.write(manifest.encode() + b"\n")
 
     def withdraw(self, going: Collection[Path]) -> None:
-        """Withdraw the blobs that these lists name, and no other list."""
-        named = {manifest for listed in going for manifest in read_list(listed)}
-        if not named:
+        """Withdraw the blobs in these lists, except those that another list also refers to."""
+        manifests = {manifest for listed in going for manifest in read_list(listed)}
+        if not manifests:
             return
         with self._offering:
-            staying = {
+            referenced = {
                 (manifest.owner, manifest.sha256)
                 for listed in self.lists()
                 if listed not in going
                 for manifest in read_list(listed)
             }
-            gone = [each for each in named if (each.owner, each.sha256) not in staying]
-            clearing = [self.folder.withdraw(each) for each in gone]
+            unreferenced = [
+                blob for blob in manifests if (blob.owner, blob.sha256) not in referenced
+            ]
+            clearing = [self.folder.withdraw(blob) for blob in unreferenced]
             try:
                 self.transport.send(chain.from_iterable(clearing), WITHDRAW_TIMEOUT_S)
             except ChassisError as error:
-                # They carry an expiry: the broker drops them by itself, only later.
+                # The blobs have an expiry, so the broker drops them eventually.
                 get_logger().info("blobs.left", why=str(error))
 
 
 def read_list(listed: Path) -> list[Manifest]:
-    """Return the manifests that a list names; none if there is no such file."""
+    """Return the manifests in a blob list, or an empty list if the file does not exist."""
     try:
         lines = listed.read_bytes().splitlines()
     except FileNotFoundError:
@@ -119,7 +121,7 @@ def read_list(listed: Path) -> list[Manifest]:
 
 
 def _read_manifest(line: bytes) -> Manifest | None:
-    """Read a line; one that a loss of power cut off tells of what expires by itself."""
+    """Parse a line, or return None if a power loss truncated it. That blob expires anyway."""
     try:
         return Manifest.decode(line)
     except Refused:

@@ -1,4 +1,4 @@
-"""Messages on their way to the broker, from ``publish`` until they are answered."""
+"""Tracking of outgoing messages, from ``publish`` until the broker responds."""
 
 import threading
 from collections import deque
@@ -16,26 +16,26 @@ from roost.chassis.packets import Expiring, publish_properties, too_large
 from roost.chassis.ports import Done
 
 Prepared: TypeAlias = tuple[Publish, Properties | None]
-"""A message, and its properties, which know since when it waits."""
+"""A message and its MQTT properties, which track its remaining lifetime."""
 
 
 class Outgoing:
-    """Publishes over one connection with QoS 1; used by any thread.
+    """A thread-safe QoS 1 publisher for one connection.
 
     Attributes:
-        max_packet_bytes: What the broker takes; None: anything, or it is not known yet.
+        max_packet_bytes: The broker's packet size limit, or None if unlimited or not yet known.
     """
 
     def __init__(
         self, client: Client, client_id: str, prefix: str, clock: Callable[[], float]
     ) -> None:
-        """Take over the client's answers to what is published.
+        """Install the client's publish and expiry callbacks.
 
         Args:
-            client: The connection.
-            client_id: For the log.
-            prefix: Goes before all topics.
-            clock: Seconds, running evenly and through suspensions too.
+            client: The MQTT client.
+            client_id: The client ID, for log messages.
+            prefix: The prefix for all topics.
+            clock: A monotonic clock in seconds that includes time spent suspended.
         """
         self._client, self._prefix, self._clock = client, prefix, clock
         self._log = get_logger(client_id=client_id)
@@ -45,12 +45,12 @@ class Outgoing:
         client.on_expired = self._on_expired
 
     def forget(self) -> None:
-        """Await no answers any more: what was published is not sent again."""
+        """Discard queued messages and pending confirmations, so that nothing is resent."""
         self._confirmations = Confirmations()
         self._queue = SendQueue(self._send)
 
     def publish(self, message: Publish, done: Done | None) -> None:
-        """Publish as ``Session.publish`` says."""
+        """Publish a message. See ``Session.publish``."""
         reason = self.too_large(message)
         if reason is not None:
             self._log.error("publish.too_large", why=reason)
@@ -66,7 +66,7 @@ class Outgoing:
             self._queue.put(prepared, done)
 
     def _send(self, prepared: Prepared, done: Done | None) -> bool:
-        """Hand a message to paho; False: its queue is full."""
+        """Pass a message to paho. Return False if its queue is full."""
         message, properties = prepared
         info = self._client.publish(
             self._prefix + message.topic,
@@ -84,7 +84,7 @@ class Outgoing:
         return True
 
     def too_large(self, message: Publish) -> str | None:
-        """Say by how much a message is larger than the broker takes; None: it is not."""
+        """Return an error message if a message exceeds the broker's size limit, otherwise None."""
         return too_large(self._prefix, message, self.max_packet_bytes)
 
     def _on_publish(
@@ -107,10 +107,10 @@ class Outgoing:
 
 
 class Confirmations:
-    """Brings answers to those who wait; used by any thread.
+    """A thread-safe dispatcher of broker responses to their callbacks.
 
-    The network thread may have the answer before the publishing one knows the packet id to wait
-    for, so an early answer is kept.
+    The network thread may get a response before the publishing thread knows the packet ID, so
+    early responses are buffered.
     """
 
     def __init__(self) -> None:
@@ -119,7 +119,7 @@ class Confirmations:
         self._early: dict[int, str | None] = {}
 
     def expect(self, mid: int, done: Done | None) -> None:
-        """Call ``done`` when the message with this packet id is answered, or has been."""
+        """Call ``done`` when this packet ID gets its response, or now if it already has."""
         with self._lock:
             if mid not in self._early:
                 self._waiting[mid] = done or _ignore
@@ -129,7 +129,7 @@ class Confirmations:
             done(problem)
 
     def came(self, mid: int, problem: str | None) -> None:
-        """Take an answer: None if the broker has the message, else what is wrong."""
+        """Record a response: None if the broker accepted the message, otherwise the error."""
         with self._lock:
             done = self._waiting.pop(mid, None)
             if done is None:
@@ -139,28 +139,28 @@ class Confirmations:
 
 
 class SendQueue:
-    """Messages that found paho's own queue full, and wait for room; used by any thread."""
+    """A thread-safe overflow queue for messages that did not fit in paho's queue."""
 
     def __init__(self, send: Callable[[Prepared, Done], bool]) -> None:
-        """Send by this function, which tells whether there was room."""
+        """Store the send function, which returns False if paho's queue is full."""
         self._send = send
         self._waiting: deque[tuple[Prepared, Done]] = deque()
         self._sending = threading.Lock()
 
     def __bool__(self) -> bool:
-        """Whether any wait: who comes now goes behind them."""
+        """Return whether any messages are waiting. New messages must queue behind them."""
         return bool(self._waiting)
 
     def put(self, message: Prepared, done: Done) -> None:
-        """Let a message wait."""
+        """Queue a message and try to send it."""
         self._waiting.append((message, done))
         self.go_on()
 
     def go_on(self) -> None:
-        """Send in order, as far as there is room.
+        """Send queued messages in order until paho's queue is full.
 
-        Who finds another thread at it leaves it to that one, which looks again afterwards: to wait
-        for it would be a deadlock, for the network thread comes here with paho's own lock.
+        If another thread is already sending, return and let it recheck the queue. Waiting for it
+        could deadlock, because the network thread calls this while holding paho's lock.
         """
         has_room = True
         while has_room and self._waiting and self._sending.acquire(blocking=False):
@@ -173,18 +173,18 @@ class SendQueue:
         try:
             if not self._send(message, done):
                 return False
-        except Exception as error:  # noqa: BLE001 - it would end the network thread
+        except Exception as error:  # noqa: BLE001 - it would kill the network thread
             done(repr(error))
         self._waiting.popleft()
         return True
 
 
 def _about(topic: str, done: Done | None) -> Done | None:
-    """Have whoever waits for an answer told what it is about, if it is a refusal."""
+    """Wrap a callback so that its error messages start with the topic."""
     if done is None:
         return None
     return lambda problem: done(problem and f"{topic}: {problem}")
 
 
 def _ignore(_problem: str | None) -> None:
-    """Nobody waits for this answer."""
+    """Discard a response that has no callback."""

@@ -1,4 +1,4 @@
-"""Messages to and from the packets of paho."""
+"""Conversion between Roost messages and paho's MQTT packets."""
 
 import math
 from bisect import bisect_right
@@ -13,7 +13,7 @@ from roost.wire.properties import pack_properties, read_varint, unpack_propertie
 
 _NONE: Final = b"\0"
 _VARINT_STEPS: Final = (2**7, 2**14, 2**21)
-"""From each of these on a variable byte integer has one more byte (MQTT 5.0, section 1.5.5)."""
+"""The values at which a variable byte integer grows by a byte (MQTT 5.0, section 1.5.5)."""
 
 
 def packet_bytes(prefix: str, message: Publish) -> int:
@@ -27,12 +27,12 @@ def packet_bytes(prefix: str, message: Publish) -> int:
     if message.correlation is not None:
         properties += 3 + len(message.correlation)
     topic = f"{prefix}{message.topic}".encode()
-    rest = 4 + len(topic) + _varint_bytes(properties) + properties + len(message.payload)
-    return 1 + _varint_bytes(rest) + rest
+    remaining = 4 + len(topic) + _varint_bytes(properties) + properties + len(message.payload)
+    return 1 + _varint_bytes(remaining) + remaining
 
 
 def too_large(prefix: str, message: Publish, limit: int | None) -> str | None:
-    """Say by how much a message is larger than a broker's limit; None: it is not."""
+    """Return an error message if a message exceeds a broker's size limit, otherwise None."""
     if limit is None or (size := packet_bytes(prefix, message)) <= limit:
         return None
     return f"{message.topic}: {size} bytes, the broker allows {limit}"
@@ -43,7 +43,7 @@ def _varint_bytes(number: int) -> int:
 
 
 class Packed(Properties):
-    """Properties that are bytes already; paho's own are tables of 6 kB."""
+    """Pre-encoded MQTT properties, which avoid the 6 kB of tables that paho's class builds."""
 
     _data: bytes
 
@@ -51,7 +51,7 @@ class Packed(Properties):
         object.__setattr__(self, "_data", data)
 
     def pack(self) -> bytes:
-        """Return the bytes, their length before them."""
+        """Return the encoded properties, with their length prefix."""
         return self._data
 
     def __str__(self) -> str:
@@ -59,10 +59,10 @@ class Packed(Properties):
 
 
 class Expiring(Properties):
-    """Properties of a message that expires, packed when it is sent: with the time that is left.
+    """Properties of an expiring message, encoded at send time with the remaining lifetime.
 
-    A broker counts from when it gets the message (MQTT 5.0, section 3.3.2.3.3), which may have
-    waited for a connection before.
+    A broker counts the expiry from when it receives the message (MQTT 5.0, section 3.3.2.3.3), but
+    the message may first have waited for a connection.
     """
 
     _message: Publish
@@ -70,23 +70,23 @@ class Expiring(Properties):
     _clock: Callable[[], float]
 
     def __init__(self, message: Publish, clock: Callable[[], float]) -> None:
-        """Begin to count.
+        """Start the expiry countdown.
 
         Args:
-            message: With an expiry.
-            clock: Seconds, running through suspensions too.
+            message: The message, which must have an expiry.
+            clock: A clock in seconds that includes time spent suspended.
         """
         assert message.expiry_s is not None
-        lasts_s = max(1, int(message.expiry_s))
-        vars(self).update(_message=message, _ends_at=clock() + lasts_s, _clock=clock)
+        lifetime_s = max(1, int(message.expiry_s))
+        vars(self).update(_message=message, _ends_at=clock() + lifetime_s, _clock=clock)
 
     @property
     def left_s(self) -> float:
-        """Seconds until the message expires; 0 or less: it has."""
+        """The seconds until the message expires, or at most 0 if it has expired."""
         return self._ends_at - self._clock()
 
     def pack(self) -> bytes:
-        """Return the bytes, their length before them."""
+        """Return the encoded properties, with their length prefix."""
         return _pack(self._message, max(1, math.ceil(self.left_s)))
 
     def __str__(self) -> str:
@@ -94,32 +94,32 @@ class Expiring(Properties):
 
 
 class Unpacked(Properties):
-    """Properties that came: those that are there, by paho's names for them."""
+    """Received MQTT properties, with an attribute under paho's name for each one present."""
 
     def __init__(self, data: bytes) -> None:
         vars(self).update(unpack_properties(data))
 
 
 def read_publish(first: int, packet: bytes | bytearray) -> paho.MQTTMessage:
-    """Return the message of a PUBLISH packet (MQTT 5.0, section 3.3).
+    """Parse a PUBLISH packet (MQTT 5.0, section 3.3).
 
     Args:
         first: The packet's first byte.
-        packet: All after its length.
+        packet: The bytes after the Remaining Length field.
 
     Raises:
-        IndexError: it ends before its fields do.
+        IndexError: If the packet is truncated.
     """
     topic_end = 2 + int.from_bytes(packet[:2])
     qos = first >> 1 & 3
     properties = topic_end + (2 if qos else 0)
-    length, begin = read_varint(packet, properties)
-    # Some brokers pass on what is no text, and paho's thread would end over it.
+    length, start = read_varint(packet, properties)
+    # Some brokers forward topics that are not valid UTF-8, which would crash paho's thread.
     topic = packet[2:topic_end].decode(errors="replace").encode()
     message = paho.MQTTMessage(int.from_bytes(packet[topic_end:properties]), topic)
     message.qos, message.retain, message.dup = qos, bool(first & 1), bool(first & 8)
-    message.properties = Unpacked(bytes(packet[begin : begin + length]))
-    message.payload = bytes(memoryview(packet)[begin + length :])
+    message.properties = Unpacked(bytes(packet[start : start + length]))
+    message.payload = bytes(memoryview(packet)[start + length :])
     return message
 
 
@@ -135,7 +135,7 @@ def _pack(message: Publish, expiry_s: int | None) -> bytes:
 
 
 def received_from(message: paho.MQTTMessage, prefix: str) -> Received | None:
-    """Return an arrived message without the prefix, None if its topic has another."""
+    """Convert a paho message and strip the topic prefix. Return None if the prefix differs."""
     topic = message.topic
     if not topic.startswith(prefix):
         return None

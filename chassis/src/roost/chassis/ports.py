@@ -1,4 +1,4 @@
-"""What the runner and the transfers need of a connection; real: session, fake: testing."""
+"""The connection interface for the runner and transfers. See ``session`` and ``testing``."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -8,13 +8,14 @@ from roost.chassis.effects import Publish
 from roost.chassis.received import Received
 
 Done: TypeAlias = Callable[[str | None], None]
-"""Called once: with None when the broker has the message, or would have dropped it by now because
-it expired; else with what is wrong."""
+"""A publish callback, called once: with None if the broker accepted the message or it expired
+before it was sent, otherwise with an error message.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """What acknowledges one message, on the connection it came by and on no other."""
+    """A handle for acknowledging one message, valid only on the connection that delivered it."""
 
     generation: int
     mid: int
@@ -22,11 +23,11 @@ class Token:
 
 
 Handler: TypeAlias = Callable[[Received, Token], None]
-"""Takes a message, and acknowledges it now or later."""
+"""A message callback, which must acknowledge the message now or later."""
 
 
 class SessionPort(Protocol):
-    """An MQTT connection that comes back by itself."""
+    """An MQTT connection that reconnects automatically."""
 
     on_connected: Callable[[int], None]
     on_disconnected: Callable[[], None]
@@ -38,14 +39,14 @@ class SessionPort(Protocol):
         """Open the connection, and keep it open until ``stop``."""
 
     def stop(self) -> None:
-        """Close it."""
+        """Close the connection."""
 
     @property
     def connected(self) -> bool:
-        """Whether the broker has accepted the present connection."""
+        """Whether the broker has accepted the current connection."""
 
     def wait_connected(self, timeout_s: float) -> bool:
-        """Wait until connected; False when the time ended first."""
+        """Wait until connected. Return False on timeout."""
 
     def subscribe(
         self,
@@ -59,13 +60,13 @@ class SessionPort(Protocol):
         """Subscribe now and after every reconnect."""
 
     def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
-        """End subscriptions."""
+        """Remove subscriptions."""
 
     def publish(self, message: Publish, done: Done | None = None) -> None:
-        """Publish with QoS 1; ``done`` hears the broker's answer."""
+        """Publish at QoS 1, and call ``done`` with the broker's response."""
 
     def too_large(self, message: Publish) -> str | None:
-        """Say by how much a message is larger than the broker takes; None: it is not."""
+        """Return an error message if a message exceeds the broker's size limit, otherwise None."""
 
     def ack(self, token: Token) -> None:
         """Acknowledge a message."""

@@ -1,7 +1,7 @@
-"""Tasks as a proplet gives them to a program: one, and more if the program stays loaded.
+"""Reading the tasks that a proplet passes to a program: one, or several if it stays loaded.
 
-For programs that come with Roost. Scripts of users read the same with `roost.train`, or by
-themselves: it is a few files and variables (rules PROG-010 ff.).
+This module is for Roost's bundled programs. User scripts use `roost.train`, or read the few files
+and environment variables directly (rules PROG-010 ff.).
 """
 
 import json
@@ -15,14 +15,14 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class GivenTask:
-    """One task.
+    """A task passed to a program.
 
     Attributes:
-        task_id: Its id.
-        args: Its arguments.
-        env: Its variables.
-        inputs: Folder with its inputs.
-        outputs: Folder for its outputs.
+        task_id: The task's ID.
+        args: The task's arguments.
+        env: The task's environment variables.
+        inputs: The folder that contains its inputs.
+        outputs: The folder to write its outputs to.
     """
 
     task_id: str
@@ -33,9 +33,9 @@ class GivenTask:
 
 
 def given_tasks(environ: Mapping[str, str] = os.environ) -> Iterator[GivenTask]:
-    """Yield one task after another; asking for the next one says that the last is done.
+    """Yield tasks one at a time. Requesting the next task reports the previous one as done.
 
-    There is none where no proplet started this process.
+    Nothing is yielded if this process was not started by a proplet.
     """
     if "ROOST_TASK" not in environ:
         return
@@ -50,16 +50,16 @@ def given_tasks(environ: Mapping[str, str] = os.environ) -> Iterator[GivenTask]:
                 line = lines.readline()
                 if not line:
                     return
-                told = json.loads(line)
-                yield _read(told["task"], told["in"], told["out"])
+                request = json.loads(line)
+                yield _read(request["task"], request["in"], request["out"])
 
 
 def _read(file: str, inputs: str, outputs: str) -> GivenTask:
-    told: dict[str, Any] = json.loads(Path(file).read_text(encoding="utf-8"))
+    task: dict[str, Any] = json.loads(Path(file).read_text(encoding="utf-8"))
     return GivenTask(
-        told["task_id"],
-        tuple(told.get("args") or ()),
-        dict(told.get("env") or {}),
+        task["task_id"],
+        tuple(task.get("args") or ()),
+        dict(task.get("env") or {}),
         Path(inputs),
         Path(outputs),
     )

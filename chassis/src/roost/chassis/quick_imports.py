@@ -1,4 +1,4 @@
-"""Imports without the garbage collector, which would take a quarter of a process's start."""
+"""Importing with garbage collection disabled, which saves a quarter of the startup time."""
 
 import gc
 from collections.abc import Iterator
@@ -7,16 +7,16 @@ from contextlib import contextmanager
 
 @contextmanager
 def quick_imports() -> Iterator[None]:
-    """Collect no garbage in this block, and never search what is there at its end.
+    """Disable garbage collection in this block, then freeze all objects that exist at its end.
 
-    Modules stay as long as their process, so each search of them is in vain: while they load,
-    later, and at exit.
+    Modules live as long as the process, so scanning them is wasted work during import, afterward
+    and at exit.
     """
-    collects = gc.isenabled()
+    was_enabled = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
         gc.freeze()
-        if collects:
+        if was_enabled:
             gc.enable()

@@ -1,21 +1,21 @@
-"""A message as it arrived."""
+"""The representation of an incoming MQTT message."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Received:
-    """A message as it arrived, its topic without the configured prefix.
+    """An incoming MQTT message.
 
     Attributes:
-        topic: Without the prefix.
-        payload: The bytes.
-        retain: Whether it comes from the broker's retained store (not: was sent so just now).
+        topic: The topic, without the configured prefix.
+        payload: The payload.
+        retain: Whether it came from the broker's retained store, rather than being published live.
         content_type: MQTT 5 content type.
         properties: MQTT 5 user properties, in order.
         correlation: MQTT 5 correlation data.
         response_topic: MQTT 5 response topic, without the prefix.
-        expiry_s: Seconds of life left, if limited.
+        expiry_s: The remaining lifetime in seconds, or None if it does not expire.
     """
 
     topic: str
@@ -28,9 +28,9 @@ class Received:
     expiry_s: float | None = None
 
     def property(self, name: str) -> str | None:
-        """Return the last user property of that name."""
-        found = None
+        """Return the value of the last user property with this name, or None."""
+        result = None
         for key, value in self.properties:
             if key == name:
-                found = value
-        return found
+                result = value
+        return result

@@ -1,9 +1,9 @@
-"""The form of a service's state file: its tables, and what older forms become.
+"""The schema of a service's state file, and migrations from older versions.
 
-A file has two versions: that of its tables, which are the same for every service, and that of the
-states in them, which are each service's own (``Migration``). Both are looked at before anything is
-written; a file of which one is newer than this Roost stays as it is, to the byte. An older file
-becomes a present one in one transaction, or stays as it is.
+A file has two versions: one for its tables, which all services share, and one for the states in
+them, which is specific to the service (``Migration``). Both are checked before anything is written.
+If either is newer than this release, the file is left byte for byte unchanged. An older file is
+migrated atomically.
 """
 
 import json
@@ -37,19 +37,19 @@ CREATE TABLE set_aside (
 {_DEATHS}
 """
 _STEPS: Final = {
-    # Effects whose shape has changed, and that follow from the next connection by themselves.
+    # These effects changed shape, and the next connection recreates them anyway.
     1: "DELETE FROM outbox WHERE kind IN ('Acknowledge', 'Refresh');",
     2: _VERSIONS,
     3: _DEATHS,
 }
-"""What makes the tables of each older version those of the next."""
+"""The SQL that upgrades the tables from each version to the next."""
 
 Check: TypeAlias = Callable[[str, str, bytes], object]
-"""Given table, kind and JSON of what was rewritten, raises what is wrong with it."""
+"""A validator that takes a migrated row's table, kind and JSON, and raises if it is invalid."""
 
 
 def versions_of(database: sqlite3.Connection) -> tuple[int, int]:
-    """Return the versions of a file's tables and of its states; (0, 0): it has none yet."""
+    """Return a file's table and state versions, or (0, 0) for a new file."""
     (tables,) = database.execute("PRAGMA user_version").fetchone()
     if tables < _STATES_FROM:
         return tables, min(tables, 1)
@@ -58,21 +58,21 @@ def versions_of(database: sqlite3.Connection) -> tuple[int, int]:
 
 
 def check_whole(database: sqlite3.Connection) -> None:
-    """Look whether a file is damaged.
+    """Run a quick integrity check on the database.
 
     Raises:
-        sqlite3.DatabaseError: it is.
+        sqlite3.DatabaseError: If the file is corrupt.
     """
-    (found,) = database.execute("PRAGMA quick_check(1)").fetchone()
-    if found != "ok":
-        raise sqlite3.DatabaseError(found)
+    (result,) = database.execute("PRAGMA quick_check(1)").fetchone()
+    if result != "ok":
+        raise sqlite3.DatabaseError(result)
 
 
 def refuse_newer(path: Path, migrations: Sequence[Migration]) -> None:
-    """Look at a file's versions without a trace: opened for writing, its journal would be moved.
+    """Check a file's versions read-only, since opening it for writing would checkpoint its WAL.
 
     Raises:
-        StateNewer: one of them is newer than this Roost.
+        StateNewer: If either version is newer than this release supports.
     """
     if not path.exists() or not path.stat().st_size:
         return
@@ -81,20 +81,20 @@ def refuse_newer(path: Path, migrations: Sequence[Migration]) -> None:
     database = sqlite3.connect(f"{path.absolute().as_uri()}?{mode}", uri=True)
     with closing(database):
         tables, states = _newest(database)
-    for what, found, known in (
+    for name, found, known in (
         ("tables", tables, SCHEMA_VERSION),
         ("states", states, 1 + len(migrations)),
     ):
         if found > known:
             raise StateNewer(
-                f"{path} was written by a newer Roost (its {what} have version {found}, this Roost "
+                f"{path} was written by a newer Roost (its {name} have version {found}, this Roost "
                 f"knows {known}): update Roost, or put back a copy of the state folder from "
                 "before the update. Nothing was changed"
             )
 
 
 def _newest(database: sqlite3.Connection) -> tuple[int, int]:
-    """Return the versions; of newer tables, whatever they look like, the states' are unknown."""
+    """Return both versions. The state version is 0 (unknown) if the tables are too new to read."""
     (tables,) = database.execute("PRAGMA user_version").fetchone()
     return (tables, 0) if tables > SCHEMA_VERSION else versions_of(database)
 
@@ -102,26 +102,26 @@ def _newest(database: sqlite3.Connection) -> tuple[int, int]:
 def bring_up_to_date(
     database: sqlite3.Connection, migrations: Sequence[Migration], check: Check
 ) -> None:
-    """Make tables and states of the present versions, in one transaction, if they are older.
+    """Migrate the tables and states to the current versions in one transaction, if needed.
 
     Args:
-        database: In autocommit mode, and of no newer version.
-        migrations: Of the service's states, from version 1 on.
-        check: Looks at each body that was rewritten, before it is committed.
+        database: A connection in autocommit mode to a file that is not newer than this release.
+        migrations: The service's state migrations, starting from version 1.
+        check: Validates each rewritten body before the commit.
     """
     tables, states = versions_of(database)
-    wanted = 1 + len(migrations)
-    if (tables, states) == (SCHEMA_VERSION, wanted):
+    target = 1 + len(migrations)
+    if (tables, states) == (SCHEMA_VERSION, target):
         return
     database.execute("BEGIN IMMEDIATE")
     try:
         for statement in _statements(tables):
             database.execute(statement)
-        missing = migrations[states - 1 :] if states else ()
-        for migration in missing:
+        pending = migrations[states - 1 :] if states else ()
+        for migration in pending:
             _rewrite_all(database, migration)
-        _check_all(database, missing, check)
-        database.execute("INSERT OR REPLACE INTO versions VALUES ('states', ?)", (wanted,))
+        _check_all(database, pending, check)
+        database.execute("INSERT OR REPLACE INTO versions VALUES ('states', ?)", (target,))
         database.execute(f"PRAGMA user_version={SCHEMA_VERSION}")
         database.execute("COMMIT")
     finally:
@@ -130,7 +130,7 @@ def bring_up_to_date(
 
 
 def _statements(tables: int) -> Iterator[str]:
-    """Yield what makes tables of a version, or of none, those of the present one."""
+    """Yield the SQL that upgrades the tables from a version, or creates them for version 0."""
     steps = [_STEPS[step] for step in range(tables, SCHEMA_VERSION)] if tables else [_TABLES]
     for script in steps:
         yield from filter(str.strip, script.split(";"))
@@ -148,19 +148,19 @@ def _rewrite_all(database: sqlite3.Connection, migration: Migration) -> None:
 
 
 def _rewrite(database: sqlite3.Connection, table: str, kind: str, rewrite: Rewrite) -> None:
-    """Give each row of a kind its next form; rows keep their order."""
+    """Migrate each row of a kind to its next version, preserving the row order."""
     query = f"SELECT rowid, body FROM {table} WHERE kind=?"  # noqa: S608 - one of two names
     for row, body in database.execute(query, (kind,)).fetchall():
-        after = rewrite(json.loads(body))
-        if after is None:
+        migrated = rewrite(json.loads(body))
+        if migrated is None:
             database.execute(f"DELETE FROM {table} WHERE rowid=?", (row,))  # noqa: S608
         else:
-            written = json.dumps(after).encode()
-            database.execute(f"UPDATE {table} SET body=? WHERE rowid=?", (written, row))  # noqa: S608
+            encoded = json.dumps(migrated).encode()
+            database.execute(f"UPDATE {table} SET body=? WHERE rowid=?", (encoded, row))  # noqa: S608
 
 
 def _check_all(database: sqlite3.Connection, migrations: Sequence[Migration], check: Check) -> None:
-    """Let what was rewritten be read once, so that a mistake is found while all can stay as is."""
+    """Parse every rewritten row, to catch a faulty migration while it can be rolled back."""
     touched = {
         (table, kind)
         for migration in migrations

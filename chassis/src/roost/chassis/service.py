@@ -1,4 +1,4 @@
-"""Puts a service together and runs it as one process until it is told to end."""
+"""Assembling a service and running it as a process until it is stopped."""
 
 import os
 import random
@@ -39,7 +39,7 @@ from roost.wire.service import MAX_PLACE
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
 EXIT_RESTART: Final = 75
-"""Whoever keeps the process up shall start it again."""
+"""The exit code that asks the supervisor to restart the process."""
 STORE_NAME: Final = "state.sqlite"
 GOODBYE_S: Final = 2.0
 _ENDS: Final = (signal.SIGTERM, signal.SIGINT)
@@ -49,23 +49,23 @@ SettingsT = TypeVar("SettingsT", bound=ServiceSettings)
 
 @dataclass(frozen=True)
 class Context:
-    """What a service's adapters may use.
+    """The facilities available to a service's adapters.
 
     Attributes:
         session: The service's connection.
-        fetcher: Fetches retained topics and blobs over it.
+        fetcher: Fetches retained topics and blobs over the session.
         metrics: The process's metrics.
-        clock: Unix seconds on the service's own clock, which never jumps.
-        rng: The process's randomness.
-        post: Hands an event to the core, from any thread.
-        take_orders: Subscribes to further filters, whose messages are orders: they go the way of
-            ``Wiring.orders``, so each is acknowledged once its outcome is committed.
-        stopping: Set when the process shall end.
-        trouble: Says what keeps the service from writing its state now, or None.
-        blobs: Where services of this machine find blobs sooner.
-        leave: Changes the last will, which is also the last word at a clean end.
-        restart: Ends the process with ``EXIT_RESTART``.
-        become: Lets the process go on as another program, which takes its place at the broker.
+        clock: The service's monotonic clock, in Unix seconds.
+        rng: The process's random number generator.
+        post: Queues an event for the core. Thread-safe.
+        take_orders: Subscribes to more request filters. They are handled like ``Wiring.orders``,
+            so each message is acknowledged once its outcome is committed.
+        stopping: Set when the process is shutting down.
+        trouble: Returns the error that currently prevents writing the state, or None.
+        blobs: The folder through which local services share blobs.
+        leave: Changes the last will, which is also published on a clean shutdown.
+        restart: Stops the process with ``EXIT_RESTART``.
+        become: Replaces the process with another program, which takes over its broker session.
     """
 
     session: Session
@@ -85,17 +85,17 @@ class Context:
 
 @dataclass(frozen=True)
 class Wiring:
-    """A service's parts.
+    """The components of a service.
 
     Attributes:
-        core: All decisions.
-        decode: Turns messages into events.
-        subscriptions: MQTT filters whose messages go to ``decode``.
-        orders: Those of them that carry orders; ``decode`` sees the retain flag as published.
-        performers: A function for each of the core's own effects.
-        workers: How many service effects run side by side.
-        background: Started before the broker is connected, stopped at the end.
-        before_commit: Makes durable what ``decode`` wrote beside the store.
+        core: The service's decision logic.
+        decode: Converts messages to events.
+        subscriptions: The MQTT filters whose messages go to ``decode``.
+        orders: The subset that carries requests. ``decode`` sees their retain flag as published.
+        performers: The function for each of the core's own effect types.
+        workers: The maximum number of concurrent service effects.
+        background: Components started before connecting to the broker and stopped at shutdown.
+        before_commit: Syncs the files that ``decode`` wrote outside the store.
     """
 
     core: Core
@@ -109,40 +109,40 @@ class Wiring:
 
 
 class Background:
-    """Something that runs beside the core, such as a forwarder or a sampler."""
+    """A component that runs alongside the core, such as a forwarder or a sampler."""
 
     def start(self) -> None:
-        """Begin."""
+        """Start the component."""
 
     def stop(self) -> None:
-        """End."""
+        """Stop the component."""
 
     def problem(self) -> str | None:
-        """Say what ``/healthz`` must tell of it; None: it is well."""
+        """Return the problem for ``/healthz`` to report, or None if the component is healthy."""
         return None
 
 
 class Every(Background):
-    """Does something every so many seconds, on a thread of its own."""
+    """A background component that calls a function periodically on its own thread."""
 
     def __init__(self, period_s: float, name: str, do: Callable[[], None]) -> None:
-        """Prepare; ``start`` begins, one period before it is done for the first time.
+        """Initialize the task. The first call happens one period after ``start``.
 
         Args:
-            period_s: Seconds from one time to the next.
-            name: Of the thread.
-            do: What is to be done; must not raise.
+            period_s: The seconds between calls.
+            name: The thread's name.
+            do: The function to call. It must not raise.
         """
         self._period_s, self._do = period_s, do
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._loop, name=name, daemon=True)
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End; what is being done now is not waited for."""
+        """Stop the thread without waiting for a call in progress."""
         self._ended.set()
 
     def _loop(self) -> None:
@@ -151,7 +151,7 @@ class Every(Background):
 
 
 def load_settings(settings: type[SettingsT]) -> SettingsT:
-    """Read the settings from the environment, or end with a message that names the culprit."""
+    """Read the settings from the environment, or print each invalid one and exit."""
     try:
         return settings()
     except ValidationError as error:
@@ -160,7 +160,7 @@ def load_settings(settings: type[SettingsT]) -> SettingsT:
             text = f"{name}: {problem['msg']}, got {shown_input(problem)}"
             missing = settings.model_fields.get(str(problem["loc"][0])) if problem["loc"] else None
             if problem["type"] == "missing" and missing is not None:
-                # The input would be all the settings there are, secrets among them.
+                # The error's input would contain all settings, including secrets.
                 text = f"{name} is not set: {missing.description}"
             print(text, file=sys.stderr)  # noqa: T201
         sys.exit(EXIT_USAGE)
@@ -180,29 +180,29 @@ def serve(
     """Run a service until SIGTERM or SIGINT and return the process's exit code.
 
     Args:
-        name: The service's name: user name, client id and log field.
-        settings: Its settings.
-        build: Makes its parts.
-        client_id: MQTT client id, if not the name.
-        will: The last will of its connection.
-        clean: True: while it is away the broker keeps no messages for it.
-        last_word: Makes of the last will what it says itself at a clean end.
-        unable: Makes a message of what keeps it from beginning, such as a full disk.
+        name: The service's name, used in logs and as the default client ID.
+        settings: The service's settings.
+        build: Creates the service's components.
+        client_id: The MQTT client ID, if it differs from the name.
+        will: The connection's last will.
+        clean: Whether the broker discards the session, queueing nothing while it is offline.
+        last_word: Converts the last will to the message published on a clean shutdown.
+        unable: Builds a message that reports a storage error at startup, such as a full disk.
     """
     configure(name, settings.log_level, settings.log_format)
     try:
         return _Process(client_id or name, settings, will, last_word, clean=clean).run(build)
-    except Exception as error:  # noqa: BLE001 - whatever it was, it is told
+    except Exception as error:  # noqa: BLE001 - every error is logged
         code = _give_up(settings, error)
         if unable is not None and is_temporary(error):
-            word = unable(in_words(settings.state_dir, error))
+            message = unable(in_words(settings.state_dir, error))
             with suppress(ChassisError):
-                visit(settings, client_id or name, [word], SESSION_EXPIRY_S)
+                visit(settings, client_id or name, [message], SESSION_EXPIRY_S)
         return code
 
 
 def _give_up(settings: ServiceSettings, error: Exception) -> int:
-    """Say why a service cannot begin or go on, and return its exit code."""
+    """Log why a service cannot start or continue, and return its exit code."""
     if isinstance(error, ChassisError):
         get_logger().error("service.refused", why=str(error))
         return EXIT_USAGE
@@ -270,7 +270,7 @@ class _Process:
         self._log.info("service.stopped")
         code = self._exit_code()
         if sys.platform != "win32" and self._next and not code:
-            signal.pthread_sigmask(signal.SIG_BLOCK, _ENDS)  # until the other program heeds them
+            signal.pthread_sigmask(signal.SIG_BLOCK, _ENDS)  # until the new program handles them
             os.execv(self._next[0], list(self._next))  # noqa: S606 - no shell
         return self._end(code)
 
@@ -310,8 +310,8 @@ class _Process:
         threading.excepthook = self._thread_failed
         watch = AuthorityWatch(self._settings, lambda: self._session.peer, self._rng)
         try:
-            for part in background:
-                part.start()
+            for component in background:
+                component.start()
             watch.start()
             self._session.start()
             self._log.info("service.started", broker=self._settings.broker, version=roost_version())
@@ -319,8 +319,8 @@ class _Process:
         finally:
             self._stopping.set()
             watch.stop()
-            for part in reversed(background):
-                part.stop()
+            for component in reversed(background):
+                component.stop()
             if not self._next:
                 say_goodbye(self._session, self._will and self._last_word(self._will))
             self._session.stop()
@@ -329,7 +329,7 @@ class _Process:
 
     @staticmethod
     def _end(code: int) -> int:
-        """End at once: effects may wait on their threads for ever, and the journal has them."""
+        """Exit immediately. Effect threads may block forever, and their effects are journaled."""
         sys.stderr.flush()
         sys.stdout.flush()
         os._exit(code)
@@ -339,7 +339,7 @@ class _Process:
         return self._runner
 
     def _thread_failed(self, failed: threading.ExceptHookArgs) -> None:
-        """End the process: without one of its threads it would only seem well."""
+        """Stop the process when a thread dies, because it would otherwise appear healthy."""
         name = failed.thread.name if failed.thread is not None else "?"
         self._fatal(f"the thread '{name}' ended: {failed.exc_value!r}", failed.exc_value)
 
@@ -367,13 +367,13 @@ class _Process:
 
         for number in _ENDS:
             signal.signal(number, handle)
-        if sys.platform != "win32":  # where no program is idle
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, _ENDS)  # an idle one left them so
+        if sys.platform != "win32":  # Windows has no idle program that blocks signals.
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, _ENDS)  # An idle program left them blocked.
 
     def _problem(self, background: Sequence[Background]) -> str | None:
         if not self._session.connected:
             return "not connected to the broker"
-        problems = (part.problem() for part in background)
+        problems = (component.problem() for component in background)
         return self._require_runner().trouble or next(filter(None, problems), None)
 
     def _start_health(self, background: Sequence[Background]) -> HealthServer | None:
@@ -390,7 +390,7 @@ class _Process:
 
 
 def say_goodbye(session: SessionPort, last_word: Publish | None) -> None:
-    """Publish the last word: after a clean end the broker does not publish the last will."""
+    """Publish the final message, since the broker skips the last will on a clean disconnect."""
     if last_word is not None and session.connected:
         try:
             send_all(session, [last_word], GOODBYE_S)

@@ -1,9 +1,9 @@
-"""One MQTT 5 connection: resubscribes, acknowledges by hand, backs off with jitter.
+"""An MQTT 5 connection with resubscription, manual acks and jittered reconnect backoff.
 
-The broker keeps the session while this side is away (``session_expiry_s``), but nothing relies
-on that: after every connect all filters are subscribed again, and the ``connected`` callback
-lets owners publish their retained topics again. All callbacks run on paho's network thread, but
-for answers that are known before ``publish`` returns.
+The broker keeps the session while the client is offline (``expiry_s``), but nothing relies on
+that: every connect resubscribes all filters, and the ``on_connected`` callback lets publishers
+republish their retained topics. All callbacks run on paho's network thread, except for results
+that are known before ``publish`` returns.
 """
 
 import random
@@ -42,17 +42,17 @@ from roost.chassis.tls import trust_as_well, why_distrusted, why_silent
 SESSION_EXPIRY_S: Final = 86_400
 MIN_BACKOFF_S: Final = (0.1, 0.5)
 MAX_BACKOFF_S: Final = (15.0, 30.0)
-_NO_CONNECTION: Final = 0  # they are counted from 1
+_NO_CONNECTION: Final = 0  # Generations start at 1.
 
 
 class Session(SessionBase):
-    """One MQTT 5 connection that comes back by itself.
+    """An MQTT 5 connection that reconnects automatically.
 
     Attributes:
-        fault: Why there is no point in going on; None: there is.
-        on_refused: Hears why the broker refused the connection, which is tried again; None: that
-            is fatal, unless it passes by itself.
-        on_forbidden: Hears of each filter whose messages the broker does not send, and why.
+        fault: The fatal broker fault, or None if there is none.
+        on_refused: Called with the reason when the broker refuses the connection, which is then
+            retried. If None, a refusal is fatal unless it is transient.
+        on_forbidden: Called with the filter and reason for each rejected subscription.
     """
 
     def __init__(
@@ -70,15 +70,15 @@ class Session(SessionBase):
         """Prepare the connection; ``start`` opens it.
 
         Args:
-            settings: Where the broker is and how to speak to it.
-            client_id: Stable over restarts, unless ``clean``.
-            rng: Source of the backoff's jitter.
-            will: What the broker publishes when this side vanishes.
-            clean: True: no session survives; for short-lived clients.
-            expiry_s: For so long the broker keeps the session while this side is away.
-            resends: False: what a lost connection left unanswered is forgotten, and nobody hears
-                of it. For who publishes again by himself, as everything then comes twice.
-            clock: Seconds, running evenly and through suspensions too.
+            settings: The broker's address and connection settings.
+            client_id: The MQTT client ID. It must be stable across restarts, unless ``clean``.
+            rng: The source of backoff jitter.
+            will: The last will, which the broker publishes if the client disappears.
+            clean: Whether to discard the session on disconnect, for short-lived clients.
+            expiry_s: How long the broker keeps the session while the client is offline.
+            resends: If False, messages left unacknowledged by a lost connection are dropped without
+                a callback. This avoids duplicates for callers that republish by themselves.
+            clock: A monotonic clock in seconds that includes time spent suspended.
         """
         super().__init__(self._send_subscribe, self._send_unsubscribe)
         self._prefix = settings.topic_prefix
@@ -99,12 +99,12 @@ class Session(SessionBase):
         self._outgoing = Outgoing(self._client, client_id, self._prefix, clock)
 
     def leave(self, will: Publish) -> None:
-        """Change what the broker publishes when this side vanishes.
+        """Change the last will.
 
-        It takes that with a connection only, so a new one is opened. Not for paho's own thread.
+        A will can only be set when connecting, so this reconnects. Do not call it on paho's thread.
         """
         leave(self._client, self._prefix, will)
-        if self._client.socket() is not None:  # it may have told the broker the old one already
+        if self._client.socket() is not None:  # The old will may already have been sent.
             self.stop()
             self.start()
 
@@ -137,28 +137,28 @@ class Session(SessionBase):
         self._client.loop_start()
 
     def stop(self) -> None:
-        """Say goodbye (no last will is sent) and end the network thread."""
+        """Disconnect cleanly, without triggering the last will, and stop the network thread."""
         self._client.disconnect()
-        with suppress(AttributeError):  # paho's thread ended between its look and its wait
+        with suppress(AttributeError):  # paho's thread may exit between its check and its join.
             self._client.loop_stop()
-        self._silence.over()  # last: until then another connection may be opened
+        self._silence.over()  # Do this last: a new connection may open until the loop stops.
         # paho would keep its wake-up sockets open until it is garbage collected.
         self._client._reset_sockets()  # noqa: SLF001
 
     @property
     def username(self) -> str | None:
-        """As whom it connects."""
+        """The username used to connect."""
         return self._settings.username
 
     @property
     def peer(self) -> tuple[str, int] | None:
-        """The broker's address and port, wherever it was found, while it is connected."""
+        """The broker's actual address and port, or None while disconnected."""
         sock = self._client.socket() if self.connected else None
         try:
-            found = sock.getpeername() if isinstance(sock, socket.socket) else None
-        except OSError:  # it has just ended
+            address = sock.getpeername() if isinstance(sock, socket.socket) else None
+        except OSError:  # The connection just closed.
             return None
-        return None if found is None else (str(found[0]), int(found[1]))
+        return None if address is None else (str(address[0]), int(address[1]))
 
     def segments(self) -> Segments | None:
         """Return the connection's TCP counters; None if there are none."""
@@ -166,38 +166,38 @@ class Session(SessionBase):
         return count_segments(sock) if isinstance(sock, socket.socket) else None
 
     def wait_subscribed(self, timeout_s: float) -> bool:
-        """Wait until the broker has answered all changes of subscriptions; False: not in time.
+        """Wait until the broker acknowledges all subscription changes. Return False on timeout.
 
-        Without a connection there is nothing to wait for: the next one begins with them.
+        This returns immediately while disconnected, because the next connection sends them first.
         """
         return self._subscriptions.wait_answered(timeout_s)
 
     def _send_subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:
-        told = [(self._prefix + name, options) for name, options in filters]
-        return self._client.subscribe(told)[1]
+        prefixed = [(self._prefix + name, options) for name, options in filters]
+        return self._client.subscribe(prefixed)[1]
 
     def _send_unsubscribe(self, filters: list[str]) -> int | None:
         return self._client.unsubscribe([self._prefix + name for name in filters])[1]
 
     def publish(self, message: Publish, done: Done | None = None) -> None:
-        """Publish with QoS 1; while disconnected it waits in memory.
+        """Publish at QoS 1, queueing the message in memory while disconnected.
 
-        Its expiry counts from now. What has expired before it could be sent is dropped.
+        Its expiry counts from now. A message that expires before it can be sent is dropped.
 
         Args:
-            message: What to publish.
-            done: Called when the broker acknowledged or refused it, when it expired, or when it
-                is larger than the broker allows.
+            message: The message to publish.
+            done: Called when the broker acknowledges or rejects the message, when it expires, or
+                if it exceeds the broker's size limit.
         """
         self._outgoing.publish(message, done)
 
     def too_large(self, message: Publish) -> str | None:
-        """Say by how much a message is larger than the broker takes; None: it is not."""
+        """Return an error message if a message exceeds the broker's size limit, otherwise None."""
         return self._outgoing.too_large(message)
 
     @property
     def max_packet_bytes(self) -> int | None:
-        """What the broker takes; None: anything, or it is not known yet."""
+        """The broker's packet size limit, or None if unlimited or not yet known."""
         return self._outgoing.max_packet_bytes
 
     @max_packet_bytes.setter
@@ -205,7 +205,7 @@ class Session(SessionBase):
         self._outgoing.max_packet_bytes = limit
 
     def ack(self, token: Token) -> None:
-        """Acknowledge a message; nothing happens if its connection is gone."""
+        """Acknowledge a message, unless the connection that delivered it has closed."""
         if token.qos:
             self._acks.finish(token.generation, token.mid)
 
@@ -219,12 +219,12 @@ class Session(SessionBase):
     ) -> None:
         self._silence.over()
         if reason.is_failure:
-            said = in_words(reason, properties)
-            self._log.error("broker.refused", reason=said)
+            description = in_words(reason, properties)
+            self._log.error("broker.refused", reason=description)
             if self.on_refused is None:
                 self._give_up(self._faults.refused(reason, properties))
             else:
-                self.on_refused(said)
+                self.on_refused(description)
             return
         if self._give_up(self._faults.accepted(self._clock(), properties)):
             return
@@ -239,7 +239,7 @@ class Session(SessionBase):
         self.on_connected(self.generation)
 
     def _give_up(self, fault: Fault | None) -> bool:
-        """Tell why there is no point in going on; False: there is."""
+        """Report a fatal fault, if there is one, and return whether there was."""
         if fault is None:
             return False
         self.fault = fault
@@ -252,8 +252,8 @@ class Session(SessionBase):
 
     def _tell_silence(self, fault: Fault | None) -> None:
         if not self._give_up(fault):
-            why = why_silent(self._settings)
-            self._log.warning("broker.silent", broker=self._settings.broker, why=why)
+            hint = why_silent(self._settings)
+            self._log.warning("broker.silent", broker=self._settings.broker, why=hint)
 
     def _on_connect_fail(self, _client: paho.Client, _userdata: Any) -> None:
         self._silence.over()
@@ -265,9 +265,9 @@ class Session(SessionBase):
         try:
             problem = why_distrusted(self._settings)
             if problem is None and self._settings.tls and self._settings.ca_file is not None:
-                trust_as_well(self._settings.ca_file)  # somebody may have replaced it
-        except (TrustUnusable, OSError) as unusable:
-            problem = str(unusable)
+                trust_as_well(self._settings.ca_file)  # The file may have been replaced.
+        except (TrustUnusable, OSError) as error:
+            problem = str(error)
         if problem is not None and problem != self._distrust:
             self._log.error("broker.distrusted", why=problem)
         self._distrust = problem
@@ -286,15 +286,17 @@ class Session(SessionBase):
         self._subscriptions.closed()
         if not was_connected:
             return
-        said = reason if flags.is_disconnect_packet_from_server else None
-        self._give_up(self._faults.ended(self._clock(), said))
+        broker_reason = reason if flags.is_disconnect_packet_from_server else None
+        self._give_up(self._faults.ended(self._clock(), broker_reason))
         if reason.is_failure:
-            why = "connection lost" if said is None else in_words(said, properties)
-            self._log.warning("broker.disconnected", reason=why)
+            description = (
+                "connection lost" if broker_reason is None else in_words(broker_reason, properties)
+            )
+            self._log.warning("broker.disconnected", reason=description)
         self.on_disconnected()
 
     def came(self, message: paho.MQTTMessage) -> None:
-        """Hand a message over to whoever subscribed to it."""
+        """Dispatch an incoming message to its subscription's handler."""
         token = Token(self.generation, message.mid, message.qos)
         if token.qos:
             self._acks.came(token.mid)
@@ -303,7 +305,7 @@ class Session(SessionBase):
         if received is not None and handler is not None:
             handler(received, token)
             return
-        # Not acknowledged, it would hold up all that came after it.
+        # An unacknowledged message would block the acks of all later ones.
         self.ack(token)
         self._log.debug("message.unexpected", topic=message.topic)
         if received is not None:

@@ -1,4 +1,4 @@
-"""What every MQTT session has, whoever runs its connection: a thread of paho, or an event loop."""
+"""The base class for MQTT sessions, whether driven by paho's thread or an event loop."""
 
 import threading
 from collections.abc import Callable, Sequence
@@ -9,17 +9,17 @@ from roost.chassis.ports import Handler
 
 
 class SessionBase:
-    """Whether there is a connection, who hears of that, and the subscriptions that outlast it.
+    """Connection state, its callbacks, and subscriptions that survive reconnects.
 
     Attributes:
-        generation: Counts the connections from 1.
-        on_connected: Hears the number of each new connection, before its first message.
-        on_disconnected: Hears that it was lost.
-        on_fatal: Hears why there is no point in going on.
+        generation: The number of the current connection, starting at 1.
+        on_connected: Called with each new connection's number, before its first message.
+        on_disconnected: Called when the connection is lost.
+        on_fatal: Called with the reason for an unrecoverable fault.
     """
 
     def __init__(self, subscribe: Subscribe, unsubscribe: Unsubscribe) -> None:
-        """Tell the broker of subscriptions by these functions."""
+        """Store the functions that send SUBSCRIBE and UNSUBSCRIBE packets."""
         self._subscriptions = Subscriptions(subscribe, unsubscribe)
         self._connected = threading.Event()
         self.generation = 0
@@ -29,11 +29,11 @@ class SessionBase:
 
     @property
     def connected(self) -> bool:
-        """Whether the broker has accepted the present connection."""
+        """Whether the broker has accepted the current connection."""
         return self._connected.is_set()
 
     def wait_connected(self, timeout_s: float) -> bool:
-        """Wait until connected; False when the time ended first."""
+        """Wait until connected. Return False on timeout."""
         return self._connected.wait(timeout_s)
 
     def subscribe(
@@ -49,13 +49,13 @@ class SessionBase:
         """Subscribe now and after every reconnect.
 
         Args:
-            topic_filters: Without the prefix; several go in one packet.
-            handler: Called for each message; must acknowledge it, now or later.
-            retained: False: the broker's retained messages are not wanted.
-            as_published: Keep the retain flag of messages that are sent now, too. Otherwise
-                the flag means: not sent now, but kept by the broker.
-            queued: False: what comes while this side is away is not wanted later.
-            once: True: retained messages are wanted only if the broker's session is new to this.
+            topic_filters: Filters without the prefix. Several are sent in one packet.
+            handler: Called for each message, which it must acknowledge now or later.
+            retained: Whether to receive the broker's retained messages.
+            as_published: Whether live messages keep their retain flag. Otherwise the flag is set
+                only on messages from the broker's retained store.
+            queued: Whether the broker queues messages while the client is offline.
+            once: Whether to receive retained messages only if the subscription is new.
         """
         options = SubscribeOptions(
             qos=int(queued),
@@ -65,5 +65,5 @@ class SessionBase:
         self._subscriptions.add(several(topic_filters), handler, options)
 
     def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
-        """End subscriptions; while disconnected it is remembered."""
+        """Remove subscriptions, after the next connect if currently disconnected."""
         self._subscriptions.remove(several(topic_filters))

@@ -1,4 +1,4 @@
-"""Settings that every service has, read from the environment with the prefix ``ROOST_``."""
+"""Settings common to all services, read from ``ROOST_*`` environment variables."""
 
 from pathlib import Path
 from typing import Annotated, Literal
@@ -43,13 +43,13 @@ def _check_broker(url: str) -> str:
 
 
 def _check_prefix(prefix: str) -> str:
-    if any(letter in prefix for letter in "+#\0") or prefix.startswith(("/", "$")):
+    if any(char in prefix for char in "+#\0") or prefix.startswith(("/", "$")):
         raise ValueError("a topic prefix has no +, # or NUL and begins with neither / nor $")
     return prefix if not prefix or prefix.endswith("/") else prefix + "/"
 
 
 class BrokerSettings(BaseSettings):
-    """Where the broker is and how to speak to it."""
+    """The broker's address and connection settings."""
 
     model_config = SettingsConfigDict(env_prefix="ROOST_", frozen=True, extra="ignore")
 
@@ -95,38 +95,38 @@ class BrokerSettings(BaseSettings):
 
     @property
     def host(self) -> str:
-        """Host of the broker; ``auto``: still to be found."""
+        """The broker's host, or ``auto`` if it must be discovered."""
         return AUTO if self.is_looked_for else urlsplit(self.broker).hostname or ""
 
     @property
     def port(self) -> int:
-        """Port of the broker; by scheme where none is given."""
+        """The broker's port, defaulting to the scheme's standard port."""
         parts = urlsplit("mqtts://auto" if self.is_looked_for else self.broker)
         return parts.port or _SCHEMES[parts.scheme]
 
     @property
     def tls(self) -> bool:
-        """Whether the connection is encrypted; a broker that was found always is."""
+        """Whether the connection uses TLS. A discovered broker always does."""
         return self.is_looked_for or urlsplit(self.broker).scheme == "mqtts"
 
     @property
     def is_looked_for(self) -> bool:
-        """Whether the broker's address is not known at all."""
+        """Whether the broker has no configured address and must be discovered."""
         return self.broker == AUTO
 
     @property
     def may_move(self) -> bool:
-        """Whether the broker may be elsewhere than its address says."""
+        """Whether the broker may be found at an address other than the configured one."""
         return self.is_looked_for or (self.site is not None and self.tls)
 
     @property
     def server_name(self) -> str:
-        """What the broker's certificate must be good for."""
+        """The name that the broker's certificate must be valid for."""
         return self.site or self.host
 
 
 class ServiceSettings(BrokerSettings):
-    """What every service can be told."""
+    """The settings common to all services."""
 
     state_dir: Path = Field(
         default=Path(".roost/service"), description="folder of this service's own state"

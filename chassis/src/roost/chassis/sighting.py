@@ -1,8 +1,7 @@
-"""Who says on the local network that a broker, or a bridge for phones, is there.
+"""The mDNS records that advertise a broker or a phone bridge on the local network.
 
-Anybody there may say anything (multicast DNS knows no signatures), so a sighting is believed for
-one thing alone: that it may be worth a try to connect to that address. Whether the right broker
-answers, its certificate shows (BROKER-030 and what follows).
+Multicast DNS is unauthenticated, so a record is only a hint about which address to try. The
+broker's certificate proves whether it is the right one (BROKER-030 ff.).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,11 +9,11 @@ from dataclasses import dataclass
 from typing import Final
 
 SERVICE_TYPE: Final = "_roost._tcp.local."
-"""What is asked for by multicast DNS; the text records say which kind it is."""
+"""The mDNS service type. The TXT records give the kind of service."""
 BROKER: Final = "broker"
 PHONES: Final = "phones"
 MARK_CHARS: Final = 32
-"""So many hexadecimal digits of an authority's SHA-256 are told: enough to tell them apart."""
+"""The number of hex digits of a CA's SHA-256 to advertise, enough to distinguish CAs."""
 _MOST_MARKS: Final = 6
 _SHOWN: Final = 8
 _TOP_PORT: Final = 65_535
@@ -22,16 +21,16 @@ _TOP_PORT: Final = 65_535
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sighting:
-    """One thing that is advertised.
+    """An advertised service.
 
     Attributes:
-        site: The name by which people know it; for a broker, also in its certificate.
+        site: The site's human-readable name. A broker's certificate also contains it.
         kind: ``broker`` or ``phones``.
-        addresses: Where it is.
-        port: Where it listens.
-        authorities: The beginnings of the SHA-256 of those who signed its certificate.
-        join_port: Where a broker's invitations are exchanged; 0: nowhere.
-        url: Where people look at it, if anywhere.
+        addresses: The service's IP addresses.
+        port: The service's port.
+        authorities: SHA-256 prefixes of the CAs that signed its certificate.
+        join_port: A broker's enrollment port, or 0 if it has none.
+        url: The URL of its web page, if any.
     """
 
     site: str
@@ -43,8 +42,8 @@ class Sighting:
     url: str = ""
 
     def text_records(self) -> dict[str, str]:
-        """What is said of it beside its address."""
-        said = {
+        """Return the non-empty TXT records to advertise."""
+        records = {
             "v": "1",
             "kind": self.kind,
             "site": self.site,
@@ -52,68 +51,68 @@ class Sighting:
             "join": str(self.join_port or ""),
             "url": self.url,
         }
-        return {name: text for name, text in said.items() if text}
+        return {name: text for name, text in records.items() if text}
 
 
 def read_sighting(
     records: Mapping[bytes, bytes | None], addresses: Iterable[str], port: int | None
 ) -> Sighting | None:
-    """Return what was said, or None where it makes no sense to us."""
-    said = {name.decode("ascii", "replace"): _text(value) for name, value in records.items()}
-    if said.get("v") != "1" or not said.get("site") or not port:
+    """Parse an advertisement, or return None if it is incomplete or of an unknown version."""
+    fields = {name.decode("ascii", "replace"): _text(value) for name, value in records.items()}
+    if fields.get("v") != "1" or not fields.get("site") or not port:
         return None
-    join = said.get("join", "")
+    join = fields.get("join", "")
     return Sighting(
-        site=said["site"],
-        kind=said.get("kind", BROKER),
+        site=fields["site"],
+        kind=fields.get("kind", BROKER),
         addresses=tuple(addresses),
         port=port,
-        authorities=tuple(mark for mark in said.get("ca", "").split(",") if mark),
+        authorities=tuple(mark for mark in fields.get("ca", "").split(",") if mark),
         join_port=int(join) if join.isascii() and join.isdigit() and int(join) <= _TOP_PORT else 0,
-        url=said.get("url", ""),
+        url=fields.get("url", ""),
     )
 
 
 def _text(value: bytes | None) -> str:
-    """Return what a person may be shown: anybody says it, and terminals obey what is not seen."""
+    """Decode untrusted text, removing control characters that a terminal would interpret."""
     text = "" if value is None else value.decode("utf-8", "replace")
-    return "".join(each for each in text if each.isprintable())
+    return "".join(char for char in text if char.isprintable())
 
 
 class NoBrokerSeen(OSError):  # noqa: N818 - names what happened
-    """No broker is advertised that fits, or several are; the message says what to do."""
+    """No advertised broker matches, or the match is ambiguous. The message gives the fix."""
 
 
 def choose(
     seen: Sequence[Sighting], site: str | None, authorities: Sequence[str]
 ) -> list[Sighting]:
-    """Return the brokers that may be meant, to be tried in turn: all of one site.
+    """Return the matching brokers to try in turn, all from one site.
 
     Args:
-        seen: What is advertised.
-        site: The site that is wanted; None: whichever there is.
-        authorities: The SHA-256 of those who are trusted; empty: unknown.
+        seen: The advertised services.
+        site: The required site, or None for any.
+        authorities: The SHA-256 fingerprints of the trusted CAs, or empty if unknown.
 
     Raises:
-        NoBrokerSeen: none fits, or several sites do.
+        NoBrokerSeen: If no broker matches, or brokers of several sites do.
     """
-    brokers = [each for each in seen if each.kind == BROKER and each.addresses]
+    brokers = [broker for broker in seen if broker.kind == BROKER and broker.addresses]
     marks = _marks(authorities)
-    trusted = [each for each in brokers if not marks or marks & _marks(each.authorities)]
-    fitting = [each for each in trusted if site in (None, each.site)]
-    sites = sorted({each.site for each in fitting})
+    trusted = [broker for broker in brokers if not marks or marks & _marks(broker.authorities)]
+    matching = [broker for broker in trusted if site in (None, broker.site)]
+    sites = sorted({broker.site for broker in matching})
     if len(sites) > 1:
         raise NoBrokerSeen(
             f"several brokers are on this network: {', '.join(sites[:_SHOWN])}. "
             "Choose one by its name, in ROOST_SITE"
         )
-    if not fitting:
+    if not matching:
         raise NoBrokerSeen(_nothing_fits(brokers, trusted, site))
-    return fitting
+    return matching
 
 
 def _marks(authorities: Iterable[str]) -> set[str]:
-    return {each[:MARK_CHARS] for each in authorities}
+    return {fingerprint[:MARK_CHARS] for fingerprint in authorities}
 
 
 def _nothing_fits(
@@ -124,7 +123,7 @@ def _nothing_fits(
             "no broker is seen on this network. Does `roost up --listen` run there, and does the "
             "network pass multicast (UDP port 5353)? Else name the broker in ROOST_BROKER"
         )
-    names = ", ".join(sorted({each.site for each in trusted or brokers})[:_SHOWN])
+    names = ", ".join(sorted({broker.site for broker in trusted or brokers})[:_SHOWN])
     if trusted:
         return f"no broker named {site} (ROOST_SITE) is seen on this network, but {names}"
     return f"no broker that ROOST_CA_FILE trusts is seen on this network, but {names}"

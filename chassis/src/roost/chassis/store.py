@@ -1,7 +1,7 @@
-"""The durable side of a service: states, outbox, timers and retained copies in one SQLite file.
+"""A service's durable store: states, outbox, timers and retained messages in one SQLite file.
 
-Everything that one batch of events changes is committed in one transaction. Journal mode WAL
-with ``synchronous=FULL``: what was committed survives the loss of power.
+All changes of one batch of events are committed in one transaction. The file uses WAL mode with
+``synchronous=FULL``, so commits survive a power loss.
 """
 
 import contextlib
@@ -22,26 +22,26 @@ from roost.chassis.errors import StateDamaged
 from roost.chassis.schema import bring_up_to_date, check_whole, refuse_newer
 
 PROCESS: Final = "process"
-"""Among the deaths, the process as a whole; it is over at a clean end."""
+"""The name in the ``deaths`` table for the process itself, removed on a clean shutdown."""
 _SET_ASIDE_KEPT: Final = 1000
 _DEATHS_KEPT: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
 class OutboxEntry:
-    """One committed effect that is not done yet."""
+    """A committed effect that has not completed yet."""
 
     id: int
     effect: Any
 
 
 class Store:
-    """One service's durable state. Used by one thread at a time.
+    """One service's durable state. Use it from one thread at a time.
 
     Attributes:
-        folder: Where its file lies.
-        bodies: What it stores, as bytes.
-        deaths: What was begun and is not over.
+        folder: The folder that contains the database file.
+        bodies: The serializer for states and effects.
+        deaths: The counts of work that was started and never finished.
     """
 
     def __init__(
@@ -51,17 +51,17 @@ class Store:
         effects: Iterable[type[Any]],
         migrations: Sequence[Migration] = (),
     ) -> None:
-        """Open or create the file, and bring an older one up to date.
+        """Open or create the database, and migrate it if it is from an older release.
 
         Args:
-            path: The file.
-            kinds: What is stored, by kind.
-            effects: The service's own effects.
-            migrations: What makes older states present ones.
+            path: The database file.
+            kinds: The state type of each kind.
+            effects: The service's own effect types.
+            migrations: The migrations for older states.
 
         Raises:
-            StateNewer: a newer Roost wrote it; nothing has changed.
-            StateDamaged: it cannot be read.
+            StateNewer: If a newer release wrote the file. It is left unchanged.
+            StateDamaged: If the file cannot be read.
         """
         self._path = path
         self.folder = path.parent
@@ -84,21 +84,21 @@ class Store:
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
-        """Say in words what is wrong with the file."""
+        """Convert corruption and parsing errors to ``StateDamaged``."""
         try:
             yield
         except sqlite3.OperationalError:
-            raise  # the disk is full, or not there: that is not the file's fault
+            raise  # A full or missing disk does not mean that the file is damaged.
         except (sqlite3.DatabaseError, ValidationError, KeyError, ValueError) as error:
-            why = str(error).splitlines()[0][:200]
+            reason = str(error).splitlines()[0][:200]
             raise StateDamaged(
-                f"{self._path} cannot be read ({why}): put a copy of the state folder in its "
+                f"{self._path} cannot be read ({reason}): put a copy of the state folder in its "
                 "place; or, to begin anew without all that this service remembers, move "
                 f"{self._path.name}* away"
             ) from error
 
     def _check(self, table: str, kind: str, body: bytes) -> None:
-        """Read what was rewritten."""
+        """Validate a migrated row by parsing it."""
         if table == "outbox":
             self.bodies.effect(Row(kind, body))
         else:
@@ -119,34 +119,34 @@ class Store:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Commit, or roll back when something was raised, the commit itself included."""
+        """Commit, or roll back if the block or the commit raises."""
         try:
             if kind is None:
                 self._db.execute("COMMIT")
         finally:
-            if self._db.in_transaction:  # SQLite itself ends some of those that fail
+            if self._db.in_transaction:  # SQLite rolls back some failed transactions itself.
                 self._db.execute("ROLLBACK")
 
     def get(self, key: Key) -> Any:
-        """Return one entity as it was committed, or None.
+        """Return an entity's committed state, or None.
 
         Raises:
-            StateDamaged: it cannot be read.
+            StateDamaged: If the entity cannot be read.
         """
         with self._reading():
-            found = self._db.execute("SELECT body FROM entities WHERE kind=? AND id=?", key)
-            row = found.fetchone()
+            cursor = self._db.execute("SELECT body FROM entities WHERE kind=? AND id=?", key)
+            row = cursor.fetchone()
             return None if row is None else self.bodies.state(key[0], row[0])
 
     def load_states(self, but: Collection[str] = ()) -> Iterator[tuple[Key, Any]]:
-        """Yield every entity but those of some kinds, oldest first.
+        """Yield all entities, except those of the kinds in ``but``, oldest first.
 
         Raises:
-            StateDamaged: one cannot be read.
+            StateDamaged: If an entity cannot be read.
         """
         kinds = [kind for kind in self.bodies.kinds if kind not in but]
-        wanted = ",".join("?" * len(kinds))
-        query = f"SELECT kind, id, body FROM entities WHERE kind IN ({wanted}) ORDER BY rowid"  # noqa: S608 - question marks
+        placeholders = ",".join("?" * len(kinds))
+        query = f"SELECT kind, id, body FROM entities WHERE kind IN ({placeholders}) ORDER BY rowid"  # noqa: S608 - question marks
         with self._reading():
             rows = self._db.execute(query, kinds).fetchall()
             for kind, id_, body in rows:
@@ -156,7 +156,7 @@ class Store:
         """Write or, with None, delete one entity.
 
         Raises:
-            Unwritable: it is no ``Body`` yet, and cannot be made one.
+            Unwritable: If the state is not already a ``Body`` and cannot be serialized.
         """
         kind, id_ = key
         if state is None:
@@ -170,14 +170,14 @@ class Store:
         )
 
     def new_entry(self) -> int:
-        """Return the id of an entry in the outbox that is not written yet."""
+        """Allocate the ID for a new outbox entry."""
         return next(self._entries)
 
     def add_to_outbox(self, effect: Any, entry: int | None = None) -> int:
         """Journal an effect, or its row, and return the id of its entry.
 
         Raises:
-            Unwritable: it is no row yet, and cannot be made one.
+            Unwritable: If the effect is not already a row and cannot be serialized.
         """
         row = effect if isinstance(effect, Row) else self.bodies.of_effect(effect)
         assert row is not None, f"{type(effect).__name__} is not journalled"
@@ -189,17 +189,17 @@ class Store:
         return id_
 
     def outbox(self) -> list[OutboxEntry]:
-        """Return what was committed and is not done, oldest first.
+        """Return the committed effects that have not completed, oldest first.
 
         Raises:
-            StateDamaged: an entry cannot be read, or is of a kind that this service does not know.
+            StateDamaged: If an entry cannot be read or has an unknown kind.
         """
         with self._reading():
             rows = self._db.execute("SELECT id, kind, body, payload FROM outbox ORDER BY id")
             return [OutboxEntry(id_, self.bodies.effect(Row(*row))) for id_, *row in rows]
 
     def mark_done(self, ids: Iterable[int]) -> None:
-        """Forget effects that were carried out."""
+        """Remove completed effects from the outbox."""
         self._db.executemany("DELETE FROM outbox WHERE id=?", ((id_,) for id_ in ids))
 
     def set_timer(self, key: str, at: float | None) -> None:
@@ -214,7 +214,7 @@ class Store:
         return dict(self._db.execute("SELECT key, at FROM timers").fetchall())
 
     def keep_retained(self, message: Publish, at: float) -> None:
-        """Keep the copy of a retained topic; an empty payload deletes it."""
+        """Store a copy of a retained message. An empty payload deletes the copy."""
         if not message.payload:
             self._db.execute("DELETE FROM retained WHERE topic=?", (message.topic,))
             return
@@ -227,8 +227,8 @@ class Store:
         )
 
     def retained(self, at: float) -> list[Publish]:
-        """Return the retained topics that have not expired, in the order of their publishing."""
-        with contextlib.suppress(sqlite3.OperationalError):  # a full disk keeps them for a while
+        """Return the unexpired retained messages, in publishing order."""
+        with contextlib.suppress(sqlite3.OperationalError):  # On a full disk, delete them later.
             self._db.execute("DELETE FROM retained WHERE expires_at <= ?", (at,))
         rows = self._db.execute(
             "SELECT body, payload, expires_at FROM retained "
@@ -241,7 +241,7 @@ class Store:
         ]
 
     def set_aside(self, at: float, event: str, error: str) -> None:
-        """Keep an event that the core could not digest, for a person to look at."""
+        """Store a dead-lettered event for inspection, keeping only the most recent ones."""
         self._db.execute(
             "INSERT INTO set_aside (at, event, error) VALUES (?,?,?)", (at, event, error)
         )
@@ -251,15 +251,15 @@ class Store:
         )
 
     def set_aside_events(self) -> list[tuple[float, str, str]]:
-        """Return time, event and error of what was set aside, oldest first."""
+        """Return the time, event and error of each dead-lettered event, oldest first."""
         return self._db.execute("SELECT at, event, error FROM set_aside ORDER BY id").fetchall()
 
 
 class Deaths:
-    """How often a process ended while it was at something; used within the store's transactions.
+    """Counts of how often a process died during a piece of work. Use inside store transactions.
 
-    A name is noted before it is begun, and forgotten when it is over. What is still there at the
-    next start was begun and never finished.
+    A name is recorded before its work starts and removed when it finishes, so any name present at
+    startup was interrupted.
     """
 
     def __init__(self, database: sqlite3.Connection) -> None:
@@ -267,7 +267,7 @@ class Deaths:
         self._db = database
 
     def begun(self, names: Iterable[str]) -> None:
-        """Note what is begun, once more if it was begun before."""
+        """Increment the count of each name whose work is starting."""
         self._db.executemany(
             "INSERT INTO deaths (name, times) VALUES (?,1) "
             "ON CONFLICT (name) DO UPDATE SET times=times+1",
@@ -279,20 +279,20 @@ class Deaths:
         )
 
     def over(self, names: Iterable[str]) -> None:
-        """Forget what is finished."""
+        """Remove the names whose work has finished."""
         self._db.executemany("DELETE FROM deaths WHERE name=?", ((name,) for name in names))
 
     def all(self) -> dict[str, int]:
-        """Return how often each was begun and not finished."""
+        """Return the number of unfinished starts for each name."""
         return dict(self._db.execute("SELECT name, times FROM deaths").fetchall())
 
 
 @contextlib.contextmanager
 def reading(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open a state file that a process may be using, from any thread; nothing in it changes.
+    """Open a state file read-only. This is safe from any thread, even while the file is in use.
 
     Raises:
-        sqlite3.Error: it is not there, or cannot be read.
+        sqlite3.Error: If the file is missing or unreadable.
     """
     uri = f"{path.absolute().as_uri()}?mode=ro"
     with contextlib.closing(sqlite3.connect(uri, uri=True)) as database:
@@ -300,10 +300,10 @@ def reading(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def outbox_size(path: Path) -> float:
-    """Count the effects that are committed and not done, from any thread; NaN: not to be had."""
+    """Return the number of unfinished effects, or NaN if it cannot be read. Thread-safe."""
     try:
         with reading(path) as database:
-            (found,) = database.execute("SELECT count(*) FROM outbox").fetchone()
-            return float(found)
+            (count,) = database.execute("SELECT count(*) FROM outbox").fetchone()
+            return float(count)
     except sqlite3.Error:
         return float("nan")

@@ -1,4 +1,4 @@
-"""An in-memory broker and session for tests; held to the same contract as the real ones."""
+"""An in-memory broker and session for tests, held to the same contract as the real ones."""
 
 import hashlib
 import itertools
@@ -26,7 +26,7 @@ class _Subscription:
 
 
 class MemoryBroker:
-    """Keeps retained messages and routes; delivers in the publisher's thread."""
+    """An in-memory broker that retains messages and delivers on the publisher's thread."""
 
     def __init__(self) -> None:
         self.retained: dict[str, Publish] = {}
@@ -40,7 +40,7 @@ class MemoryBroker:
         return session
 
     def route(self, message: Publish) -> None:
-        """Deliver a message to everyone whose filter covers its topic."""
+        """Deliver a message to every session with a matching filter."""
         self.published.append(message)
         if message.retain and message.payload:
             self.retained[message.topic] = message
@@ -61,7 +61,7 @@ class _Unacknowledged:
 
 
 class MemorySession:
-    """A session on a MemoryBroker; ``drop`` and ``start`` lose and regain the connection."""
+    """A session on a MemoryBroker. ``drop`` simulates a lost connection; ``start`` reconnects."""
 
     def __init__(self, broker: MemoryBroker) -> None:
         self._broker = broker
@@ -80,20 +80,20 @@ class MemorySession:
 
     @property
     def connected(self) -> bool:
-        """Whether the connection stands."""
+        """Whether the session is connected."""
         return self._connected
 
     def wait_connected(self, timeout_s: float) -> bool:  # noqa: ARG002 - never waits
-        """Tell whether the connection stands."""
+        """Return whether the session is connected, without waiting."""
         return self._connected
 
     def start(self) -> None:
-        """Connect: subscribe again, take what came meanwhile, send what waited."""
+        """Connect, receive unacknowledged, retained and queued messages, and send pending ones."""
         self.generation += 1
         self._connected = True
-        again = list(self._unacknowledged.values())
+        redeliveries = list(self._unacknowledged.values())
         self._unacknowledged.clear()
-        for entry in again:
+        for entry in redeliveries:
             self._hand_over(entry.received, entry.handler)
         for topic_filter in list(self._filters):
             self._send_retained(topic_filter)
@@ -106,11 +106,11 @@ class MemorySession:
         self.on_connected(self.generation)
 
     def stop(self) -> None:
-        """Close the connection in good order."""
+        """Disconnect cleanly."""
         self._connected = False
 
     def drop(self) -> None:
-        """Lose the connection."""
+        """Simulate a lost connection."""
         self._connected = False
         self.on_disconnected()
 
@@ -125,15 +125,15 @@ class MemorySession:
     ) -> None:
         """Subscribe now and after every reconnect."""
         for topic_filter in several(topic_filters):
-            before = self._filters.get(topic_filter)
-            if before is not None and before.handler != handler:
-                self._earlier[topic_filter] = before
+            previous = self._filters.get(topic_filter)
+            if previous is not None and previous.handler != handler:
+                self._earlier[topic_filter] = previous
             self._filters[topic_filter] = _Subscription(handler, retained, as_published, queued)
             if self._connected:
                 self._send_retained(topic_filter)
 
     def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
-        """End subscriptions; whoever had a filter before has it again, as in ``Subscriptions``."""
+        """Remove subscriptions, restoring any earlier handler as ``Subscriptions`` does."""
         for topic_filter in several(topic_filters):
             self._filters.pop(topic_filter, None)
             if topic_filter in self._earlier:
@@ -150,10 +150,10 @@ class MemorySession:
                 self._hand_over(_received(message, retain=True), subscription.handler)
 
     def publish(self, message: Publish, done: Done | None = None) -> None:
-        """Publish, or wait until connected.
+        """Publish a message, or queue it until connected.
 
         Raises:
-            ValueError: the topic is none; so does paho.
+            ValueError: If the topic contains a wildcard, as in paho.
         """
         if {"+", "#"} & set(message.topic):
             raise ValueError(f"{message.topic!r} is no topic")
@@ -165,19 +165,19 @@ class MemorySession:
             done(None)
 
     def too_large(self, message: Publish) -> str | None:
-        """Say by how much a message is larger than the broker takes; None: it is not."""
+        """Return an error message if a message exceeds the broker's size limit, otherwise None."""
         return too_large("", message, self.max_packet_bytes)
 
     def deliver(self, message: Publish) -> None:
-        """Take a message of the broker in, if a filter covers it."""
-        covering = [filter_ for filter_ in self._filters if matches(filter_, message.topic)]
-        if not covering:
+        """Receive a message from the broker, if a filter matches it."""
+        matching = [filter_ for filter_ in self._filters if matches(filter_, message.topic)]
+        if not matching:
             return
         if not self._connected:
-            if any(self._filters[filter_].queued for filter_ in covering):
+            if any(self._filters[filter_].queued for filter_ in matching):
                 self._queued.append(message)
             return
-        subscription = self._filters[message.topic if message.topic in covering else covering[0]]
+        subscription = self._filters[message.topic if message.topic in matching else matching[0]]
         retain = subscription.as_published and message.retain
         self._hand_over(_received(message, retain=retain), subscription.handler)
 
@@ -187,7 +187,7 @@ class MemorySession:
         handler(received, Token(self.generation, mid, 1))
 
     def ack(self, token: Token) -> None:
-        """Acknowledge a message of the present connection."""
+        """Acknowledge a message, if it arrived on the current connection."""
         if token.generation == self.generation:
             self._unacknowledged.pop(token.mid, None)
 
@@ -206,17 +206,17 @@ def _received(message: Publish, *, retain: bool) -> Received:
 
 @dataclass
 class MemoryTransport:
-    """A transport that is a dictionary.
+    """A fake transport backed by dictionaries.
 
     Attributes:
         topics: Payloads by topic.
         blobs: Payloads by (owner, digest).
-        sent: What was published, in order.
-        problem: Raised by the next sending, once.
-        fetched: What was asked for, in order.
-        waited: How long each call was ready to wait, in order.
-        limit: So many bytes of a message are taken; None: any number.
-        away: Whether there is no broker.
+        sent: The published messages, in order.
+        problem: An exception for the next ``send`` to raise, once.
+        fetched: The requested topics and blobs, in order.
+        waited: The timeout of each call, in order.
+        limit: The maximum packet size in bytes, or None for no limit.
+        away: Whether to simulate an unreachable broker.
     """
 
     topics: dict[str, bytes] = field(default_factory=dict)
@@ -229,13 +229,13 @@ class MemoryTransport:
     away: bool = False
 
     def offer(self, owner: str, body: bytes) -> str:
-        """Hold a blob and return its digest."""
+        """Store a blob and return its digest."""
         sha256 = hashlib.sha256(body).hexdigest()
         self.blobs[owner, sha256] = body
         return sha256
 
     def until(self, over: Callable[[], bool]) -> "MemoryTransport":  # noqa: ARG002 - never waits
-        """Return the same."""
+        """Return this transport, which never waits and so needs no cancellation."""
         return self
 
     def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
@@ -258,7 +258,7 @@ class MemoryTransport:
         into.write_bytes(body)
 
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
-        """Keep the messages."""
+        """Record the messages in ``sent``."""
         self.waited.append(timeout_s)
         if self.away:
             raise FetchTimeout(f"no broker within {timeout_s:.2g} s")

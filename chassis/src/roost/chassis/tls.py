@@ -1,9 +1,9 @@
-"""TLS to the broker: whom to trust, and why a broker is not trusted.
+"""TLS contexts for broker connections, and diagnosis of verification failures.
 
-A board without a clock believes that it is 1970, and OpenSSL would take no certificate that begins
-later. If the settings know of a time that has passed for sure (``least_time``), and the clock says
-less, then the clock is wrong: OpenSSL is told to leave dates alone, and a certificate that ended
-before that time is refused here.
+A device without a real-time clock starts in 1970, so OpenSSL would reject every certificate as not
+yet valid. If the clock is earlier than ``least_time``, a time known to have passed, it must be
+wrong. OpenSSL's date checks are then disabled, and this module rejects certificates that expired
+before ``least_time``.
 """
 
 import socket
@@ -19,33 +19,33 @@ from roost.chassis.settings import BrokerSettings
 
 _PROBE_S: Final = 5.0
 _NO_CHECK_TIME: Final = 0x200000
-"""``X509_V_FLAG_NO_CHECK_TIME`` of OpenSSL, which Python has no name for."""
+"""OpenSSL's ``X509_V_FLAG_NO_CHECK_TIME``, which Python does not expose."""
 _NOT_YET_VALID: Final = 9
 _EXPIRED: Final = "certificate has expired"
 
 
 def _judge(context: ssl.SSLContext, shown: Mapping[str, Any] | None) -> None:
-    """Refuse a certificate that had ended before a time that has passed.
+    """Check a certificate's expiry if OpenSSL's date checks are disabled.
 
     Raises:
-        SSLCertVerificationError: it had.
+        SSLCertVerificationError: If it expired before ``least_time`` or the current time.
     """
-    least = context.least_time if isinstance(context, _Context) else 0.0
-    ends = (shown or {}).get("notAfter")
-    if not least:
+    least_time = context.least_time if isinstance(context, _Context) else 0.0
+    not_after = (shown or {}).get("notAfter")
+    if not least_time:
         return
-    # The clock may have been set since: what has ended by then has ended, too.
-    passed = max(least, time.time())
-    if not isinstance(ends, str) or ssl.cert_time_to_seconds(ends) < passed:
+    # The clock may have been corrected since the context was created.
+    now = max(least_time, time.time())
+    if not isinstance(not_after, str) or ssl.cert_time_to_seconds(not_after) < now:
         error = ssl.SSLCertVerificationError(1, _EXPIRED)
         error.verify_message = _EXPIRED
         raise error
 
 
 class _JudgedSocket(ssl.SSLSocket):
-    """Ends a handshake with a certificate that is not to be taken.
+    """An SSL socket that checks the certificate's expiry after the handshake.
 
-    It is closed when a handshake fails: paho forgets to.
+    It also closes itself when a handshake fails, which paho neglects to do.
     """
 
     def do_handshake(self, block: bool = False) -> None:
@@ -60,7 +60,7 @@ class _JudgedSocket(ssl.SSLSocket):
 
 
 class _JudgedObject(ssl.SSLObject):
-    """The same for connections of asyncio."""
+    """The asyncio counterpart of ``_JudgedSocket``, which checks the certificate's expiry."""
 
     def do_handshake(self) -> None:
         super().do_handshake()
@@ -68,7 +68,7 @@ class _JudgedObject(ssl.SSLObject):
 
 
 class _Context(ssl.SSLContext):
-    """What a connection trusts; ``least_time`` is 0 where the clock may judge by itself."""
+    """An SSL context with a ``least_time``, which is 0 if the system clock is plausible."""
 
     sslsocket_class = _JudgedSocket
     sslobject_class = _JudgedObject
@@ -79,10 +79,10 @@ _LIVE: Final[weakref.WeakSet[ssl.SSLContext]] = weakref.WeakSet()
 
 
 def new_context(least_time: float) -> ssl.SSLContext:
-    """Return a context that trusts nobody yet.
+    """Return a client context with no trusted CAs yet.
 
     Args:
-        least_time: Unix seconds that have passed for sure.
+        least_time: A time in Unix seconds that is known to have passed.
     """
     context = _Context(ssl.PROTOCOL_TLS_CLIENT)
     if time.time() < least_time:
@@ -92,21 +92,21 @@ def new_context(least_time: float) -> ssl.SSLContext:
 
 
 def ignore_dates(context: ssl.SSLContext) -> None:
-    """Let OpenSSL judge no certificate by its dates."""
+    """Disable OpenSSL's checks of certificate validity dates."""
     context.verify_flags = ssl.VerifyFlags(context.verify_flags | _NO_CHECK_TIME)
 
 
 def trust_as_well(ca_file: Path) -> None:
-    """Let all connections that this process makes from now on trust the authorities in a file."""
+    """Add the CAs in a file to all live contexts that were created with a CA file."""
     for context in list(_LIVE):
         context.load_verify_locations(ca_file)
 
 
 def tls_context(settings: BrokerSettings) -> ssl.SSLContext:
-    """Return what a connection trusts and shows.
+    """Return an SSL context with the configured CAs and client certificate.
 
     Raises:
-        TrustUnusable: a file of the settings cannot be read or is no certificate or key.
+        TrustUnusable: If a configured file is unreadable or not a valid certificate or key.
     """
     context = new_context(settings.least_time)
     try:
@@ -127,8 +127,8 @@ def tls_context(settings: BrokerSettings) -> ssl.SSLContext:
 
 
 def why_distrusted(settings: BrokerSettings) -> str | None:
-    """Try a handshake and say why it fails; None where trust is not what is missing."""
-    if not settings.tls or settings.may_move:  # then the client says it of each that it tries
+    """Try a TLS handshake and explain its failure. Return None if TLS is not the problem."""
+    if not settings.tls or settings.may_move:  # The locator reports each address it tries.
         return None
     context, address = tls_context(settings), (settings.host, settings.port)
     try:
@@ -139,14 +139,14 @@ def why_distrusted(settings: BrokerSettings) -> str | None:
         with plain, context.wrap_socket(plain, server_hostname=settings.host):
             return None
     except ssl.SSLCertVerificationError as error:
-        cure = clock_cure(error) or _cure(settings)
-        return f"the broker's certificate is not trusted: {error.verify_message}. {cure}"
+        hint = clock_cure(error) or _cure(settings)
+        return f"the broker's certificate is not trusted: {error.verify_message}. {hint}"
     except OSError:
         return f"{settings.host}:{settings.port} agrees on no TLS: is that the right port?"
 
 
 def why_silent(settings: BrokerSettings) -> str:
-    """Say of a broker that takes connections and answers none what the reason may be."""
+    """Return the likely reason why a broker accepts connections but never responds."""
     address = settings.host, settings.port
     if not settings.tls and _speaks_tls(*address):
         return "it speaks TLS: write mqtts://{}:{}".format(*address)
@@ -160,14 +160,14 @@ def _speaks_tls(host: str, port: int) -> bool:
             new_context(0).wrap_socket(plain, server_hostname=host),
         ):
             return True
-    except ssl.SSLCertVerificationError:  # whom to trust is another question
+    except ssl.SSLCertVerificationError:  # An untrusted certificate still means TLS.
         return True
     except OSError:
         return False
 
 
 def clock_cure(error: ssl.SSLCertVerificationError) -> str | None:
-    """Say what to do where a certificate is of a future that only this machine does not know."""
+    """Return advice to set the clock if a certificate is not yet valid, otherwise None."""
     if getattr(error, "verify_code", 0) != _NOT_YET_VALID:
         return None
     today = time.strftime("%Y-%m-%d", time.gmtime())

@@ -1,6 +1,6 @@
-"""One-time tokens: 128 random bits that a person carries from one machine to another.
+"""One-time tokens: 128 random bits that a user copies from one machine to another.
 
-Whoever gives one out keeps its digest alone, so that a copy of what is kept lets nobody in.
+The issuer stores only the digest, so a leaked copy of its state grants no access.
 """
 
 import hashlib
@@ -16,5 +16,5 @@ def make_token() -> str:
 
 
 def digest(secret: str) -> str:
-    """Return what is kept of a token or a password that is as random: its SHA-256."""
+    """Return the SHA-256 to store for a token, or for an equally random password."""
     return hashlib.sha256(secret.encode()).hexdigest()

@@ -1,7 +1,7 @@
-"""TOML files that people write: read so that a message can name the line of the culprit.
+"""Parsing of hand-written TOML files, with line numbers for error messages.
 
-``tomllib`` tells lines of syntax errors only. ``lines_of`` reads a document that ``tomllib`` has
-already accepted, so it need not judge, only count: headers, keys, and values that span lines.
+``tomllib`` reports lines only for syntax errors. ``lines_of`` scans a document that ``tomllib`` has
+already accepted, so it only has to locate headers, keys and multi-line values, not validate them.
 """
 
 import re
@@ -26,11 +26,11 @@ _VALUE: Final = re.compile(rf"(?P<string>{_STRING})|#[^\n]*|(?P<open>[\[{{])|(?P
 
 
 class TomlInvalid(ValueError):  # noqa: N818 - names what cannot be read
-    """A file is no TOML.
+    """A file is not valid TOML.
 
     Attributes:
-        line: Where, counted from 1.
-        text: What is wrong there.
+        line: The line number, starting at 1.
+        text: A description of the error.
     """
 
     def __init__(self, line: int, text: str) -> None:
@@ -43,7 +43,7 @@ def read_toml(content: bytes) -> tuple[dict[str, Any], dict[Path, int]]:
     """Return a file's document, and the lines of its tables and keys.
 
     Raises:
-        TomlInvalid: it is not UTF-8, no TOML, or nested too deeply to be read.
+        TomlInvalid: If the content is not UTF-8, not valid TOML, or nested too deeply.
     """
     try:
         text = content.decode("utf-8-sig")
@@ -58,17 +58,17 @@ def read_toml(content: bytes) -> tuple[dict[str, Any], dict[Path, int]]:
 
 
 def _syntax_problem(content: bytes, message: str) -> TomlInvalid:
-    """Take the line out of tomllib's message: ``… (at line 3, column 7)`` or ``(at end of …)``.
+    """Extract the line from tomllib's message: ``… (at line 3, column 7)`` or ``(at end of …)``.
 
-    Where a quote is missing it speaks of what comes after it, which may be the end of the file.
+    For a missing quote, tomllib points at what follows, which may be the end of the file.
     """
-    what, _, place = message.rpartition(" (at ")
-    number = place.removeprefix("line ").split(",")[0]
+    description, _, location = message.rpartition(" (at ")
+    number = location.removeprefix("line ").split(",")[0]
     lines = content.decode().split("\n")
-    quotes = [at for at, line in enumerate(lines, 1) if _has_open_quote(line)]
-    at = int(number) if number.isdigit() else next(iter(quotes), len(lines))
-    hint = " (most likely a quote is missing in that line)" if at in quotes else ""
-    return TomlInvalid(at, f"not TOML: {what or place}{hint}")
+    quotes = [lineno for lineno, line in enumerate(lines, 1) if _has_open_quote(line)]
+    lineno = int(number) if number.isdigit() else next(iter(quotes), len(lines))
+    hint = " (most likely a quote is missing in that line)" if lineno in quotes else ""
+    return TomlInvalid(lineno, f"not TOML: {description or location}{hint}")
 
 
 def _has_open_quote(line: str) -> bool:
@@ -110,7 +110,7 @@ def lines_of(text: str) -> dict[Path, int]:
 
 
 def line_of(lines: dict[Path, int], path: Path) -> int:
-    """Return the line of a path, or of the nearest thing around it; 1 for the document."""
+    """Return the line of a path or of its nearest ancestor, or 1 if neither is known."""
     while path:
         if path in lines:
             return lines[path]
@@ -119,7 +119,7 @@ def line_of(lines: dict[Path, int], path: Path) -> int:
 
 
 def _statements(text: str) -> Iterator[tuple[int, int]]:
-    """Yield, for each statement, where its first key begins and where it begins itself."""
+    """Yield the offsets of each statement's first key and of the statement itself."""
     position = _skip(text, 0)
     while position < len(text):
         start = position
@@ -131,26 +131,26 @@ def _statements(text: str) -> Iterator[tuple[int, int]]:
 
 
 def _skip(text: str, position: int) -> int:
-    found = _SKIP.match(text, position)
-    assert found is not None  # it matches nothing too
-    return found.end()
+    match = _SKIP.match(text, position)
+    assert match is not None  # The pattern also matches the empty string.
+    return match.end()
 
 
 def _names(text: str, position: int) -> tuple[tuple[str, ...], int]:
-    """Read a dotted key; return its names and where it ends."""
+    """Parse a dotted key, and return its names and end offset."""
     names: list[str] = []
     while True:
-        found = _KEY.match(text, position)
-        assert found is not None  # tomllib saw a key here
-        names.append(found[0].strip("\"'"))
-        dot = _DOT.match(text, found.end())
+        match = _KEY.match(text, position)
+        assert match is not None  # tomllib saw a key here
+        names.append(match[0].strip("\"'"))
+        dot = _DOT.match(text, match.end())
         if dot is None:
-            return tuple(names), found.end()
+            return tuple(names), match.end()
         position = dot.end()
 
 
 def _end_of_value(text: str, position: int) -> int:
-    """Return where the statement ends: at a line's end outside of strings and brackets."""
+    """Return the statement's end offset: the first line end outside strings and brackets."""
     depth = 0
     for token in _VALUE.finditer(text, position):
         if token["open"]:
@@ -163,7 +163,7 @@ def _end_of_value(text: str, position: int) -> int:
 
 
 def _resolve(scan: _Scan, names: tuple[str, ...], *, array: bool) -> Path:
-    """Turn a header's names into a path with the present index after each array of tables."""
+    """Convert a header's names to a path, with the current index after each array of tables."""
     path: Path = ()
     for name in names[:-1]:
         path = (*path, name)

@@ -1,4 +1,4 @@
-"""Fetching retained topics and blobs, and sending many messages with few in flight."""
+"""Fetching retained topics and blobs, and publishing many messages with a bounded window."""
 
 import contextlib
 import hashlib
@@ -28,69 +28,71 @@ CHUNK_GROUP: Final = 4
 GROUPS_AHEAD: Final = 2
 SEND_WINDOW: Final = 16
 LOOK_S: Final = 0.5
-"""So often a fetch that may be in vain looks whether it is."""
+"""The interval at which a cancellable fetch checks for cancellation."""
 
 Inbox: TypeAlias = "queue.Queue[Received]"
 Inboxes: TypeAlias = dict[str, Inbox]
 
 
 class Fetcher:
-    """Fetches retained messages by exact topic, over a session that others use too.
+    """A fetcher of retained messages by exact topic, over a shared session.
 
     Attributes:
-        over: Tells whether its fetches are in vain; None: they never are.
-        last: Keeps the newest payload that came as a blob, which is often wanted once more.
+        over: Returns whether its fetches are cancelled. None if they cannot be.
+        last: A cache of the latest payload fetched as a blob, which is often requested again.
     """
 
     def __init__(self, session: SessionPort, folder: BlobFolder | None = None) -> None:
-        """Fetch over a session.
+        """Initialize the fetcher.
 
         Args:
-            session: Connected or about to be.
-            folder: Where blobs of this machine are looked for first.
+            session: A session that is connected or connecting.
+            folder: The local blob folder, which is checked before the broker.
         """
         self._session, self._folder = session, folder or BlobFolder()
-        # Two locks: the network thread delivers under the second one alone, so a subscribe
-        # that waits for the network thread cannot hold it up.
+        # The network thread takes only the second lock to deliver, so it cannot be blocked by a
+        # subscribe call that is waiting for it.
         self._subscribing = threading.Lock()
         self._lock = threading.Lock()
         self._inboxes: dict[str, list[Inbox]] = {}
         self.over: Callable[[], bool] | None = None
         self.last = BlobFolder()
-        # One handler for all copies: two would be two subscribers, of which the later one gives a
-        # topic back to the earlier one, who may have left.
+        # All copies share one handler object. Distinct handlers would count as two subscribers, and
+        # unsubscribing the later one would restore the earlier one, which may be gone.
         self._take: Handler = self._deliver
 
     def until(self, over: Callable[[], bool]) -> "Fetcher":
-        """Return the same, whose fetches break off once they are in vain."""
-        other = copy(self)  # it shares the subscriptions
+        """Return a copy whose fetches are cancelled once ``over`` returns True."""
+        other = copy(self)  # The copy shares the subscriptions.
         other.over = over
         return other
 
     def _next(self, inbox: Inbox, timeout_s: float) -> Received:
-        """Return what comes.
+        """Wait for the next message in an inbox.
 
         Raises:
-            queue.Empty: nothing came in time, or nobody waits for it any more.
+            queue.Empty: If the wait times out or the fetch is cancelled.
         """
-        end = time.monotonic() + timeout_s
+        deadline = time.monotonic() + timeout_s
         while True:
-            left_s = max(0.0, end - time.monotonic())
+            remaining_s = max(0.0, deadline - time.monotonic())
             try:
-                return inbox.get(timeout=left_s if self.over is None else min(left_s, LOOK_S))
+                return inbox.get(
+                    timeout=remaining_s if self.over is None else min(remaining_s, LOOK_S)
+                )
             except queue.Empty:
-                if left_s <= LOOK_S or self.over is None or self.over():
+                if remaining_s <= LOOK_S or self.over is None or self.over():
                     raise
 
     def _open(self, topics: Sequence[str]) -> Inboxes:
         """Subscribe to exact topics with one packet."""
-        # Room for one: whoever floods the topic of a chunk fills no memory.
+        # Each inbox holds one message, so flooding a chunk's topic cannot exhaust memory.
         inboxes: Inboxes = {topic: queue.Queue(maxsize=1) for topic in topics}
         with self._subscribing:
             with self._lock:
                 for topic, inbox in inboxes.items():
                     self._inboxes.setdefault(topic, []).append(inbox)
-            # Again even if subscribed: the broker then sends the retained message once more.
+            # Subscribe even if already subscribed, so the broker resends the retained message.
             self._session.subscribe(topics, self._take)
         return inboxes
 
@@ -114,10 +116,10 @@ class Fetcher:
                 inbox.put_nowait(received)
 
     def fetch_topic(self, topic: str, timeout_s: float) -> Received:
-        """Return the message that the topic holds, or gets within the time.
+        """Return the topic's retained message, or the first one published before the timeout.
 
         Raises:
-            FetchTimeout: there was none.
+            FetchTimeout: If no message arrives in time.
         """
         inboxes = self._open([topic])
         try:
@@ -128,24 +130,24 @@ class Fetcher:
             self._close(inboxes)
 
     def held(self, topics: Sequence[str], timeout_s: float) -> set[str]:
-        """Return which of these topics hold a message, as far as the broker tells in time."""
-        end, found = time.monotonic() + timeout_s, set()
+        """Return the topics for which the broker delivers a message before the timeout."""
+        deadline, present = time.monotonic() + timeout_s, set()
         inboxes = self._open(topics)
         try:
             for topic, inbox in inboxes.items():
                 with contextlib.suppress(queue.Empty):
-                    inbox.get(timeout=max(0.0, end - time.monotonic()))
-                    found.add(topic)
+                    inbox.get(timeout=max(0.0, deadline - time.monotonic()))
+                    present.add(topic)
         finally:
             self._close(inboxes)
-        return found
+        return present
 
     def fetch_manifest(self, owner: str, sha256: str, timeout_s: float) -> Manifest:
         """Return the manifest of a blob.
 
         Raises:
-            FetchTimeout: it is not there.
-            roost.wire.refusal.Refused: it is no manifest, or that of another blob.
+            FetchTimeout: If the manifest does not arrive in time.
+            roost.wire.refusal.Refused: If the manifest is invalid or describes another blob.
         """
         topic = BLOB_MANIFEST.format(owner=owner, sha256=sha256)
         manifest = Manifest.decode(self.fetch_topic(topic, timeout_s).payload)
@@ -155,15 +157,15 @@ class Fetcher:
         return manifest
 
     def fetch_payload(self, topic: str, timeout_s: float, into: Path) -> Received:
-        """Write what a topic holds, inline or as a blob, to a file.
+        """Write a topic's payload, whether inline or a blob, to a file.
 
         Returns:
-            The message itself; its payload is the manifest if it came as a blob.
+            The message itself. For a blob, its payload is the manifest.
 
         Raises:
-            FetchTimeout: the topic or a chunk was not there.
-            BlobCorrupt: the bytes do not have their digest.
-            roost.wire.refusal.Refused: the manifest is none.
+            FetchTimeout: If the message or a chunk does not arrive in time.
+            BlobCorrupt: If the content does not match its digest.
+            roost.wire.refusal.Refused: If the manifest is invalid.
         """
         received = self.fetch_topic(topic, timeout_s)
         if received.content_type == MANIFEST_CONTENT_TYPE:
@@ -177,23 +179,22 @@ class Fetcher:
     def fetch_blob(
         self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float = math.inf
     ) -> None:
-        """Fetch a blob's chunks in small windows, verify them, and write the file at once.
+        """Fetch a blob's chunks in small windows, verify them, and write the file atomically.
 
         Args:
-            manifest: Of the blob.
-            timeout_s: How long to wait for any one chunk; all together may take this long
-                beside what ``SLOWEST_BYTES_S`` takes.
-            into: Written under a temporary name first, so it is whole or absent; a caller that
-                promises to have it after a loss of power must fsync it.
-            late_s: How long to wait in all for chunks that are published only now.
+            manifest: The blob's manifest.
+            timeout_s: How long to wait for each chunk. The whole blob may take this long plus its
+                transfer time at ``SLOWEST_BYTES_S``.
+            into: The destination file. A caller that needs it to survive a power loss must sync it.
+            late_s: The total time to wait for chunks that are published live, not retained.
 
         Raises:
-            FetchTimeout: a chunk was not there, or all together came too slowly.
-            BlobCorrupt: a chunk has not its size, or all together not their digest.
+            FetchTimeout: If a chunk does not arrive in time, or the whole transfer is too slow.
+            BlobCorrupt: If a chunk has the wrong size, or the content does not match its digest.
         """
-        handle, name = tempfile.mkstemp(dir=into.parent, prefix=".blob-")
+        fd, name = tempfile.mkstemp(dir=into.parent, prefix=".blob-")
         try:
-            with os.fdopen(handle, "wb") as file:
+            with os.fdopen(fd, "wb") as file:
                 self._copy(manifest, timeout_s, late_s, file)
             Path(name).replace(into)
         except BaseException:
@@ -203,16 +204,16 @@ class Fetcher:
     def fetch_bytes(
         self, manifest: Manifest, timeout_s: float, *, late_s: float = math.inf
     ) -> memoryview:
-        """Return a blob for which the caller has memory; else as ``fetch_blob``."""
+        """Fetch a blob into memory. See ``fetch_blob`` for the arguments and errors."""
         content = io.BytesIO()
         self._copy(manifest, timeout_s, late_s, content)
         return content.getbuffer()
 
     def _copy(self, manifest: Manifest, timeout_s: float, late_s: float, file: BinaryIO) -> None:
-        here = self._folder.read(manifest) or self.last.read(manifest)
-        if here is not None:
+        local_chunks = self._folder.read(manifest) or self.last.read(manifest)
+        if local_chunks is not None:
             try:
-                self._copy_verified(manifest, here, file)
+                self._copy_verified(manifest, local_chunks, file)
             except BlobCorrupt:
                 file.seek(0)
                 file.truncate()
@@ -224,20 +225,22 @@ class Fetcher:
     def _copy_verified(
         manifest: Manifest, chunks: Iterable[bytes | memoryview], file: BinaryIO
     ) -> None:
-        sha, left = hashlib.sha256(), manifest.size
+        sha, remaining = hashlib.sha256(), manifest.size
         for chunk in chunks:
-            wanted = min(manifest.chunk_bytes, left)
-            if len(chunk) != wanted:
-                raise _corrupt(manifest, f"a chunk has {len(chunk)} bytes instead of {wanted}")
-            left -= wanted
+            expected_size = min(manifest.chunk_bytes, remaining)
+            if len(chunk) != expected_size:
+                raise _corrupt(
+                    manifest, f"a chunk has {len(chunk)} bytes instead of {expected_size}"
+                )
+            remaining -= expected_size
             sha.update(chunk)
             file.write(chunk)
         if sha.hexdigest() != manifest.sha256:
             raise _corrupt(manifest, "the chunks do not have its digest")
 
     def _chunks(self, manifest: Manifest, timeout_s: float, late_s: float) -> Iterator[bytes]:
-        """Yield the chunks in order; the next group is on its way while one is read."""
-        end = time.monotonic() + timeout_s + manifest.size / SLOWEST_BYTES_S
+        """Yield the chunks in order, prefetching the next group while one is read."""
+        deadline = time.monotonic() + timeout_s + manifest.size / SLOWEST_BYTES_S
         groups = _chunk_groups(manifest)
         opened: deque[Inboxes] = deque()
         try:
@@ -248,7 +251,7 @@ class Fetcher:
                     return
                 for topic, inbox in opened[0].items():
                     began = time.monotonic()
-                    chunk = self._take_chunk(inbox, topic, min(timeout_s, end - began))
+                    chunk = self._take_chunk(inbox, topic, min(timeout_s, deadline - began))
                     late_s -= 0.0 if chunk.retain else time.monotonic() - began
                     if late_s < 0:
                         raise FetchTimeout(f"{topic} and others were not there when it was offered")
@@ -273,7 +276,7 @@ def _corrupt(manifest: Manifest, problem: str) -> BlobCorrupt:
 
 
 def _chunk_groups(manifest: Manifest) -> Iterator[list[str]]:
-    """Yield the topics of the chunks, few at a time: a manifest may announce millions."""
+    """Yield the chunk topics lazily in small groups, since a manifest may declare millions."""
     for first in range(0, manifest.chunks, CHUNK_GROUP):
         yield [
             BLOB_CHUNK.format(owner=manifest.owner, sha256=manifest.sha256, n=n)
@@ -282,18 +285,18 @@ def _chunk_groups(manifest: Manifest) -> Iterator[list[str]]:
 
 
 def send_all(session: SessionPort, messages: Iterable[Publish], timeout_s: float) -> None:
-    """Publish messages, few in flight, and return when the broker acknowledged all.
+    """Publish messages with a bounded window, and wait until the broker acknowledges all.
 
     Args:
-        session: Connected or about to be. Without a connection nothing is handed over: it would
-            wait in memory, and be sent some time later, out of its order.
-        messages: Taken one by one, so that a large blob is never whole in memory.
-        timeout_s: How long to wait for any one acknowledgement.
+        session: A session that is connected or connecting. Nothing is published until it is
+            connected, because the messages would be queued and sent later, out of order.
+        messages: Consumed lazily, so that a large blob is never fully in memory.
+        timeout_s: How long to wait for the connection and for each acknowledgement.
 
     Raises:
-        BrokerAway: there was no connection in time.
-        FetchTimeout: the broker did not acknowledge.
-        BrokerRefused: the broker refused a message.
+        BrokerAway: If the session does not connect in time.
+        FetchTimeout: If an acknowledgement does not arrive in time.
+        BrokerRefused: If the broker rejects a message.
     """
     if not session.wait_connected(timeout_s):
         raise BrokerAway(f"no broker within {timeout_s:g} s")

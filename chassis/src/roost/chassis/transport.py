@@ -1,6 +1,7 @@
-"""Files to and from the broker: what a task agent's adapters need of the world.
+"""The interface through which a task agent's adapters transfer files via the broker.
 
-Real: ``MqttTransport``; fake: ``testing.MemoryTransport``, held to the same contract.
+``MqttTransport`` is the real implementation. The fake ``testing.MemoryTransport`` is held to the
+same contract.
 """
 
 import time
@@ -17,64 +18,64 @@ from roost.wire.blob import MAX_BLOB_BYTES
 from roost.wire.refusal import TOO_LARGE, Refused
 
 AWAY_S: Final = 600.0
-"""So long after its begin a fetch that lost its connection is begun anew."""
+"""How long after its start a fetch is still retried if the connection is lost."""
 
 
 class Transport(Protocol):
-    """Payloads to and from the broker."""
+    """An interface for transferring payloads to and from the broker."""
 
     def until(self, over: Callable[[], bool]) -> "Transport":
-        """Return the same, whose fetches break off once they are in vain."""
+        """Return a copy whose fetches are cancelled once ``over`` returns True."""
 
     def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
-        """Write what a retained topic holds, inline or as a blob, to a file.
+        """Write a retained topic's payload, whether inline or a blob, to a file.
 
         Raises:
-            roost.chassis.errors.ChassisError: it did not come whole, or not in time.
-            roost.wire.refusal.Refused: it came malformed.
+            roost.chassis.errors.ChassisError: If it is corrupt or does not arrive in time.
+            roost.wire.refusal.Refused: If it is malformed.
         """
 
     def fetch_blob(
         self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int = MAX_BLOB_BYTES
     ) -> None:
-        """Write a blob to a file, verified.
+        """Fetch and verify a blob, and write it to a file.
 
         Raises:
-            roost.chassis.errors.ChassisError: it did not come whole, or not in time.
-            roost.wire.refusal.Refused: its manifest is none, or says more than ``max_bytes``.
+            roost.chassis.errors.ChassisError: If it is corrupt or does not arrive in time.
+            roost.wire.refusal.Refused: If its manifest is invalid or it exceeds ``max_bytes``.
         """
 
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
-        """Publish messages and return when the broker has them.
+        """Publish messages and wait until the broker acknowledges them.
 
-        Without a connection none is taken: it would wait in memory, once per try.
+        Nothing is queued while disconnected, because each retry would add another copy in memory.
 
         Raises:
-            roost.chassis.errors.FetchTimeout: there was no broker, or it did not acknowledge.
-            roost.chassis.errors.PacketTooLarge: one is larger than the broker takes.
-            roost.chassis.errors.BrokerRefused: it refused one.
+            roost.chassis.errors.FetchTimeout: If the broker is unreachable or does not acknowledge.
+            roost.chassis.errors.PacketTooLarge: If a message exceeds the broker's size limit.
+            roost.chassis.errors.BrokerRefused: If the broker rejects a message.
         """
 
 
 @dataclass(frozen=True, slots=True)
 class MqttTransport:
-    """Payloads to and from the broker over one session."""
+    """A transport over one MQTT session."""
 
     session: Session
     fetcher: Fetcher
 
     def until(self, over: Callable[[], bool]) -> "MqttTransport":
-        """Return the same, whose fetches break off once they are in vain."""
+        """Return a copy whose fetches are cancelled once ``over`` returns True."""
         return MqttTransport(self.session, self.fetcher.until(over))
 
     def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
-        """Write what a retained topic holds, inline or as a blob, to a file."""
+        """Write a retained topic's payload, whether inline or a blob, to a file."""
         self._patiently(lambda: self.fetcher.fetch_payload(topic, timeout_s, into))
 
     def fetch_blob(
         self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int = MAX_BLOB_BYTES
     ) -> None:
-        """Write a blob to a file, verified; its size is known before a byte of it comes."""
+        """Fetch and verify a blob into a file, checking its size before downloading it."""
         self._patiently(lambda: self._fetch_blob(owner, sha256, into, timeout_s, max_bytes))
 
     def _fetch_blob(
@@ -87,32 +88,32 @@ class MqttTransport:
         self.fetcher.fetch_blob(manifest, timeout_s, into)
 
     def _patiently(self, fetch: Callable[[], object]) -> None:
-        """Fetch; and again if the connection was lost meanwhile, for that is nobody's failure."""
-        end = time.monotonic() + AWAY_S
+        """Run a fetch, retrying it if it timed out because the connection was lost."""
+        deadline = time.monotonic() + AWAY_S
         while True:
             generation = self.session.generation
             try:
                 fetch()
             except FetchTimeout:
-                is_same = self.session.connected and self.session.generation == generation
-                left_s = end - time.monotonic()
-                if is_same or left_s <= 0 or not self._comes_back(end):
+                same_connection = self.session.connected and self.session.generation == generation
+                remaining_s = deadline - time.monotonic()
+                if same_connection or remaining_s <= 0 or not self._comes_back(deadline):
                     raise
             else:
                 return
 
     def _comes_back(self, end: float) -> bool:
-        """Wait for the connection; False: it does not come in time, or is not needed any more."""
-        over = self.fetcher.over
-        if over is None:
+        """Wait for a reconnect. Return False on timeout or cancellation."""
+        is_cancelled = self.fetcher.over
+        if is_cancelled is None:
             return self.session.wait_connected(end - time.monotonic())
-        while not over() and (left_s := end - time.monotonic()) > 0:
-            if self.session.wait_connected(min(left_s, LOOK_S)):
+        while not is_cancelled() and (remaining_s := end - time.monotonic()) > 0:
+            if self.session.wait_connected(min(remaining_s, LOOK_S)):
                 return True
         return False
 
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
-        """Publish messages and return when the broker has them."""
+        """Publish messages and wait until the broker acknowledges them."""
         send_all(self.session, map(self._fitting, messages), timeout_s)
 
     def _fitting(self, message: Publish) -> Publish:

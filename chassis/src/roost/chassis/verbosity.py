@@ -1,4 +1,4 @@
-"""How much a running service logs: an operator's order changes it for a while (WIRE-070 ff.)."""
+"""Temporary changes to a running service's log level, requested by operators (WIRE-070 ff.)."""
 
 import threading
 from collections.abc import Callable
@@ -16,14 +16,14 @@ _REPLY_EXPIRY_S: Final = 60.0
 
 
 class Alarm(Protocol):
-    """Something that will be done once, unless it is cancelled before."""
+    """A scheduled one-time call that can be cancelled."""
 
     def cancel(self) -> None:
-        """Do not do it."""
+        """Cancel the call."""
 
 
 def later(seconds: float, do: Callable[[], None]) -> Alarm:
-    """Do something after a while, on a thread that ends with the process."""
+    """Schedule a call on a daemon thread after a delay."""
     timer = threading.Timer(seconds, do)
     timer.daemon = True
     timer.start()
@@ -31,9 +31,9 @@ def later(seconds: float, do: Callable[[], None]) -> Alarm:
 
 
 class Verbosity:
-    """Obeys orders about the log level, on whatever thread they come by.
+    """A thread-safe handler of log level requests.
 
-    It lives in memory alone: after a restart the settings' level holds.
+    The level is not persisted: after a restart, the configured level applies.
     """
 
     def __init__(
@@ -45,15 +45,15 @@ class Verbosity:
         later: Callable[[float, Callable[[], None]], Alarm] = later,
         place: str | None = None,
     ) -> None:
-        """Listen for orders.
+        """Subscribe to log level requests.
 
         Args:
-            name: The service's name; a proplet's is its id.
-            level: The settings' level.
+            name: The service's name. For a proplet, this is its ID.
+            level: The configured log level.
             session: The connection.
-            metrics: Where refused orders are counted.
-            later: Does something after some seconds.
-            place: Machine and state folder of the service, for who asks whose it is.
+            metrics: Counts accepted and rejected requests.
+            later: Schedules a call after a number of seconds.
+            place: The service's host and state folder, included in replies to identify it.
         """
         self._name, self._usual = name, Level(level)
         self._shown, self._place = self._usual, place
@@ -64,10 +64,10 @@ class Verbosity:
         session.subscribe(LOG_LEVEL.format(service=name), self._receive, as_published=True)
 
     def _receive(self, received: Received, token: Token) -> None:
-        # Acknowledged at once: an order that is lost with the process has nothing left to change.
+        # Acknowledge immediately: a request has no effect beyond this process anyway.
         self._session.ack(token)
         try:
-            order = _read(received)
+            request = _read(received)
         except Refused as error:
             self._metrics.messages.labels("refused").inc()
             get_logger().warning(
@@ -75,7 +75,7 @@ class Verbosity:
             )
             return
         self._metrics.messages.labels("accepted").inc()
-        self._obey(order)
+        self._obey(request)
 
     def _obey(self, order: SetLogLevel) -> None:
         with self._lock:
@@ -89,18 +89,18 @@ class Verbosity:
             if order.level is None:
                 self._show(self._usual, None)
                 return
-            this = self._order
-            self._alarm = self._later(order.for_s, lambda: self._back(this))
+            sequence = self._order
+            self._alarm = self._later(order.for_s, lambda: self._back(sequence))
             self._show(order.level, order.for_s)
 
     def _back(self, order: int) -> None:
         with self._lock:
-            if order == self._order:  # else a later order came while this alarm went off
+            if order == self._order:  # Otherwise a newer request arrived as this timer fired.
                 self._alarm = None
                 self._show(self._usual, None)
 
     def _show(self, level: Level, for_s: float | None) -> None:
-        # Seen whatever is shown before and after it. (A field `level` is each line's own.)
+        # Log the change whatever the old and new levels are. The field name `level` is reserved.
         set_level(Level.INFO)
         get_logger().info("log.level_changed", now=level.value, for_s=for_s)
         set_level(level)
@@ -108,9 +108,11 @@ class Verbosity:
         self._tell(for_s)
 
     def _tell(self, for_s: float | None) -> None:
-        now = LogLevelNow(service=self._name, level=self._shown, for_s=for_s, place=self._place)
+        reply = LogLevelNow(service=self._name, level=self._shown, for_s=for_s, place=self._place)
         topic = LOG_LEVEL_NOW.format(service=self._name)
-        self._session.publish(Publish(topic, now.encode(), expiry_s=_REPLY_EXPIRY_S, durable=False))
+        self._session.publish(
+            Publish(topic, reply.encode(), expiry_s=_REPLY_EXPIRY_S, durable=False)
+        )
 
 
 def _read(received: Received) -> SetLogLevel:

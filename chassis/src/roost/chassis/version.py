@@ -1,15 +1,15 @@
-"""Which version of Roost runs."""
+"""The installed Roost version and distribution."""
 
 from importlib.metadata import Distribution
 
-#: In a clone the members are installed one by one; elsewhere one distribution has them all.
 _NAMES = ("roost-chassis", "roost", "roost-board")
+"""Distribution names. A clone installs each workspace member; a release bundles them in one."""
 
 
 def roost_version() -> str:
     """Return the installed version."""
-    found = (version for name in _NAMES for version in Distribution.discover(name=name))
-    return next(found).version
+    distributions = (dist for name in _NAMES for dist in Distribution.discover(name=name))
+    return next(distributions).version
 
 
 def is_board_package() -> bool:

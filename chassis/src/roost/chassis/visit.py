@@ -1,4 +1,4 @@
-"""A connection for a moment: log in, leave a few messages, and go again."""
+"""A one-shot connection that logs in, publishes a few messages and disconnects."""
 
 import queue
 from collections.abc import Sequence
@@ -23,19 +23,19 @@ class LoginRejected(str):
 def visit(
     settings: BrokerSettings, client_id: str, messages: Sequence[Publish] = (), session_s: int = 0
 ) -> str | None:
-    """Connect, publish, and go; return what is wrong, or None.
+    """Connect, publish and disconnect. Return an error message, or None on success.
 
     The result is a `LoginRejected` if the broker rejected the credentials.
 
     Args:
-        settings: Where, and as whom.
-        client_id: Whose place the connection takes.
-        messages: What to leave there.
-        session_s: For so long the broker keeps the session after it, with all that waits there;
-            0: it drops an earlier one.
+        settings: The broker's address and credentials.
+        client_id: The MQTT client ID, which displaces any connection with the same ID.
+        messages: The messages to publish.
+        session_s: How long the broker keeps the session and its queued messages afterward.
+            0 discards any existing session.
 
     Raises:
-        TrustUnusable: a certificate or key file cannot be used.
+        TrustUnusable: If a certificate or key file cannot be used.
     """
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()
     acks: queue.SimpleQueue[int] = queue.SimpleQueue()
@@ -54,15 +54,17 @@ def visit(
         client.connect(
             settings.host, settings.port, clean_start=not session_s, properties=properties
         )
-    except OSError as problem:
-        return str(problem)
+    except OSError as error:
+        return str(error)
     client.loop_start()
     try:
         if (refused := answers.get(timeout=_WITHIN_S)) is not None:
             return refused
-        for each in messages:
-            topic, about = settings.topic_prefix + each.topic, publish_properties(each)
-            client.publish(topic, each.payload, qos=1, retain=each.retain, properties=about)
+        for message in messages:
+            topic, msg_props = settings.topic_prefix + message.topic, publish_properties(message)
+            client.publish(
+                topic, message.payload, qos=1, retain=message.retain, properties=msg_props
+            )
             acks.get(timeout=_WITHIN_S)
     except queue.Empty:
         return "no answer"

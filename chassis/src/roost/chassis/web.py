@@ -1,4 +1,4 @@
-"""An HTTP server beside the core: its socket, and the thread that it runs in."""
+"""The socket and thread for an HTTP server that runs alongside a core."""
 
 import socket
 import threading
@@ -11,25 +11,25 @@ _BACKLOG: Final = 128
 
 
 class Server(Protocol):
-    """What uvicorn's server has; the chassis itself needs none."""
+    """The subset of uvicorn's server interface used here, which avoids depending on uvicorn."""
 
     should_exit: bool
 
     def run(self, sockets: list[socket.socket] | None = None) -> None:
-        """Answer until it should exit."""
+        """Serve requests until ``should_exit`` is set."""
 
 
 def listen(who: str, host: str, port: int, setting: str) -> socket.socket:
-    """Open a port.
+    """Open a listening socket.
 
     Args:
-        who: Who comes by it, for people.
-        host: Address to listen on.
-        port: Port; 0 lets the system choose one.
-        setting: What names another port.
+        who: A description of the port's clients, for the error message.
+        host: The address to listen on.
+        port: The port, or 0 to let the system choose one.
+        setting: The setting that changes the port, for the error message.
 
     Raises:
-        ChassisError: the address cannot be had.
+        ChassisError: If the address cannot be bound.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
@@ -41,30 +41,30 @@ def listen(who: str, host: str, port: int, setting: str) -> socket.socket:
 
 
 class ServerThread(Background):
-    """Serves on a socket, in a thread of its own."""
+    """A background component that runs an HTTP server on its own thread."""
 
     def __init__(self, server: Server, listening: socket.socket, close_s: float) -> None:
-        """Prepare; `start` begins.
+        """Initialize the thread without starting it.
 
         Args:
-            server: What answers.
-            listening: Where.
-            close_s: How long requests that run may take at the end.
+            server: The server to run.
+            listening: The listening socket.
+            close_s: How long to wait for requests in progress at shutdown.
         """
         self._server, self._socket, self._close_s = server, listening, close_s
-        # Connections inherit it. Without it an answer's second packet waits up to 40 ms for the
-        # other side to acknowledge the first one.
+        # Accepted connections inherit this. Without it, a response's second packet waits up to
+        # 40 ms for the client to acknowledge the first.
         listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._thread = threading.Thread(
             target=server.run, args=([listening],), name="web", daemon=True
         )
 
     def start(self) -> None:
-        """Begin to answer."""
+        """Start serving."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Take no more requests, give those that run a moment, end."""
+        """Stop accepting requests, wait briefly for those in progress, and close the socket."""
         self._server.should_exit = True
         self._thread.join(self._close_s)
         self._socket.close()

@@ -1,12 +1,12 @@
-"""Programs in OCI registries: finding, fetching, pushing, signing and looking into them.
+"""Resolving, pulling, pushing, signing and inspecting program images in OCI registries.
 
-Proplets, the bridge, the manager and the command line share it. It knows neither MQTT nor tasks.
+Proplets, the bridge, the manager and the CLI share this package. It does not use MQTT or tasks.
 
-Error tree::
+Exception hierarchy::
 
     ImageError
-        ImageUnavailable       it could not be had from where its reference points
-            NoSuchImage        because it is not there
-            Interrupted        because nobody waits for it any more
-        ImageRefused           it is there, and is not what it says it is, or must not be used
+        ImageUnavailable       the image could not be fetched
+            NoSuchImage        because it does not exist
+            Interrupted        because the fetch was cancelled
+        ImageRefused           the image exists, but is invalid or not allowed
 """

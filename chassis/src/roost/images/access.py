@@ -1,4 +1,4 @@
-"""How registries are reached: with which logins, whom to trust, and how patiently."""
+"""Registry connection options: credentials, trusted CAs and timeouts."""
 
 import time
 from collections.abc import Callable
@@ -16,16 +16,16 @@ NO_TIME: Final = "the task's time is over before the image is here: allow it mor
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How registries are reached.
+    """The options for connecting to registries.
 
     Attributes:
-        timeout_s: For connecting, and between any two pieces of an answer.
-        plain_hosts: Hosts that are spoken to without TLS, besides the loopback ones.
-        credentials: A file of the form of docker's ``config.json``.
-        ca_file: Certificates (PEM) that are trusted beside those of the system.
-        until: When nobody waits for the image any more, on the monotonic clock.
-        pause: Waits some seconds before another try.
-        interrupt: Ends everything at once; None: nothing does.
+        timeout_s: The timeout for connecting and for each read.
+        plain_hosts: Hosts to contact without TLS, in addition to loopback hosts.
+        credentials: A file in the format of Docker's ``config.json``.
+        ca_file: PEM certificates to trust in addition to the system's.
+        until: The overall deadline, on the monotonic clock.
+        pause: Sleeps for a number of seconds between retries.
+        interrupt: A token that cancels all requests, or None.
     """
 
     timeout_s: float
@@ -37,7 +37,7 @@ class Access:
     interrupt: Interrupt | None = None
 
     def within(self, left_s: float, interrupt: Interrupt | None = None) -> "Access":
-        """Return the same for a visit that may take no longer than this from now on."""
+        """Return a copy with a deadline ``left_s`` from now and an optional cancellation token."""
         limited = replace(self, until=time.monotonic() + left_s)
         if interrupt is None:
             return limited
@@ -45,20 +45,20 @@ class Access:
 
     @property
     def room_s(self) -> float:
-        """How long a registry that is busy may ask us to wait.
+        """The longest ``Retry-After`` delay to accept from a busy registry.
 
-        Not for long, whatever time the task has: nobody sees why it does not begin, and a task that
-        is cancelled meanwhile keeps its place on the device.
+        It is capped however much time the task has, because the user cannot see why the task is not
+        starting, and a task cancelled during the wait keeps its slot on the device.
         """
         if self.until == inf:
             return self.timeout_s
         return min(LONGEST_PAUSE_S, self.until - time.monotonic())
 
     def patience_s(self, url: str) -> float:
-        """Return how long to wait for the next sign of life.
+        """Return the timeout for the next network operation.
 
         Raises:
-            ImageUnavailable: not at all.
+            ImageUnavailable: If the deadline has passed or the fetch was cancelled.
         """
         if self.interrupt is not None:
             self.interrupt.check(url)

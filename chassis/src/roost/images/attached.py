@@ -1,8 +1,8 @@
-"""Signatures of an image, found in its registry where cosign puts them.
+"""Finding an image's signatures where cosign stores them in the registry.
 
-cosign 2 keeps them in a manifest with the tag ``sha256-….sig``. cosign 3 attaches a sigstore bundle
-for each, which a registry lists by itself (OCI Distribution 1.1, "Listing Referrers"); for a
-registry that cannot, the list has the tag ``sha256-…``. Nothing here verifies a signature.
+cosign 2 stores them in a manifest tagged ``sha256-….sig``. cosign 3 attaches one sigstore bundle
+per signature, which the registry lists (OCI Distribution 1.1, "Listing Referrers"). On registries
+without that API, the list is tagged ``sha256-…``. This module does not verify signatures.
 """
 
 import base64
@@ -41,25 +41,25 @@ _OK: Final = 200
 
 
 def signature_tag(sha256: str) -> str:
-    """Return the tag under which cosign 2 keeps the signatures of a manifest."""
+    """Return the tag under which cosign 2 stores a manifest's signatures."""
     return f"sha256-{sha256}.sig"
 
 
 def is_attachment(tag: str) -> bool:
-    """Tell whether a tag was made by cosign for what it attaches to an image."""
+    """Return whether a tag is one that cosign creates for an image's attachments."""
     return _OF_SIGNATURES.fullmatch(tag) is not None
 
 
 def find_signatures(visit: "Visit", sha256: str) -> tuple[Signature, ...]:
-    """Return what claims to sign a manifest.
+    """Return the unverified signatures attached to a manifest.
 
     Args:
-        visit: Of the image's repository.
+        visit: A session with the image's repository.
         sha256: The manifest's digest.
 
     Raises:
-        ImageUnavailable: the registry does not answer.
-        ImageRefused: what has the tag for signatures is none.
+        ImageUnavailable: If the registry does not respond.
+        ImageRefused: If the signature tag holds something other than signatures.
     """
     tagged = _tagged(visit, sha256)
     return (*tagged, *islice(_bundled(visit, sha256), MAX_SIGNATURES - len(tagged)))
@@ -79,8 +79,8 @@ def _tagged(visit: "Visit", sha256: str) -> tuple[Signature, ...]:
 
 def _simple(visit: "Visit", descriptor: dict[str, Any], url: str) -> Signature:
     layer = read_layer(descriptor, url, MAX_PAYLOAD_BYTES)
-    notes = descriptor.get("annotations")
-    text = notes.get(ANNOTATION) if isinstance(notes, dict) else None
+    annotations = descriptor.get("annotations")
+    text = annotations.get(ANNOTATION) if isinstance(annotations, dict) else None
     try:
         signature = base64.b64decode(text if isinstance(text, str) else "?", validate=True)
     except (binascii.Error, ValueError):
@@ -89,9 +89,9 @@ def _simple(visit: "Visit", descriptor: dict[str, Any], url: str) -> Signature:
 
 
 def _bundled(visit: "Visit", sha256: str) -> Iterator[Signature]:
-    """Yield the signatures of all bundles that are attached.
+    """Yield the signatures in all attached bundles.
 
-    Anyone may attach anything to an image, so what cannot be read is passed over.
+    Anyone can attach anything to an image, so unreadable attachments are skipped.
     """
     for entry in islice(filter(_may_sign, _referrers(visit, sha256)), _MAX_BUNDLES):
         try:
@@ -114,25 +114,25 @@ def _of_bundle(visit: "Visit", digest: str) -> Iterator[Signature]:
 
 
 def _may_sign(entry: Any) -> bool:
-    """Tell whether what is attached may be a signature; registries need not say what it is."""
+    """Return whether an attachment may be a signature. Registries need not report its type."""
     if not isinstance(entry, dict):
         return False
-    kind, notes = entry.get("artifactType"), entry.get("annotations")
-    about = notes.get(_ABOUT) if isinstance(notes, dict) else None
-    return str(kind or BUNDLE_TYPE).startswith(BUNDLE_TYPE) and about in (None, SIGNED)
+    kind, annotations = entry.get("artifactType"), entry.get("annotations")
+    predicate_type = annotations.get(_ABOUT) if isinstance(annotations, dict) else None
+    return str(kind or BUNDLE_TYPE).startswith(BUNDLE_TYPE) and predicate_type in (None, SIGNED)
 
 
 def _referrers(visit: "Visit", sha256: str) -> list[Any]:
-    """List what is attached to a manifest."""
+    """List the descriptors of a manifest's attachments."""
     talk, bodies = visit.talk, dict[str, bytes]()
-    # A registry that knows no such request says so in many ways; some lead to a page for people.
+    # Registries without the referrers API fail in many ways, some by redirecting to a web page.
     with suppress(ImageRefused):
-        first = f"{talk.base}/referrers/sha256:{sha256}"
-        for url, answer in talk.pages(first, {"Accept": INDEX_TYPE}):
-            kind = answer.headers.get("Content-Type", "")
-            if answer.status_code != _OK or not kind.startswith(INDEX_TYPE):
+        first_url = f"{talk.base}/referrers/sha256:{sha256}"
+        for url, response in talk.pages(first_url, {"Accept": INDEX_TYPE}):
+            content_type = response.headers.get("Content-Type", "")
+            if response.status_code != _OK or not content_type.startswith(INDEX_TYPE):
                 break
-            bodies[url] = talk.read(answer, url, MAX_MANIFEST_BYTES)
+            bodies[url] = talk.read(response, url, MAX_MANIFEST_BYTES)
             if sum(map(len, bodies.values())) > MAX_MANIFEST_BYTES:
                 break
     if not bodies:
@@ -145,5 +145,5 @@ def _referrers(visit: "Visit", sha256: str) -> list[Any]:
 
 
 def _entries(body: bytes, url: str) -> list[Any]:
-    found = parse_json(body, url, "list of what is attached to an image").get("manifests")
-    return found if isinstance(found, list) else []
+    manifests = parse_json(body, url, "list of what is attached to an image").get("manifests")
+    return manifests if isinstance(manifests, list) else []

@@ -1,4 +1,4 @@
-"""What a registry says that serves nobody, or not us, for a while."""
+"""Interpreting a registry's rate limit and temporary failure responses."""
 
 from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
@@ -12,35 +12,35 @@ _MAX_CHARACTERS: Final = 300
 
 
 def asked_pause_s(headers: Mapping[str, str]) -> float | None:
-    """Return how long a registry asks us to wait (``Retry-After``), if it does.
+    """Return the seconds in a ``Retry-After`` header, or None if it is missing or invalid.
 
-    A date counts from the answer's own, for boards may have no clock.
+    A date is taken relative to the response's ``Date`` header, because a device may have no clock.
     """
-    said = headers.get("Retry-After", "").strip()
-    if said.isascii() and said.isdigit():
-        return float(said[:9])
+    retry_after = headers.get("Retry-After", "").strip()
+    if retry_after.isascii() and retry_after.isdigit():
+        return float(retry_after[:9])
     try:
-        wait = parsedate_to_datetime(said) - parsedate_to_datetime(headers.get("Date", ""))
+        wait = parsedate_to_datetime(retry_after) - parsedate_to_datetime(headers.get("Date", ""))
     except (ValueError, TypeError):
         return None
     return max(0.0, wait.total_seconds())
 
 
 def why_busy(status: int, body: bytes, asked_s: float | None, *, has_login: bool) -> str:
-    """Say why a registry does not serve us now, in its own words, and what helps."""
-    said = _message(body)
-    why = f"{status} ({said})" if said else str(status)
+    """Describe why a registry is unavailable, with its own error message and a possible fix."""
+    detail = _message(body)
+    description = f"{status} ({detail})" if detail else str(status)
     if asked_s is not None:
-        why += f" and asks for a pause of {asked_s:.0f} s"
+        description += f" and asks for a pause of {asked_s:.0f} s"
     if status == _TOO_MANY and not has_login:
-        why += f"; with a login it may allow more: {LOG_IN}"
-    return why
+        description += f"; with a login it may allow more: {LOG_IN}"
+    return description
 
 
 def _message(body: bytes) -> str:
-    """Return the message of an answer (OCI Distribution 1.1, "Error Codes"), if it has one."""
+    """Return a response's error message (OCI Distribution 1.1, "Error Codes"), or ""."""
     try:
-        found = read_json(body)["errors"][0]["message"]
+        message = read_json(body)["errors"][0]["message"]
     except (ValueError, LookupError, TypeError):
         return ""
-    return " ".join(found.split())[:_MAX_CHARACTERS] if isinstance(found, str) else ""
+    return " ".join(message.split())[:_MAX_CHARACTERS] if isinstance(message, str) else ""

@@ -1,4 +1,4 @@
-"""Whom a connection to a registry trusts, and why there is none."""
+"""TLS trust for registry connections, and diagnosis of connection errors."""
 
 import ssl
 from functools import lru_cache
@@ -11,27 +11,27 @@ CA_SETTING: Final = "ROOST_REGISTRY_CA"
 
 
 def trust(ca_file: Path | None) -> ssl.SSLContext:
-    """Return what a connection trusts: the system's authorities, and those of a file.
+    """Return an SSL context that trusts the system's CAs and those in ``ca_file``.
 
     Raises:
-        ImageUnavailable: the file cannot be used.
+        ImageUnavailable: If the file cannot be used.
     """
     try:
         changed_ns = ca_file.stat().st_mtime_ns if ca_file is not None else 0
         return _trust_of(ca_file, changed_ns)
     except (OSError, ssl.SSLError) as error:
-        why = "no certificate (PEM)" if isinstance(error, ssl.SSLError) else error.strerror
-        raise ImageUnavailable(f"{CA_SETTING} {ca_file}: {why}") from error
+        reason = "no certificate (PEM)" if isinstance(error, ssl.SSLError) else error.strerror
+        raise ImageUnavailable(f"{CA_SETTING} {ca_file}: {reason}") from error
 
 
 @lru_cache(maxsize=4)
 def _trust_of(ca_file: Path | None, _changed_ns: int) -> ssl.SSLContext:
-    """Read the authorities that are trusted, which takes long, once for each state of the file."""
+    """Load the trusted CAs. This is slow, so the result is cached until the file changes."""
     import httpx  # noqa: PLC0415
 
     context = httpx.create_ssl_context()
-    # From 3.13 on Python refuses authorities that lack what only RFC 5280 asks for, as many a
-    # company's does. curl and docker take them.
+    # Since 3.13, Python rejects CAs that do not strictly follow RFC 5280, which includes many
+    # corporate CAs. curl and Docker accept them.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_default_certs()
     if ca_file is not None:
@@ -40,7 +40,7 @@ def _trust_of(ca_file: Path | None, _changed_ns: int) -> ssl.SSLContext:
 
 
 def unreachable(url: str, host: str, error: Exception) -> str:
-    """Say why a registry gave no answer, and what to do."""
+    """Return a message that explains why a registry is unreachable and how to fix it."""
     problem = str(error) or type(error).__name__
     if "CERTIFICATE_VERIFY_FAILED" in problem:
         return (
@@ -56,7 +56,7 @@ def unreachable(url: str, host: str, error: Exception) -> str:
 
 
 def if_tls(url: str, status: int) -> str:
-    """Say what to do if it was TLS that answered plain HTTP, which it does with 400."""
+    """Return a hint if a TLS server may have answered plain HTTP with status 400, else ""."""
     if status != 400 or not url.startswith("http:"):  # noqa: PLR2004
         return ""
     return (
@@ -66,9 +66,9 @@ def if_tls(url: str, status: int) -> str:
 
 
 def is_lasting(error: Exception) -> bool:
-    """Tell whether there is no point in trying again."""
+    """Return whether a connection error is permanent, so that retrying is pointless."""
     import httpx  # noqa: PLC0415
 
-    lasting = ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER", "record layer failure")
-    is_wrong = isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol)
-    return is_wrong or any(mark in str(error) for mark in lasting)
+    permanent = ("CERTIFICATE_VERIFY_FAILED", "WRONG_VERSION_NUMBER", "record layer failure")
+    is_bad_url = isinstance(error, httpx.InvalidURL | httpx.UnsupportedProtocol)
+    return is_bad_url or any(marker in str(error) for marker in permanent)

@@ -1,11 +1,11 @@
-"""The error tree of images; drawn in the package's docstring."""
+"""Image exceptions. The package docstring shows the hierarchy."""
 
 
 class ImageError(Exception):
-    """An image cannot be used; the message says which, why, and what to do.
+    """An image cannot be used. The message names the image, the cause and the fix.
 
-    It can be written as UTF-8, as what a task's state says must be, whatever the name of a file or
-    a registry's answer brought into it.
+    The message is always encodable as UTF-8, as task states require, even if it includes a file
+    name or a registry response that is not.
     """
 
     def __init__(self, message: str) -> None:
@@ -13,12 +13,12 @@ class ImageError(Exception):
 
 
 class ImageUnavailable(ImageError):  # noqa: N818 - names an outcome, as the others
-    """It could not be had from where its reference points."""
+    """The image could not be fetched from the location in its reference."""
 
 
 class NoSuchImage(ImageUnavailable):
-    """The registry answered that it has nothing of this name."""
+    """The registry reported that the image does not exist."""
 
 
 class ImageRefused(ImageError):  # noqa: N818
-    """It is there, and is not what it says it is, or must not be used."""
+    """The image exists, but is invalid or not allowed."""

@@ -1,4 +1,4 @@
-"""Ends, from another thread, what waits for an image that nobody wants any more."""
+"""Cancelling an image download from another thread."""
 
 import contextlib
 import socket
@@ -13,11 +13,11 @@ _OPENED: Final = ("connection.connect_tcp.complete", "connection.start_tls.compl
 
 
 class Interrupted(ImageUnavailable):
-    """Nobody waits for the image any more."""
+    """The download was cancelled because the image is no longer needed."""
 
 
 class Interrupt:
-    """Comes once, or never; what it ends begins nothing new."""
+    """A one-shot cancellation token. Once it is triggered, no new requests start."""
 
     def __init__(self) -> None:
         self._come = threading.Event()
@@ -26,19 +26,19 @@ class Interrupt:
 
     @property
     def has_come(self) -> bool:
-        """Whether nobody waits any more."""
+        """Whether the token has been triggered."""
         return self._come.is_set()
 
     def come(self) -> None:
-        """End everything."""
+        """Trigger the token and run its callbacks."""
         with self._lock:
             self._come.set()
-            then, self._then = self._then, []
-        for end in then:
-            end()
+            callbacks, self._then = self._then, []
+        for callback in callbacks:
+            callback()
 
     def then(self, end: Callable[[], None]) -> None:
-        """Have something done when it comes, or now if it has."""
+        """Register a callback for cancellation, or call it now if already cancelled."""
         with self._lock:
             if not self.has_come:
                 self._then.append(end)
@@ -46,26 +46,26 @@ class Interrupt:
         end()
 
     def check(self, about: str) -> None:
-        """Go on only if somebody waits.
+        """Check that the token has not been triggered.
 
         Raises:
-            Interrupted: nobody does.
+            Interrupted: If it has.
         """
         if self.has_come:
             raise Interrupted(f"{about}: nobody waits for it any more")
 
     def pause(self, seconds: float) -> None:
-        """Wait, but not longer than somebody else does."""
+        """Sleep for ``seconds``, waking early on cancellation."""
         self._come.wait(seconds)
 
     def trace(self, event: str, info: dict[str, Any]) -> None:
-        """Watch the connections that a request opens; httpx calls this."""
+        """Register each new connection to be shut down on cancellation. This is an httpx hook."""
         if event in _OPENED:
             self.then(partial(_cut, info["return_value"].get_extra_info("socket")))
 
 
 def _cut(connection: socket.socket) -> None:
-    """Wake whoever reads from a connection."""
-    with contextlib.suppress(OSError):  # it is closed already
-        # Not that of a TLS socket, which would take the other thread's state away.
+    """Shut down a connection to wake any thread that is reading from it."""
+    with contextlib.suppress(OSError):  # It is already closed.
+        # Bypass SSLSocket.shutdown, which would discard TLS state that the other thread is using.
         socket.socket.shutdown(connection, socket.SHUT_RDWR)

@@ -1,6 +1,7 @@
-"""Logins at registries: docker's ``config.json``, and how a registry asks for one.
+"""Registry authentication: Docker's ``config.json`` and ``WWW-Authenticate`` challenges.
 
-Basic and bearer as in RFC 7617 and the CNCF Distribution "Token Authentication" specification.
+Basic and bearer authentication follow RFC 7617 and the CNCF Distribution "Token Authentication"
+specification.
 """
 
 import base64
@@ -17,7 +18,7 @@ from roost.images.reference import Reference
 
 SETTING: Final = "ROOST_REGISTRY_AUTH"
 LOG_IN: Final = f"name a file like docker's config.json in {SETTING}, or --auth"
-"""What lets somebody log in: ends messages about what only users with a login get."""
+"""The advice appended to errors that logging in may fix."""
 MAX_FILE_BYTES: Final = 1_048_576
 _HUB: Final = ("https://index.docker.io/v1/", "index.docker.io", "docker.io")
 _SCHEME: Final = re.compile(r"(?:^|,\s*)(Basic|Bearer)(?:\s+|$)", re.IGNORECASE)
@@ -26,12 +27,12 @@ _FIELD: Final = re.compile(r'([A-Za-z_]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who we are at a registry.
+    """The credentials for a registry.
 
     Attributes:
-        username: User name.
-        password: Password, or an access token in its place.
-        identity_token: What is exchanged for access tokens, instead of a password.
+        username: The username.
+        password: The password, or an access token used as one.
+        identity_token: A refresh token to exchange for access tokens, instead of a password.
     """
 
     username: str = ""
@@ -43,20 +44,20 @@ class Login:
 
     @property
     def basic(self) -> str:
-        """The header that carries user name and password."""
+        """The ``Authorization`` header value for basic authentication."""
         pair = f"{self.username}:{self.password}".encode()
         return "Basic " + base64.b64encode(pair).decode("ascii")
 
 
 @dataclass(frozen=True, slots=True)
 class Challenge:
-    """What a registry wants to see.
+    """A registry's authentication challenge.
 
     Attributes:
         scheme: ``basic`` or ``bearer``.
-        realm: Where a token is had.
-        service: Whom the token is for.
-        scope: What it shall allow.
+        realm: The URL of the token endpoint.
+        service: The service that the token is for.
+        scope: The access that the token must grant.
     """
 
     scheme: str
@@ -66,39 +67,39 @@ class Challenge:
 
 
 def read_challenge(headers: "list[str]") -> Challenge | None:
-    """Return the strongest scheme that is offered and known here, if there is one."""
-    found = {}
+    """Return the challenge with the strongest supported scheme, or None."""
+    challenges = {}
     for header in headers:
-        marks = list(_SCHEME.finditer(header))
-        ends = [*(mark.start() for mark in marks[1:]), len(header)]
-        for mark, end in zip(marks, ends, strict=False):
-            fields = header[mark.end() : end]
-            named = {
+        matches = list(_SCHEME.finditer(header))
+        ends = [*(match.start() for match in matches[1:]), len(header)]
+        for match, end in zip(matches, ends, strict=False):
+            fields = header[match.end() : end]
+            params = {
                 name.lower(): re.sub(r"\\(.)", r"\1", quoted) if quoted else plain
                 for name, quoted, plain in _FIELD.findall(fields)
             }
-            wanted = {key: named.get(key, "") for key in ("realm", "service", "scope")}
-            found[mark[1].lower()] = Challenge(mark[1].lower(), **wanted)
-    return found.get("bearer") or found.get("basic")
+            values = {key: params.get(key, "") for key in ("realm", "service", "scope")}
+            challenges[match[1].lower()] = Challenge(match[1].lower(), **values)
+    return challenges.get("bearer") or challenges.get("basic")
 
 
 def find_login(file: Path | None, reference: Reference) -> Login | None:
-    """Return the login that a file of docker's form has for a repository.
+    """Return a repository's credentials from a Docker config file, or None.
 
-    The file is read each time, so that a password may change without a restart. As podman does,
-    the most specific of ``host/name``, ``host/na…`` and ``host`` counts.
+    The file is read on every call, so a password can change without a restart. As in podman, the
+    most specific of ``host/namespace/name``, ``host/namespace`` and ``host`` wins.
 
     Raises:
-        ImageUnavailable: the file cannot be used.
+        ImageUnavailable: If the file cannot be used.
     """
     if file is None:
         return None
     config = _read(file)
     entries = config.get("auths")
     if isinstance(entries, dict):
-        for place in _places(reference):
-            if place in entries:
-                return _login(entries[place], file, place)
+        for key in _places(reference):
+            if key in entries:
+                return _login(entries[key], file, key)
     helpers = config.get("credHelpers")
     helper = helpers.get(reference.host) if isinstance(helpers, dict) else None
     if helper := helper or config.get("credsStore"):
@@ -131,7 +132,7 @@ def _read(file: Path) -> Mapping[str, Any]:
 
 
 def _places(reference: Reference) -> Iterator[str]:
-    """Yield the names under which a login may stand, the most specific first."""
+    """Yield the keys under which credentials may be stored, most specific first."""
     parts = f"{reference.host}/{reference.name}".split("/")
     for n in range(len(parts), 0, -1):
         yield "/".join(parts[:n])

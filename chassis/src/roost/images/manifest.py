@@ -1,7 +1,7 @@
-"""Image manifests: the small JSON that names an image's parts by digest and size.
+"""Image manifests: the JSON documents that list an image's blobs by digest and size.
 
-OCI Image Specification 1.1; a Wasm image is what wasm tools agree on (CNCF "Wasm OCI Artifact"):
-a small config and one layer that is the program itself.
+These follow the OCI Image Specification 1.1. A Wasm image follows the CNCF "Wasm OCI Artifact"
+layout: a small config and one layer that contains the program.
 """
 
 import hashlib
@@ -19,13 +19,13 @@ CONFIG_TYPE: Final = "application/vnd.wasm.config.v0+json"
 WASM_TYPES: Final = ("application/wasm", "application/vnd.wasm.content.layer.v1+wasm")
 MAX_MANIFEST_BYTES: Final = 1_048_576
 LARGER: Final = " (ROOST_IMAGES_MAX_MB, or --max-mb)"
-"""What lets somebody take larger programs: ends the message that refuses one."""
+"""The settings that raise the size limit, appended to the error for an oversized program."""
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 
 
 @dataclass(frozen=True, slots=True)
 class Layer:
-    """A blob of an image: bytes by digest and size."""
+    """An image blob, identified by its digest and size."""
 
     sha256: str
     size: int
@@ -33,12 +33,12 @@ class Layer:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """A manifest of a Wasm image.
+    """The manifest of a Wasm image.
 
     Attributes:
-        body: Its bytes.
-        sha256: Their digest, which is the image's.
-        layer: The program.
+        body: The raw manifest.
+        sha256: The manifest's digest, which identifies the image.
+        layer: The layer that contains the program.
     """
 
     body: bytes
@@ -47,39 +47,39 @@ class Manifest:
 
 
 def sha256_of(body: bytes) -> str:
-    """Return a digest as hexadecimal digits."""
+    """Return the hex SHA-256 digest of some bytes."""
     return hashlib.sha256(body).hexdigest()
 
 
 def read_manifest(body: bytes, where: str, max_bytes: int) -> Manifest:
-    """Read the manifest of a Wasm image.
+    """Parse the manifest of a Wasm image.
 
     Args:
-        body: Its bytes.
-        where: Names it in messages.
-        max_bytes: Larger programs are refused.
+        body: The raw manifest.
+        where: The manifest's location, for error messages.
+        max_bytes: The maximum program size.
 
     Raises:
-        ImageRefused: it is no such manifest.
+        ImageRefused: If it is not a Wasm image manifest, or the program is too large.
     """
     return Manifest(body, sha256_of(body), _program(body, where, max_bytes))
 
 
 def parse_json(body: bytes, where: str, what: str) -> dict[str, Any]:
-    """Return a JSON object.
+    """Parse a JSON object.
 
     Raises:
-        ImageRefused: it is none.
+        ImageRefused: If the body is not a JSON object.
     """
     try:
-        found = read_json(body)
+        value = read_json(body)
     except NotJson as error:
         raise ImageRefused(f"{where}: this is not a valid {what} ({error})") from None
-    if not isinstance(found, dict):
+    if not isinstance(value, dict):
         raise ImageRefused(
-            f"{where}: this is not a valid {what}, but a JSON {type(found).__name__}"
+            f"{where}: this is not a valid {what}, but a JSON {type(value).__name__}"
         )
-    return found
+    return value
 
 
 def _program(body: bytes, where: str, max_bytes: int) -> Layer:
@@ -104,7 +104,7 @@ def layers_of(manifest: dict[str, Any], where: str) -> list[dict[str, Any]]:
     """Return the descriptors of a manifest's layers.
 
     Raises:
-        ImageRefused: it has none of the form that it should have.
+        ImageRefused: If the manifest has no valid list of layers.
     """
     layers = manifest.get("layers")
     if not isinstance(layers, list) or not all(
@@ -115,16 +115,16 @@ def layers_of(manifest: dict[str, Any], where: str) -> list[dict[str, Any]]:
 
 
 def read_layer(descriptor: dict[str, Any], where: str, max_bytes: int, *, cure: str = "") -> Layer:
-    """Read digest and size of a descriptor.
+    """Parse the digest and size of a descriptor.
 
     Args:
-        descriptor: What a manifest says of one of its parts.
-        where: Names the manifest in messages.
-        max_bytes: Larger parts are refused.
-        cure: What a message about that ends with.
+        descriptor: A manifest's entry for one blob.
+        where: The manifest's location, for error messages.
+        max_bytes: The maximum blob size.
+        cure: Advice to append to the error for an oversized blob.
 
     Raises:
-        ImageRefused: they are none, or too much.
+        ImageRefused: If the digest or size is invalid, or the blob is too large.
     """
     digest, size = descriptor.get("digest"), descriptor.get("size")
     if not isinstance(digest, str) or _DIGEST.fullmatch(digest) is None:
@@ -139,13 +139,13 @@ def read_layer(descriptor: dict[str, Any], where: str, max_bytes: int, *, cure: 
 
 
 def descriptor(kind: str, content: bytes, **annotations: str) -> dict[str, Any]:
-    """Return what a manifest says of a blob."""
-    found = {"mediaType": kind, "digest": f"sha256:{sha256_of(content)}", "size": len(content)}
-    return {**found, "annotations": annotations} if annotations else found
+    """Return the OCI descriptor of a blob."""
+    fields = {"mediaType": kind, "digest": f"sha256:{sha256_of(content)}", "size": len(content)}
+    return {**fields, "annotations": annotations} if annotations else fields
 
 
 def write_manifest(wasm: bytes) -> tuple[bytes, bytes]:
-    """Return manifest and config of the image of a program: the same file makes the same image."""
+    """Return the manifest and config for a program. The same file always gives the same image."""
     config = json.dumps(
         {
             "created": "1970-01-01T00:00:00Z",

@@ -1,4 +1,4 @@
-"""Pushing a program, and signatures, to an OCI registry: distribution specification 1.1."""
+"""Pushing programs and signatures to an OCI registry (Distribution Specification 1.1)."""
 
 import json
 from typing import TYPE_CHECKING, Any, Final
@@ -30,10 +30,10 @@ _OK: Final = 200
 
 
 def push_image(talk: Talk, wasm: bytes) -> Reference:
-    """Push a program under the tag of the conversation's reference; return it by digest.
+    """Push a program under the tag of the client's reference, and return a reference by digest.
 
     Raises:
-        ImageUnavailable: the registry cannot be reached or refuses it.
+        ImageUnavailable: If the registry is unreachable or rejects the push.
     """
     manifest, config = write_manifest(wasm)
     for blob in (config, wasm):
@@ -43,15 +43,15 @@ def push_image(talk: Talk, wasm: bytes) -> Reference:
 
 
 def push_signature(talk: Talk, sha256: str, signature: Signature) -> None:
-    """Add a signature to those of a manifest, where cosign looks for them.
+    """Append a signature to a manifest's signatures, where cosign looks for them.
 
     Args:
-        talk: With the registry.
+        talk: The registry client.
         sha256: The manifest's digest.
-        signature: One that names the manifest.
+        signature: A signature whose payload names the manifest.
 
     Raises:
-        ImageUnavailable: the registry cannot be reached or refuses it.
+        ImageUnavailable: If the registry is unreachable or rejects the push.
     """
     payload = signature.payload or b""
     _push_blob(talk, payload)
@@ -86,23 +86,23 @@ def _signatures_there(talk: Talk, tag: str) -> list[dict[str, Any]]:
 
 def _push_blob(talk: Talk, blob: bytes) -> None:
     digest = f"sha256:{sha256_of(blob)}"
-    with talk.ask("HEAD", f"{talk.base}/blobs/{digest}") as answer:
-        if answer.status_code == _OK:
+    with talk.ask("HEAD", f"{talk.base}/blobs/{digest}") as response:
+        if response.status_code == _OK:
             return
-    place = f"{talk.base}/blobs/uploads/"
-    with talk.ask("POST", place) as answer:
-        _expect(talk, answer, _ACCEPTED, f"POST {place}")
-        upload = urljoin(str(answer.url), answer.headers.get("Location", ""))
+    uploads_url = f"{talk.base}/blobs/uploads/"
+    with talk.ask("POST", uploads_url) as response:
+        _expect(talk, response, _ACCEPTED, f"POST {uploads_url}")
+        upload = urljoin(str(response.url), response.headers.get("Location", ""))
     upload += f"{'&' if '?' in upload else '?'}digest={digest.replace(':', '%3A')}"
     headers = {"Content-Type": "application/octet-stream"}
-    with talk.ask("PUT", upload, headers, blob) as answer:
-        _expect(talk, answer, _CREATED, f"PUT {upload.partition('?')[0]}")
+    with talk.ask("PUT", upload, headers, blob) as response:
+        _expect(talk, response, _CREATED, f"PUT {upload.partition('?')[0]}")
 
 
 def _put_manifest(talk: Talk, wanted: str, manifest: bytes) -> None:
     url = f"{talk.base}/manifests/{wanted}"
-    with talk.ask("PUT", url, {"Content-Type": MANIFEST_TYPE}, manifest) as answer:
-        _expect(talk, answer, _CREATED, f"PUT {url}")
+    with talk.ask("PUT", url, {"Content-Type": MANIFEST_TYPE}, manifest) as response:
+        _expect(talk, response, _CREATED, f"PUT {url}")
 
 
 def _expect(talk: Talk, answer: "httpx.Response", status: int, what: str) -> None:
@@ -110,7 +110,7 @@ def _expect(talk: Talk, answer: "httpx.Response", status: int, what: str) -> Non
         return
     if answer.status_code in (401, 403):
         talk.check(answer, what)
-    said = talk.read(answer, what, 65_536)[:200].decode(errors="replace")
+    detail = talk.read(answer, what, 65_536)[:200].decode(errors="replace")
     raise ImageUnavailable(
-        f"the registry {talk.reference.host} answered {answer.status_code} to {what}: {said}"
+        f"the registry {talk.reference.host} answered {answer.status_code} to {what}: {detail}"
     )

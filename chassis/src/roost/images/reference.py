@@ -1,4 +1,4 @@
-"""References: where an image lies in which registry."""
+"""Parsing of image references, which locate an image in a registry or a blob."""
 
 import re
 from dataclasses import dataclass, replace
@@ -17,22 +17,22 @@ _REFERENCE: Final = re.compile(
     r"(?:@sha256:(?P<digest>[0-9a-f]{64}))?"
 )
 _BLOB: Final = re.compile(rf"{BLOB}(?P<owner>{ID_PATTERN})/(?P<sha256>[0-9a-f]{{64}})")
-# What registries and their clients take (distribution specification 1.1, "Pull"). With tag and
-# digest it fits into a task, so that the manager can always write down what it has learnt.
+# The limit in registries and clients (Distribution Specification 1.1, "Pull"). With a tag and a
+# digest it still fits in a task, so the manager can always store the resolved reference.
 MAX_REPOSITORY: Final = 255
-# Docker Hub's images are named after another host than the one that serves them.
+# Docker Hub serves its images from a different host than the one in their names.
 _SERVED_BY: Final = {"docker.io": "registry-1.docker.io", "index.docker.io": "registry-1.docker.io"}
 
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """Where an image lies in which registry.
+    """The location of an image in a registry.
 
     Attributes:
-        host: Host, and port if it names one.
-        name: Repository.
-        tag: Tag; ``latest`` where the reference names neither tag nor digest.
-        digest: SHA-256 of the manifest if the reference is pinned.
+        host: The registry host, with its port if given.
+        name: The repository name.
+        tag: The tag, or None. Without a tag or digest, ``latest`` is used.
+        digest: The manifest's SHA-256, if the reference is pinned.
     """
 
     host: str
@@ -46,12 +46,12 @@ class Reference:
 
     @property
     def repository(self) -> str:
-        """All but tag and digest."""
+        """The reference without its tag and digest."""
         return f"{SCHEME}{self.host}/{self.name}"
 
     @property
     def wanted(self) -> str:
-        """What is asked for below ``manifests/``: the digest if there is one."""
+        """The identifier to request under ``manifests/``: the digest if pinned, else the tag."""
         return f"sha256:{self.digest}" if self.digest else (self.tag or "latest")
 
     @property
@@ -60,15 +60,15 @@ class Reference:
         return re.sub(r":[0-9]+$", "", self.host)
 
     def pinned(self, digest: str) -> "Reference":
-        """Return the reference to what it stands for now; the tag stays, for people."""
+        """Return a copy pinned to a digest. The tag is kept for readability."""
         return replace(self, digest=digest)
 
     def base_url(self, plain_hosts: frozenset[str] = frozenset()) -> str:
-        """Return the repository's address.
+        """Return the repository's API URL.
 
         Args:
-            plain_hosts: Hosts, with or without port, that are spoken to without TLS, besides the
-                loopback ones.
+            plain_hosts: Hosts, with or without a port, to contact without TLS, in addition to
+                loopback hosts.
         """
         plain = bool({self.host, self.bare_host} & (LOOPBACK | plain_hosts))
         host = _SERVED_BY.get(self.host, self.host)
@@ -76,32 +76,32 @@ class Reference:
 
 
 def parse(reference: str) -> Reference:
-    """Read ``oci://host/name[:tag][@sha256:…]``.
+    """Parse ``oci://host/name[:tag][@sha256:…]``.
 
     Raises:
-        ImageRefused: it is not of that form.
+        ImageRefused: If the reference is malformed or its repository name is too long.
     """
-    found = _REFERENCE.fullmatch(reference)
-    if found is None:
+    match = _REFERENCE.fullmatch(reference)
+    if match is None:
         raise ImageRefused(
             f"'{reference}' is not an image reference: write oci://host/name:tag or "
             "oci://host/name@sha256:<64 hexadecimal digits>"
         )
-    if len(f"{found['host']}/{found['name']}") > MAX_REPOSITORY:
+    if len(f"{match['host']}/{match['name']}") > MAX_REPOSITORY:
         raise ImageRefused(
             f"'{reference:.60}…': host and name have more than {MAX_REPOSITORY} characters, which "
             "registries do not take: give the repository a shorter name"
         )
-    return Reference(found["host"], found["name"], found["tag"], found["digest"])
+    return Reference(match["host"], match["name"], match["tag"], match["digest"])
 
 
 def blob_of(reference: str) -> tuple[str, str]:
-    """Return owner and digest of ``blob:owner/sha256``; both become parts of topics and files.
+    """Parse ``blob:owner/sha256`` into an owner and a digest that are safe in topics and paths.
 
     Raises:
-        ImageRefused: it is not of that form.
+        ImageRefused: If the reference is malformed.
     """
-    found = _BLOB.fullmatch(reference)
-    if found is None:
+    match = _BLOB.fullmatch(reference)
+    if match is None:
         raise ImageRefused(f"'{reference}' is not a blob reference: write blob:OWNER/SHA256")
-    return found["owner"], found["sha256"]
+    return match["owner"], match["sha256"]

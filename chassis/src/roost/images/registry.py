@@ -1,7 +1,7 @@
-"""Pulling an image from an OCI registry, every byte checked by digest and size.
+"""Pulling images from an OCI registry, verified by digest and size.
 
-OCI Distribution Specification 1.1, "Pull". Nothing here keeps a file that does not have its digest;
-a connection that breaks is taken up where it broke.
+This follows the OCI Distribution Specification 1.1, "Pull". A download is only accepted if it
+matches its digest, and an interrupted download resumes where it stopped.
 """
 
 import hashlib
@@ -38,45 +38,45 @@ MAX_TAGS: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Registry:
-    """Pulls from registries.
+    """A client for pulling from registries.
 
     Attributes:
-        access: How they are reached.
-        max_bytes: Larger programs are refused.
+        access: The connection options.
+        max_bytes: The maximum program size.
     """
 
     access: Access
     max_bytes: int
 
     def within(self, left_s: float, interrupt: Interrupt | None = None) -> "Registry":
-        """Return the same for pulls that may take no longer than this from now on."""
+        """Return a copy with a deadline ``left_s`` from now and an optional cancellation token."""
         return replace(self, access=self.access.within(left_s, interrupt))
 
     @contextmanager
     def visit(self, reference: Reference) -> "Iterator[Visit]":
-        """Talk to the registry of a reference, over one connection and with one login."""
+        """Open a session with a reference's registry, which reuses one connection and login."""
         with Talk(self.access, reference) as talk:
             yield Visit(talk, self.max_bytes)
 
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """A visit to one repository.
+    """A session with one repository.
 
     Attributes:
-        talk: The conversation.
-        max_bytes: Larger programs are refused.
+        talk: The HTTP client for the repository.
+        max_bytes: The maximum program size.
     """
 
     talk: Talk
     max_bytes: int
 
     def manifest(self) -> Manifest:
-        """Ask the registry what the reference stands for.
+        """Fetch the manifest that the reference currently points to.
 
         Raises:
-            ImageUnavailable: the registry does not answer, or has no such image.
-            ImageRefused: what it has is no Wasm image, or lacks its digest.
+            ImageUnavailable: If the registry does not respond or has no such image.
+            ImageRefused: If it is not a Wasm image or does not match the pinned digest.
         """
         reference = self.talk.reference
         url = f"{self.talk.base}/manifests/{reference.wanted}"
@@ -88,35 +88,35 @@ class Visit:
         return read_manifest(body, url, self.max_bytes)
 
     def body_of(self, wanted: str) -> bytes:
-        """Return the bytes of a manifest by tag or digest, of whatever kind.
+        """Return the raw manifest for a tag or digest, whatever its type.
 
         Raises:
-            NoSuchImage: there is none.
-            ImageUnavailable: the registry does not answer.
+            NoSuchImage: If the manifest does not exist.
+            ImageUnavailable: If the registry does not respond.
         """
         url = f"{self.talk.base}/manifests/{wanted}"
-        accepted = {"Accept": f"{MANIFEST_TYPE}, {INDEX_TYPE}"}
-        with self.talk.ask("GET", url, accepted) as answer:
-            self.talk.check(answer, url)
-            return self.talk.read(answer, url, MAX_MANIFEST_BYTES)
+        headers = {"Accept": f"{MANIFEST_TYPE}, {INDEX_TYPE}"}
+        with self.talk.ask("GET", url, headers) as response:
+            self.talk.check(response, url)
+            return self.talk.read(response, url, MAX_MANIFEST_BYTES)
 
     def pull(self, layer: Layer, into: Path) -> None:
-        """Write a layer to a file, once its digest is checked.
+        """Download a layer to a file and verify its digest.
 
         Args:
-            layer: Which.
-            into: The file. What it holds already is taken for the layer's beginning.
+            layer: The layer to download.
+            into: The destination. Any existing content is treated as a partial download.
 
         Raises:
-            Cut: the connection broke again and again; the file holds what came.
-            ImageUnavailable: the registry does not answer, or has no such layer.
-            ImageRefused: its bytes do not have the digest and size of the manifest.
+            Cut: If the connection keeps breaking. The file holds the bytes received so far.
+            ImageUnavailable: If the registry does not respond or has no such layer.
+            ImageRefused: If the content does not match the manifest's digest and size.
         """
-        began = into.stat().st_size if into.exists() else 0
+        existing_size = into.stat().st_size if into.exists() else 0
         with into.open("ab") as file:
-            if 0 < began <= layer.size and self._fill(layer, file, into):
+            if 0 < existing_size <= layer.size and self._fill(layer, file, into):
                 return
-            file.truncate(0)  # what was there is the beginning of something else
+            file.truncate(0)  # The existing content belongs to something else.
             file.seek(0)
             if self._fill(layer, file, into):
                 return
@@ -129,17 +129,17 @@ class Visit:
         return f"{self.talk.base}/blobs/sha256:{layer.sha256}"
 
     def _fill(self, layer: Layer, file: BinaryIO, path: Path) -> bool:
-        """Append what is missing; return whether the whole has its digest and size."""
-        end, tries = self.talk.end_of(layer.size), iter(PAUSES_S)
+        """Download the missing bytes, and return whether the file has the right digest and size."""
+        deadline, pauses = self.talk.end_of(layer.size), iter(PAUSES_S)
         while True:
-            held = file.tell()
+            offset = file.tell()
             try:
-                self._append(layer, file, end)
+                self._append(layer, file, deadline)
                 break
             except Cut:
-                if file.tell() > held:
-                    tries = iter(PAUSES_S)
-                pause_s = next(tries, None)
+                if file.tell() > offset:
+                    pauses = iter(PAUSES_S)
+                pause_s = next(pauses, None)
                 if pause_s is None:
                     file.flush()
                     raise
@@ -151,44 +151,44 @@ class Visit:
             return hashlib.file_digest(written, "sha256").hexdigest() == layer.sha256
 
     def _append(self, layer: Layer, file: BinaryIO, end: float) -> None:
-        held, url = file.tell(), self._url(layer)
-        if held == layer.size:
+        offset, url = file.tell(), self._url(layer)
+        if offset == layer.size:
             return
-        headers = {"Range": f"bytes={held}-"} if held else {}
-        with self.talk.ask("GET", url, headers) as answer:
-            if held and not _continues(answer, held):
+        headers = {"Range": f"bytes={offset}-"} if offset else {}
+        with self.talk.ask("GET", url, headers) as response:
+            if offset and not _continues(response, offset):
                 file.truncate(0)
                 file.seek(0)
-                if answer.status_code != 200:  # noqa: PLR2004
+                if response.status_code != 200:  # noqa: PLR2004
                     raise Cut(
-                        f"{url}: the registry did not resume the download ({answer.status_code})"
+                        f"{url}: the registry did not resume the download ({response.status_code})"
                     )
-            self.talk.check(answer, url)
-            for piece in self.talk.pieces(answer, url, end):
-                file.write(piece)
+            self.talk.check(response, url)
+            for chunk in self.talk.pieces(response, url, end):
+                file.write(chunk)
                 if file.tell() > layer.size:
                     return
 
     def signatures(self, sha256: str) -> tuple[Signature, ...]:
-        """Return what claims to sign a manifest, by its digest; nothing of it is verified yet.
+        """Return the unverified signatures of the manifest with this digest.
 
         Raises:
-            ImageUnavailable: the registry does not answer.
-            ImageRefused: what is there has not the form of signatures.
+            ImageUnavailable: If the registry does not respond.
+            ImageRefused: If the stored signatures are malformed.
         """
         return find_signatures(self, sha256)
 
     def blob(self, layer: Layer) -> bytes:
-        """Return a small blob, verified.
+        """Fetch and verify a small blob.
 
         Raises:
-            ImageUnavailable: the registry does not answer, or has it not.
-            ImageRefused: its bytes do not have their digest.
+            ImageUnavailable: If the registry does not respond or has no such blob.
+            ImageRefused: If the content does not match its digest.
         """
         url = self._url(layer)
-        with self.talk.ask("GET", url) as answer:
-            self.talk.check(answer, url)
-            body = self.talk.read(answer, url, layer.size)
+        with self.talk.ask("GET", url) as response:
+            self.talk.check(response, url)
+            body = self.talk.read(response, url, layer.size)
         if sha256_of(body) != layer.sha256:
             raise ImageRefused(f"{url}: the bytes do not have their digest")
         return body
@@ -197,23 +197,23 @@ class Visit:
         """Return the repository's tags, at most a thousand.
 
         Raises:
-            ImageUnavailable: the registry does not answer, or has no such repository.
-            ImageRefused: the answer is no list of tags.
+            ImageUnavailable: If the registry does not respond or has no such repository.
+            ImageRefused: If the response is not a list of tags.
         """
         tags: list[str] = []
-        for url, answer in self.talk.pages(f"{self.talk.base}/tags/list?n={MAX_TAGS}"):
-            self.talk.check(answer, url)
-            body = self.talk.read(answer, url, MAX_MANIFEST_BYTES)
-            found = parse_json(body, url, "list of tags").get("tags") or []
-            if not isinstance(found, list):
-                raise ImageRefused(f"{url}: this is not a list of tags: {json.dumps(found)[:100]}")
-            tags += (tag for tag in found if isinstance(tag, str))
+        for url, response in self.talk.pages(f"{self.talk.base}/tags/list?n={MAX_TAGS}"):
+            self.talk.check(response, url)
+            body = self.talk.read(response, url, MAX_MANIFEST_BYTES)
+            page = parse_json(body, url, "list of tags").get("tags") or []
+            if not isinstance(page, list):
+                raise ImageRefused(f"{url}: this is not a list of tags: {json.dumps(page)[:100]}")
+            tags += (tag for tag in page if isinstance(tag, str))
             if len(tags) >= MAX_TAGS:
                 break
         return tuple(tags[:MAX_TAGS])
 
 
 def _continues(answer: "httpx.Response", held: int) -> bool:
-    """Tell whether an answer begins where we stopped."""
-    said: str = answer.headers.get("Content-Range", "")
-    return answer.status_code == 206 and said.startswith(f"bytes {held}-")  # noqa: PLR2004
+    """Return whether a response resumes the download at offset ``held``."""
+    content_range: str = answer.headers.get("Content-Range", "")
+    return answer.status_code == 206 and content_range.startswith(f"bytes {held}-")  # noqa: PLR2004

@@ -1,4 +1,4 @@
-"""Settings of whoever speaks to registries, read from the environment with ``ROOST_``."""
+"""Registry client settings, read from ``ROOST_*`` environment variables."""
 
 from pathlib import Path
 from typing import Annotated, Any
@@ -14,7 +14,7 @@ def _names(value: Any) -> Any:
 
 
 class RegistrySettings(BaseSettings):
-    """How registries are reached, and how much is taken from them."""
+    """The connection settings and size limits for registries."""
 
     model_config = SettingsConfigDict(env_prefix="ROOST_", frozen=True, extra="ignore")
 
@@ -37,12 +37,12 @@ class RegistrySettings(BaseSettings):
 
     @property
     def max_image_bytes(self) -> int:
-        """No image may be larger."""
+        """The maximum size of one image."""
         return self.images_max_mb * 1024**2
 
     @property
     def registry_access(self) -> Access:
-        """How registries are reached."""
+        """The registry connection options."""
         return Access(
             self.fetch_timeout_s,
             plain_hosts=frozenset(self.http_registries),

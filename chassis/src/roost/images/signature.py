@@ -1,8 +1,8 @@
-"""Signatures of images, as cosign makes them with a key pair: ECDSA over P-256 with SHA-256.
+"""Image signatures compatible with cosign key pairs: ECDSA over P-256 with SHA-256.
 
-An image of a registry is signed by a small text that names its manifest's digest: with cosign 2 a
-JSON ("simple signing", sigstore's signature specification), with cosign 3 a statement in a bundle
-(``sigstore.py``). A file is signed by a signature over its bytes, as ``cosign sign-blob`` does.
+A registry image's signature covers a small payload that names the manifest's digest: a "simple
+signing" JSON document with cosign 2, or a statement in a bundle with cosign 3 (``sigstore.py``).
+A file's signature covers its bytes, as with ``cosign sign-blob``.
 """
 
 import base64
@@ -33,16 +33,16 @@ KEYS_SETTING: Final = "ROOST_IMAGE_KEYS"
 
 
 class KeyUnusable(ValueError):  # noqa: N818 - names an outcome
-    """A key file cannot be used; the message says why and what to do."""
+    """A key file cannot be used. The message gives the cause and the fix."""
 
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """A signature as it was found; nothing of it is verified.
+    """An unverified signature.
 
     Attributes:
-        signature: ECDSA in DER.
-        payload: What is signed and names a manifest; None: the image's own bytes are signed.
+        signature: The DER-encoded ECDSA signature.
+        payload: The signed payload, which names a manifest, or None if the program is signed.
     """
 
     signature: bytes
@@ -51,11 +51,11 @@ class Signature:
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """What a signature must be for.
+    """The digests that a signature must cover.
 
     Attributes:
-        sha256: Digest of the program's bytes.
-        manifest: Digest of the manifest that names it, for an image of a registry.
+        sha256: The program's digest.
+        manifest: The manifest's digest, for a registry image.
     """
 
     sha256: str
@@ -64,18 +64,18 @@ class Content:
 
 @dataclass(frozen=True, slots=True)
 class TrustedKey:
-    """A public key.
+    """A public key that is trusted to sign images.
 
     Attributes:
-        file: Where it came from, for messages.
-        key: The key itself.
+        file: The file it was loaded from, for error messages.
+        key: The public key.
     """
 
     file: Path
     key: "EllipticCurvePublicKey"
 
     def signed(self, content: Content, signature: Signature) -> bool:
-        """Tell whether this key signed this content."""
+        """Return whether this key made the signature for this content."""
         from cryptography.exceptions import InvalidSignature  # noqa: PLC0415 - 20 MB, rarely needed
         from cryptography.hazmat.primitives.asymmetric import ec, utils  # noqa: PLC0415
         from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415
@@ -92,15 +92,15 @@ class TrustedKey:
 
 
 def names(payload: bytes, manifest: str | None) -> bool:
-    """Tell whether a payload is that of an image's signature and names this manifest."""
+    """Return whether a payload is an image signature payload that names this manifest."""
     if manifest is not None and states(payload, manifest):
         return True
     try:
         critical = read_json(payload)["critical"]
-        said = critical["image"]["docker-manifest-digest"], critical["type"]
+        claim = critical["image"]["docker-manifest-digest"], critical["type"]
     except (NotJson, KeyError, TypeError):
         return False
-    return manifest is not None and said == (f"sha256:{manifest}", KIND)
+    return manifest is not None and claim == (f"sha256:{manifest}", KIND)
 
 
 def signer(
@@ -108,53 +108,53 @@ def signer(
 ) -> TrustedKey | None:
     """Return the first of the keys that signed this content, if there is one."""
     signatures = list(found)[:MAX_SIGNATURES]
-    return next((k for k in keys if any(k.signed(content, each) for each in signatures)), None)
+    return next((k for k in keys if any(k.signed(content, sig) for sig in signatures)), None)
 
 
 def demand(
     keys: Sequence[TrustedKey], content: Content, found: Sequence[Signature], reference: str
 ) -> None:
-    """Refuse what none of the keys signed.
+    """Require that one of the keys signed the content.
 
     Raises:
-        ImageRefused: the message says whose signature is wanted, and how it is made.
+        ImageRefused: If none did. The message names the keys and the command to sign with.
     """
     if signer(keys, content, found) is not None:
         return
-    wanted = " or ".join(str(key.file) for key in keys)
-    has = "has no signature"
+    key_files = " or ".join(str(key.file) for key in keys)
+    problem = "has no signature"
     if found:
-        has = f"none of its {len(found)} signatures was made with that key for this image"
+        problem = f"none of its {len(found)} signatures was made with that key for this image"
     raise ImageRefused(
-        f"{reference} must be signed by {wanted} ({KEYS_SETTING}), but {has}: "
+        f"{reference} must be signed by {key_files} ({KEYS_SETTING}), but {problem}: "
         f"sign it with `roost image sign --key KEY {reference}`"
     )
 
 
 def load_keys(files: Iterable[Path]) -> tuple[TrustedKey, ...]:
-    """Read public keys in PEM, as ``cosign.pub`` is.
+    """Load PEM public keys, such as ``cosign.pub``.
 
     Raises:
-        KeyUnusable: one cannot be read, or is no public key for P-256.
+        KeyUnusable: If a file is unreadable or is not a P-256 public key.
     """
     return tuple(TrustedKey(file, _public(_content(file), file)) for file in files)
 
 
 def load_certified_keys(file: Path) -> tuple[TrustedKey, ...]:
-    """Read the keys of certificates in PEM, as far as they are for P-256.
+    """Load the elliptic curve public keys from a file of PEM certificates.
 
     Raises:
-        KeyUnusable: they cannot be read.
+        KeyUnusable: If the certificates cannot be read.
     """
     from cryptography import x509  # noqa: PLC0415 - 20 MB, rarely needed
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415
 
     try:
-        found = [each.public_key() for each in x509.load_pem_x509_certificates(_content(file))]
+        keys = [cert.public_key() for cert in x509.load_pem_x509_certificates(_content(file))]
     except ValueError as error:
         raise KeyUnusable(f"{file} has no certificates in PEM: {error}") from None
     return tuple(
-        TrustedKey(file, key) for key in found if isinstance(key, ec.EllipticCurvePublicKey)
+        TrustedKey(file, key) for key in keys if isinstance(key, ec.EllipticCurvePublicKey)
     )
 
 
@@ -183,7 +183,7 @@ def _public(pem: bytes, file: Path) -> "EllipticCurvePublicKey":
 
 
 def payload_of(reference: Reference, manifest: str) -> bytes:
-    """Return what is signed for an image of a registry, in cosign's own writing."""
+    """Return the payload to sign for a registry image, formatted exactly as cosign does."""
     critical: dict[str, Any] = {
         "identity": {"docker-reference": f"{reference.host}/{reference.name}"},
         "image": {"docker-manifest-digest": f"sha256:{manifest}"},
@@ -210,7 +210,7 @@ def to_text(signature: Signature) -> str:
 
 
 def beside(program: Path) -> Path:
-    """Where the signature of a file lies, as ``cosign sign-blob --output-signature`` is told."""
+    """Return the path of a file's signature, for ``cosign sign-blob --output-signature``."""
     return program.with_name(f"{program.name}.sig")
 
 
@@ -218,7 +218,7 @@ def read_beside(program: Path) -> tuple[Signature, ...]:
     """Return the signatures beside a file: those in ``FILE.sig`` and ``FILE.sigstore.json``.
 
     Raises:
-        ImageRefused: what is there is none.
+        ImageRefused: If either file exists but is unreadable or malformed.
     """
     bundle = program.with_name(f"{program.name}.sigstore.json")
     return (
@@ -244,30 +244,30 @@ def _from_base64(body: bytes) -> tuple[Signature, ...]:
 
 
 def _from_sigstore(body: bytes) -> tuple[Signature, ...]:
-    return tuple(Signature(*found) for found in read_sigstore(body))
+    return tuple(Signature(*entry) for entry in read_sigstore(body))
 
 
 def write_bundle(signatures: Iterable[Signature]) -> bytes:
-    """Return signatures as one JSON object: how they travel beside a blob, and lie on a disk."""
-    found = [
-        {"signature": to_text(each)}
-        | ({"payload": _text(each.payload)} if each.payload is not None else {})
-        for each in signatures
+    """Serialize signatures as one JSON object, to send alongside a blob or to store on disk."""
+    entries = [
+        {"signature": to_text(sig)}
+        | ({"payload": _text(sig.payload)} if sig.payload is not None else {})
+        for sig in signatures
     ]
-    return json.dumps({"v": 1, "signatures": found}).encode()
+    return json.dumps({"v": 1, "signatures": entries}).encode()
 
 
 def read_bundle(body: bytes, where: str) -> tuple[Signature, ...]:
-    """Read what ``write_bundle`` wrote.
+    """Parse the output of ``write_bundle``.
 
     Raises:
-        ImageRefused: it is none.
+        ImageRefused: If the bundle is malformed or too large.
     """
     if len(body) > MAX_SIGNATURES * 2 * MAX_PAYLOAD_BYTES:
         raise ImageRefused(f"{where}: there are too many signatures")
-    found = parse_json(body, where, "bundle of signatures").get("signatures")
+    entries = parse_json(body, where, "bundle of signatures").get("signatures")
     try:
-        return tuple(_from_text(entry) for entry in list(found or ())[:MAX_SIGNATURES])
+        return tuple(_from_text(entry) for entry in list(entries or ())[:MAX_SIGNATURES])
     except (AttributeError, TypeError, KeyError, ValueError) as error:
         raise ImageRefused(
             f"{where}: this is not a bundle of signatures ({error!r:.100})"

@@ -1,8 +1,8 @@
-"""Sigstore bundles, the form in which cosign 3 keeps signatures.
+"""Sigstore bundles, the format in which cosign 3 stores signatures.
 
 Sources: sigstore's protobuf ``Bundle`` as JSON, the DSSE protocol 1.0, in-toto's ``Statement`` and
-cosign's "Bundle Specification". For an image a bundle holds an envelope around a statement that
-names the manifest's digest; for a file, a signature over the file's bytes.
+cosign's "Bundle Specification". An image's bundle holds an envelope around a statement that names
+the manifest's digest. A file's bundle holds a signature over the file's bytes.
 """
 
 import base64
@@ -11,22 +11,22 @@ from typing import Any, Final
 from roost.wire.json import read_json
 
 BUNDLE_TYPE: Final = "application/vnd.dev.sigstore.bundle"
-"""Media types of bundles begin like this; a version follows."""
+"""The prefix of bundle media types, which is followed by a version."""
 STATEMENT_TYPE: Final = "application/vnd.in-toto+json"
 SIGNED: Final = "https://sigstore.dev/cosign/sign/v1"
-"""What a statement is about if it signs an image. Others attest, such as a scan's result."""
+"""The predicate type of an image signature. Other types are attestations, such as scan results."""
 MAX_BUNDLE_BYTES: Final = 262_144
 _PREFIX: Final = b"DSSEv1 "
 
 
 def read_sigstore(body: bytes) -> tuple[tuple[bytes, bytes | None], ...]:
-    """Return each signature of a bundle with what it signs; nothing of it is verified.
+    """Return each unverified signature in a bundle, with the bytes it signs.
 
-    What a signature is for is None where that is a file's own bytes. Certificates and entries of
-    transparency logs are not looked at: a key decides.
+    The signed bytes are None for a signature over a file's content. Certificates and transparency
+    log entries are ignored, because trust is based on keys alone.
 
     Raises:
-        ValueError: it is no such bundle.
+        ValueError: If the body is not a sigstore bundle.
     """
     try:
         bundle = read_json(body)
@@ -34,7 +34,7 @@ def read_sigstore(body: bytes) -> tuple[tuple[bytes, bytes | None], ...]:
             return ((_decode(bundle["messageSignature"]["signature"]), None),)
         envelope = bundle["dsseEnvelope"]
         signed = to_sign(envelope["payloadType"], _decode(envelope["payload"]))
-        return tuple((_decode(each["sig"]), signed) for each in envelope["signatures"])
+        return tuple((_decode(entry["sig"]), signed) for entry in envelope["signatures"])
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"no sigstore bundle: {error!r:.100}") from None
 
@@ -44,13 +44,13 @@ def _decode(text: Any) -> bytes:
 
 
 def to_sign(kind: str, payload: bytes) -> bytes:
-    """Return the bytes that an envelope's signature is over (DSSE's "PAE")."""
+    """Return the bytes that an envelope's signature covers (DSSE's "PAE")."""
     name = kind.encode()
     return b"DSSEv1 %d %b %d %b" % (len(name), name, len(payload), payload)
 
 
 def states(signed: bytes, manifest: str) -> bool:
-    """Tell whether signed bytes are a statement that signs the image with this manifest."""
+    """Return whether signed bytes are a statement that signs the image with this manifest."""
     if not signed.startswith(_PREFIX):
         return False
     payload = signed[signed.find(b"{") :]

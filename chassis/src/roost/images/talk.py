@@ -1,7 +1,7 @@
-"""A conversation with one registry: logins, redirects, patience. Every answer is a stream.
+"""A streaming HTTP client for one registry, with authentication, redirects and retries.
 
-What it never does: send a login anywhere but to the registry and to the realm that the registry
-names; follow a redirect from TLS to plain HTTP; unpack what was sent compressed; wait for ever.
+It sends credentials only to the registry and to the realm that the registry names. It never follows
+a redirect from TLS to plain HTTP, decompresses a response, or waits without a timeout.
 """
 
 import time
@@ -31,19 +31,19 @@ _MAX_PAGES: Final = 50
 
 
 class Cut(ImageUnavailable):
-    """The connection broke in the middle of an answer."""
+    """The connection broke in the middle of a response."""
 
 
 class Talk:
-    """A conversation with the registry of one repository."""
+    """An HTTP client for one repository in a registry."""
 
     def __init__(self, access: Access, reference: Reference, actions: str = "pull") -> None:
-        """Prepare; nothing is sent yet.
+        """Initialize the client without connecting.
 
         Args:
-            access: How registries are reached.
-            reference: Names host and repository.
-            actions: What a login shall allow: ``pull`` or ``pull,push``.
+            access: The connection options.
+            reference: Identifies the host and repository.
+            actions: The token scope to request: ``pull`` or ``pull,push``.
         """
         self.access, self.reference, self._actions = access, reference, actions
         self.base = reference.base_url(access.plain_hosts)
@@ -70,61 +70,61 @@ class Talk:
         headers: Mapping[str, str] | None = None,
         content: bytes | None = None,
     ) -> "Iterator[httpx.Response]":
-        """Send a request and yield the answer, whatever its status, to be read as a stream.
+        """Send a request and yield the streaming response, without checking its status.
 
         Raises:
-            ImageUnavailable: there is no answer, or none that lasts.
-            ImageRefused: it leads where it must not lead.
+            ImageUnavailable: If the registry is still unreachable or busy after retries.
+            ImageRefused: If a redirect or the token realm is insecure.
         """
-        answer = self._patiently(method, url, headers or {}, content)
+        response = self._patiently(method, url, headers or {}, content)
         try:
-            yield answer
+            yield response
         finally:
-            answer.close()
+            response.close()
 
     def pages(
         self, url: str, headers: Mapping[str, str] | None = None
     ) -> "Iterator[tuple[str, httpx.Response]]":
-        """Yield the addresses and answers of a list: registries send it in pieces of their choice.
+        """Yield the URL and response of each page of a paginated list.
 
         Raises:
-            ImageUnavailable: there is no answer.
-            ImageRefused: it leads where it must not lead.
+            ImageUnavailable: If the registry does not respond.
+            ImageRefused: If a redirect or the token realm is insecure.
         """
         for _ in range(_MAX_PAGES):
-            with self.ask("GET", url, headers) as answer:
-                yield url, answer
-                link = answer.links.get("next", {}).get("url")
+            with self.ask("GET", url, headers) as response:
+                yield url, response
+                link = response.links.get("next", {}).get("url")
             if link is None:
                 return
-            # Behind a proxy a registry may name itself wrongly: only the path is new.
-            url = str(self._address.copy_with(raw_path=answer.url.join(link).raw_path))
+            # A registry behind a proxy may report the wrong host, so use only the link's path.
+            url = str(self._address.copy_with(raw_path=response.url.join(link).raw_path))
 
     def read(self, answer: "httpx.Response", url: str, limit: int) -> bytes:
-        """Return a small answer as a whole.
+        """Read a small response body in full.
 
         Raises:
-            ImageUnavailable: it does not come whole.
-            ImageRefused: it is larger than such an answer may be.
+            ImageUnavailable: If the body is incomplete or too slow.
+            ImageRefused: If the body exceeds ``limit`` bytes.
         """
         body = bytearray()
-        for piece in self.pieces(answer, url, self.end_of(limit)):
-            body += piece
+        for chunk in self.pieces(answer, url, self.end_of(limit)):
+            body += chunk
             if len(body) > limit:
                 raise ImageRefused(f"{url}: the answer is larger than {limit} bytes")
         return bytes(body)
 
     def end_of(self, size: int) -> float:
-        """Return when so many bytes must be here, on the monotonic clock."""
+        """Return the deadline for downloading ``size`` bytes, on the monotonic clock."""
         return time.monotonic() + self.access.timeout_s + size / SLOWEST_BYTES_S
 
     def pieces(self, answer: "httpx.Response", url: str, end: float) -> Iterator[bytes]:
-        """Yield an answer's bytes as they were sent, unless that takes for ever.
+        """Yield a response's raw bytes, enforcing the deadline ``end``.
 
         Raises:
-            Cut: the connection broke.
-            ImageUnavailable: it takes too long.
-            ImageRefused: the bytes are packed, which nobody asked for: a few could be gigabytes.
+            Cut: If the connection breaks.
+            ImageUnavailable: If a deadline passes.
+            ImageRefused: If the body is compressed, since a few bytes could expand to gigabytes.
         """
         import httpx  # noqa: PLC0415 - 15 MB that an idle proplet does not need
 
@@ -135,21 +135,21 @@ class Talk:
                 "in the registry or in the proxy before it"
             )
         try:
-            for piece in answer.iter_raw():
+            for chunk in answer.iter_raw():
                 if time.monotonic() > self.access.until:
                     raise ImageUnavailable(f"{url}: {NO_TIME}")
                 if time.monotonic() > end:
                     raise ImageUnavailable(f"{url}: slower than {SLOWEST_BYTES_S} bytes a second")
-                yield piece
+                yield chunk
         except httpx.TransportError as error:
             raise Cut(unreachable(url, self.reference.host, error)) from error
 
     def check(self, answer: "httpx.Response", url: str) -> None:
-        """Accept 200 alone.
+        """Check that a response has status 200 or 206.
 
         Raises:
-            NoSuchImage: the registry has nothing there.
-            ImageUnavailable: any other status.
+            NoSuchImage: If the status is 404.
+            ImageUnavailable: If it is any other status.
         """
         host, status = self.reference.host, answer.status_code
         if status in (401, 403):
@@ -168,54 +168,54 @@ class Talk:
     def _patiently(
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None
     ) -> "httpx.Response":
-        """Try again what may pass: no connection, a registry that is starting or busy."""
+        """Send a request, retrying on connection errors and while the registry is busy."""
         import httpx  # noqa: PLC0415
 
-        begun = time.monotonic()
+        started = time.monotonic()
         for pause_s in (*PAUSES_S, None):
-            asked_s = None
+            retry_after_s = None
             try:
-                answer = self._authorized(method, url, headers, content)
+                response = self._authorized(method, url, headers, content)
             except (httpx.TransportError, httpx.InvalidURL) as error:
                 problem = unreachable(url, self.reference.host, error)
-                last = is_lasting(error)
+                give_up = is_lasting(error)
             else:
-                if answer.status_code not in _PASSING:
-                    return answer
-                problem, asked_s = self._busy(answer, url)
-                last = asked_s is not None and asked_s > self.access.room_s
-            if last or pause_s is None or time.monotonic() - begun > self.access.timeout_s:
+                if response.status_code not in _PASSING:
+                    return response
+                problem, retry_after_s = self._busy(response, url)
+                give_up = retry_after_s is not None and retry_after_s > self.access.room_s
+            if give_up or pause_s is None or time.monotonic() - started > self.access.timeout_s:
                 raise ImageUnavailable(problem)
-            if asked_s is not None:
-                begun += asked_s  # that wait is not the registry being slow
-            self.access.pause(max(asked_s or 0, min(pause_s, self.access.patience_s(url))))
-        raise AssertionError  # the last pause is none
+            if retry_after_s is not None:
+                started += retry_after_s  # A requested delay does not count toward the timeout.
+            self.access.pause(max(retry_after_s or 0, min(pause_s, self.access.patience_s(url))))
+        raise AssertionError  # unreachable: the last pause is None
 
     def _busy(self, answer: "httpx.Response", url: str) -> tuple[str, float | None]:
-        """Return why a registry does not serve us now, and how long it asks us to wait."""
+        """Return an error message for a busy registry, and its ``Retry-After`` delay if any."""
         try:
             body = self.read(answer, url, _MAX_TOKEN_BYTES)
         except ImageError:
             body = b""
         finally:
             answer.close()
-        asked_s = asked_pause_s(answer.headers)
+        retry_after_s = asked_pause_s(answer.headers)
         has_login = find_login(self.access.credentials, self.reference) is not None
-        why = why_busy(answer.status_code, body, asked_s, has_login=has_login)
-        return f"{url}: the registry answered {why}", asked_s
+        reason = why_busy(answer.status_code, body, retry_after_s, has_login=has_login)
+        return f"{url}: the registry answered {reason}", retry_after_s
 
     def _authorized(
         self, method: str, url: str, headers: Mapping[str, str], content: bytes | None
     ) -> "httpx.Response":
-        """Log in when the registry, and not whom it redirects to, asks for it; once."""
-        answer = self._follow(method, url, headers, content)
-        if answer.status_code != 401 or _origin(answer.url) != self._home:  # noqa: PLR2004
-            return answer
-        challenge = read_challenge(answer.headers.get_list("WWW-Authenticate"))
+        """Send a request, logging in once if the registry itself, not a redirect target, asks."""
+        response = self._follow(method, url, headers, content)
+        if response.status_code != 401 or _origin(response.url) != self._home:  # noqa: PLR2004
+            return response
+        challenge = read_challenge(response.headers.get_list("WWW-Authenticate"))
         authorization = self._authorize(challenge) if challenge is not None else None
         if authorization is None:
-            return answer
-        answer.close()
+            return response
+        response.close()
         self._authorization = authorization
         return self._follow(method, url, headers, content)
 
@@ -224,21 +224,21 @@ class Talk:
     ) -> "httpx.Response":
         import httpx  # noqa: PLC0415
 
-        place = httpx.URL(url)
+        hop = httpx.URL(url)
         for _ in range(_MAX_REDIRECTS + 1):
-            mine = {"Authorization": self._authorization} if self._authorization else {}
-            sent = {**headers, **(mine if _origin(place) == self._home else {})}
-            answer = self._send(method, place, sent, content)
-            if answer.status_code not in _REDIRECTS or "Location" not in answer.headers:
-                return answer
-            answer.close()
-            target = place.join(answer.headers["Location"])
-            if target.scheme not in ("http", "https") or target.scheme < place.scheme:
+            auth = {"Authorization": self._authorization} if self._authorization else {}
+            request_headers = {**headers, **(auth if _origin(hop) == self._home else {})}
+            response = self._send(method, hop, request_headers, content)
+            if response.status_code not in _REDIRECTS or "Location" not in response.headers:
+                return response
+            response.close()
+            target = hop.join(response.headers["Location"])
+            if target.scheme not in ("http", "https") or target.scheme < hop.scheme:
                 raise ImageRefused(
-                    f"{url}: the registry redirects from {place.scheme} to {target.scheme}, where "
+                    f"{url}: the registry redirects from {hop.scheme} to {target.scheme}, where "
                     "anyone could listen: give the place that it redirects to TLS as well"
                 )
-            place = target
+            hop = target
         raise ImageUnavailable(f"{url}: the registry redirects in circles")
 
     def _send(
@@ -246,8 +246,10 @@ class Talk:
     ) -> "httpx.Response":
         client = self._open()
         timeout = self.access.patience_s(str(url))
-        sent = {"Accept-Encoding": "identity", **headers}
-        request = client.build_request(method, url, headers=sent, content=content, timeout=timeout)
+        all_headers = {"Accept-Encoding": "identity", **headers}
+        request = client.build_request(
+            method, url, headers=all_headers, content=content, timeout=timeout
+        )
         return client.send(request, stream=True)
 
     def _open(self) -> "httpx.Client":
@@ -263,7 +265,7 @@ class Talk:
         return self._client
 
     def _watch(self, request: "httpx.Request") -> None:
-        """Let an interrupt end a request that has been sent."""
+        """Install the trace hook that lets an interrupt abort a request in flight."""
         if self.access.interrupt is not None:
             request.extensions = {**request.extensions, "trace": self.access.interrupt.trace}
 
@@ -290,17 +292,17 @@ class Talk:
             form = {**fields, **grant, "refresh_token": login.identity_token}
             request = client.build_request("POST", realm, data=form, timeout=timeout)
         else:
-            asked = realm.copy_merge_params({key: text for key, text in fields.items() if text})
+            token_url = realm.copy_merge_params({key: text for key, text in fields.items() if text})
             headers = {"Authorization": login.basic} if login is not None else {}
-            request = client.build_request("GET", asked, headers=headers, timeout=timeout)
-        answer = client.send(request, stream=True)
+            request = client.build_request("GET", token_url, headers=headers, timeout=timeout)
+        response = client.send(request, stream=True)
         try:
-            return f"Bearer {self._token(answer, str(realm), login is not None)}"
+            return f"Bearer {self._token(response, str(realm), login is not None)}"
         finally:
-            answer.close()
+            response.close()
 
     def _realm(self, realm: str) -> "httpx.URL":
-        """Return where tokens are had, if a password may be sent there."""
+        """Return the token endpoint's URL, if it is secure enough to receive a password."""
         import httpx  # noqa: PLC0415
 
         url = httpx.URL(realm)
@@ -313,16 +315,16 @@ class Talk:
 
     def _token(self, answer: "httpx.Response", realm: str, has_login: bool) -> str:
         if answer.status_code != 200:  # noqa: PLR2004
-            cure = (
+            hint = (
                 f"correct the login in the file, or give it the right to {self.reference.name}"
                 if has_login
                 else LOG_IN
             )
             raise ImageUnavailable(
-                f"{realm}: {self.reference.host} gives no token ({answer.status_code}): {cure}"
+                f"{realm}: {self.reference.host} gives no token ({answer.status_code}): {hint}"
             )
-        found = parse_json(self.read(answer, realm, _MAX_TOKEN_BYTES), realm, "token")
-        token = found.get("token") or found.get("access_token")
+        body = parse_json(self.read(answer, realm, _MAX_TOKEN_BYTES), realm, "token")
+        token = body.get("token") or body.get("access_token")
         if not isinstance(token, str) or not token.isascii() or not token.isprintable():
             raise ImageUnavailable(f"{realm}: the answer holds no token")
         return token

@@ -1,7 +1,7 @@
-"""Looking into a Wasm module without compiling it: imports, exports, memory, who made it.
+"""Inspecting a Wasm module's imports, exports, memory and producers without compiling it.
 
-WebAssembly core specification 2.0, "Binary Format"; only the sections that tell what a host must
-know are read, and nothing is trusted about their lengths.
+This follows the WebAssembly core specification 2.0, "Binary Format". Only the sections that a host
+needs are parsed, and their declared lengths are not trusted.
 """
 
 from collections.abc import Iterator
@@ -27,7 +27,7 @@ _MAX_ITEMS: Final = 100_000
 
 @dataclass(frozen=True, slots=True)
 class Import:
-    """Something that a module wants from its host."""
+    """An item that a module imports from its host."""
 
     module: str
     name: str
@@ -39,7 +39,7 @@ class Import:
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """Something that a module gives to its host."""
+    """An item that a module exports to its host."""
 
     name: str
     kind: str
@@ -50,13 +50,13 @@ class Export:
 
 @dataclass(frozen=True, slots=True)
 class Module:
-    """What a module says of itself.
+    """The metadata of a Wasm module.
 
     Attributes:
-        imports: In the file's order.
-        exports: In the file's order.
-        memory_pages: Pages of 64 KiB that its own memory begins with; None: it has none.
-        made_by: Names and versions of the tools that made it, where they wrote them down.
+        imports: The imports, in file order.
+        exports: The exports, in file order.
+        memory_pages: The initial size of its memory in 64 KiB pages, or None if it defines none.
+        made_by: The names and versions of the tools that built it, if recorded.
     """
 
     imports: tuple[Import, ...] = ()
@@ -66,32 +66,32 @@ class Module:
 
     @property
     def why_no_command(self) -> str | None:
-        """Why it is no WASI preview 1 command, or None if it is one."""
+        """The reason it is not a WASI preview 1 command, or None if it is one."""
         if Export(START, "func") not in self.exports:
             return f"it exports no function {START}: build a command, not a library"
-        strange = [str(each) for each in self.imports if each.module != HOST]
-        if strange:
-            return f"it imports functions that proplets do not have: {', '.join(strange[:5])}"
+        unsupported = [str(item) for item in self.imports if item.module != HOST]
+        if unsupported:
+            return f"it imports functions that proplets do not have: {', '.join(unsupported[:5])}"
         return None
 
 
 def read_module(body: bytes) -> Module:
-    """Read a core module.
+    """Parse a core module's metadata.
 
     Raises:
-        ImageRefused: it is none, or is damaged.
+        ImageRefused: If the body is not a core module or is corrupt.
     """
     if body.startswith(_COMPONENT):
         raise ImageRefused(f"it is a component; {COMPONENT_ADVICE}")
     if not body.startswith(_MAGIC):
         raise ImageRefused(f"it is not a Wasm module: it begins with {body[:8]!r}")
-    reader, found = _Reader(body, len(_MAGIC)), Module()
+    reader, module = _Reader(body, len(_MAGIC)), Module()
     try:
         while not reader.at_end:
-            found = _with_section(found, reader.byte(), reader.part(reader.number()))
+            module = _with_section(module, reader.byte(), reader.part(reader.number()))
     except (IndexError, ValueError) as error:
         raise ImageRefused(f"it is a damaged Wasm module: {error}") from None
-    return found
+    return module
 
 
 def _with_section(found: Module, kind: int, section: "_Reader") -> Module:
@@ -143,7 +143,7 @@ def _producers(section: "_Reader") -> Iterator[str]:
 
 
 class _Reader:
-    """Reads a part of a module; IndexError or ValueError where it ends too early."""
+    """A cursor over module bytes. It raises IndexError or ValueError on truncated input."""
 
     def __init__(self, body: bytes, at: int = 0) -> None:
         self._body, self._at = body, at
@@ -153,26 +153,26 @@ class _Reader:
         return self._at >= len(self._body)
 
     def byte(self) -> int:
-        found = self._body[self._at]
+        value = self._body[self._at]
         self._at += 1
-        return found
+        return value
 
     def number(self) -> int:
         """Read an unsigned LEB128 of at most 32 bits."""
         value = 0
         for shift in range(0, 35, 7):
-            found = self.byte()
-            value |= (found & 0x7F) << shift
-            if not found & 0x80:
+            byte = self.byte()
+            value |= (byte & 0x7F) << shift
+            if not byte & 0x80:
                 return value
         raise ValueError(f"a number at byte {self._at} is too long")
 
     def part(self, size: int) -> "_Reader":
-        found = self._body[self._at : self._at + size]
-        if len(found) != size:
+        data = self._body[self._at : self._at + size]
+        if len(data) != size:
             raise ValueError(f"{size} bytes at byte {self._at} are missing")
         self._at += size
-        return _Reader(found)
+        return _Reader(data)
 
     def text(self) -> str:
         return self.part(self.number())._body.decode()  # noqa: SLF001 - of the same class
@@ -184,7 +184,7 @@ class _Reader:
         return range(count)
 
     def limits(self) -> int:
-        flags, least = self.byte(), self.number()
+        flags, minimum = self.byte(), self.number()
         if flags & 1:
             self.number()
-        return least
+        return minimum

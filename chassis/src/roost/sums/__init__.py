@@ -1,7 +1,7 @@
-"""Private sums: numbers of many devices that become readable only together."""
+"""Secure sums: values from many devices, of which only the total can be read."""
 
 from pathlib import Path
 from typing import Final
 
 PROGRAM: Final = Path(__file__).with_name("masks.wasm")
-"""Adds numbers and masks, on devices, phones and the server alike."""
+"""The Wasm program that adds values and masks on devices, phones and the server."""

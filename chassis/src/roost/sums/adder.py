@@ -1,7 +1,7 @@
-"""Adds numbers and masks in this process, piece by piece, to the bytes that `masks.wasm` writes.
+"""In-process, chunked addition of values and masks, with the same output as `masks.wasm`.
 
-The arithmetic is that program's. Its memory is filled from here, with masks by OpenSSL's ChaCha20:
-a process and files for it would cost more than the adding.
+The arithmetic runs in that program, but this module fills its memory directly and generates masks
+with OpenSSL's ChaCha20. A separate process and files would cost more than the addition itself.
 """
 
 import atexit
@@ -25,12 +25,12 @@ _TAKEN_AWAY: Final = -1
 
 
 class NotAdded(Exception):  # noqa: N818 - names what happened
-    """Numbers could not be added; the message says why, and holds none of them."""
+    """The values could not be added. The message gives the cause without revealing any of them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """A file of uint32 numbers, which begin at byte ``offset``."""
+    """A file of uint32 values that start at byte ``offset``."""
 
     path: Path
     offset: int = 0
@@ -38,7 +38,7 @@ class Words:
 
 @dataclass(frozen=True, slots=True)
 class Floats:
-    """A file of float32 numbers within ``limit``, added as whole steps, ``steps`` of them for 1."""
+    """A file of float32 values within ``limit``, added in fixed point with scale ``steps``."""
 
     path: Path
     limit: float
@@ -53,18 +53,18 @@ def add(
     masks: Sequence[Mask],
     steps: float | None = None,
 ) -> None:
-    """Write the total of files and masks, modulo 2**32.
+    """Write the sum of files and masks, modulo 2**32.
 
     Args:
-        out: Gets it.
-        count: How many numbers it has.
-        files: What is added; more of them than may be open at once, too.
-        masks: What is added, or taken away.
-        steps: Write float32, of which 1 has so many steps; None: uint32.
+        out: The stream to write the total to.
+        count: The number of values in the total.
+        files: The inputs. There may be more of them than the open file limit.
+        masks: The masks to add or subtract.
+        steps: The fixed-point scale to divide by to write float32, or None to write uint32.
 
     Raises:
-        NotAdded: a file cannot be read or is too short, or a number is beyond its limit.
-        OSError: the total cannot be written.
+        NotAdded: If a file is unreadable or too short, or a value exceeds its limit.
+        OSError: If the total cannot be written.
     """
     program = _Instance()
     streams = [(keys.stream(mask.key), mask.added) for mask in masks]
@@ -76,9 +76,9 @@ def add(
         for file in files:
             _read(file, first, part)
             if isinstance(file, Floats):
-                fitting = program.encode(numbers, float(file.limit), float(file.steps))
-                if fitting < numbers:
-                    raise _beyond(file, first + fitting, part[fitting * NUMBER_BYTES :])
+                valid = program.encode(numbers, float(file.limit), float(file.steps))
+                if valid < numbers:
+                    raise _beyond(file, first + valid, part[valid * NUMBER_BYTES :])
             program.add(numbers, 0)
         for stream, is_added in streams:
             stream.update_into(zeros, part)
@@ -92,22 +92,22 @@ def _read(file: Words | Floats, first: int, into: memoryview) -> None:
     try:
         with file.path.open("rb") as opened:
             opened.seek(file.offset + first * NUMBER_BYTES)
-            found = opened.readinto(into)
+            bytes_read = opened.readinto(into)
     except OSError as error:
         raise NotAdded(f"cannot read {file.path.name}: {error.strerror}") from None
-    if found < len(into):
-        raise NotAdded(f"{file.path.name} ends before number {first + found // NUMBER_BYTES}")
+    if bytes_read < len(into):
+        raise NotAdded(f"{file.path.name} ends before number {first + bytes_read // NUMBER_BYTES}")
 
 
 def _beyond(file: Floats, place: int, numbers: memoryview) -> NotAdded:
     if not math.isfinite(struct.unpack_from("<f", numbers)[0]):
         return NotAdded(f"number {place} is NaN or infinite; write finite numbers only")
-    cure = "scale the numbers down, or raise the limit"
-    return NotAdded(f"number {place} is beyond the limit of {file.limit}; {cure}")
+    hint = "scale the numbers down, or raise the limit"
+    return NotAdded(f"number {place} is beyond the limit of {file.limit}; {hint}")
 
 
 class _Instance:
-    """The program with a memory of its own, which never grows: it gets no file and no clock."""
+    """An instance of the program, with fixed-size memory and no access to files or clocks."""
 
     def __init__(self) -> None:
         from wasmtime import Store  # noqa: PLC0415 - see `_compiled`
@@ -131,16 +131,16 @@ class _Instance:
 
 @functools.cache
 def _compiled() -> "tuple[Engine, Module, Linker]":
-    """Compile the program at the first sum: a device without sums never loads the engine."""
+    """Compile the program on first use, so that a device without sums never loads the engine."""
     from wasmtime import Config, Engine, Linker, Module  # noqa: PLC0415
 
     config = Config()
-    config.parallel_compilation = False  # its threads would stay
-    config.memory_reservation = 0  # some boards allow a process little address space
+    config.parallel_compilation = False  # Its threads would never exit.
+    config.memory_reservation = 0  # Some devices give a process little address space.
     config.memory_reservation_for_growth = 0
     config.memory_guard_size = _GUARD_BYTES
     engine = Engine(config)
     module, linker = Module.from_file(engine, str(PROGRAM)), Linker(engine)
     linker.define_unknown_imports_as_traps(module)
-    atexit.register(_compiled.cache_clear)  # while the engine's library is still there
+    atexit.register(_compiled.cache_clear)  # Free it before the engine's library is unloaded.
     return engine, module, linker

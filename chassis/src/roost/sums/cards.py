@@ -1,7 +1,7 @@
-"""Cards: a site's word that a key is a device's, so that no broker can put another in between.
+"""Key certificates (cards), which bind a key to a device so that a broker cannot substitute one.
 
-The site's authority certifies a second key for a year, the registrar, which signs the cards: the
-process where boards join does not hold the authority's own.
+The site's CA certifies an intermediate key, the registrar, for a year, and the registrar signs the
+cards. The enrollment process therefore does not need the CA's own key.
 """
 
 from collections.abc import Iterable
@@ -18,13 +18,13 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 GOOD_S: Final = 30 * 86_400
-"""So long a revoked device's key may still be believed by who hears nothing of the revocation."""
+"""A card's lifetime: how long a peer that misses a revocation may still trust the key."""
 RENEWED_S: Final = 7 * 86_400
 _ENDED: Final = "its card has ended"
 
 
 class _Kept(BaseModel):
-    """A registrar's file."""
+    """The stored form of a registrar."""
 
     model_config = ConfigDict(extra="ignore", frozen=True)
 
@@ -35,13 +35,13 @@ class _Kept(BaseModel):
 
 @dataclass(frozen=True, slots=True)
 class Registrar:
-    """Who signs cards.
+    """The intermediate key that signs cards.
 
     Attributes:
-        key: Its key.
-        until: When it ends, in Unix seconds.
-        certificates: The authority's signature of both; while boards change over to another
-            authority also that of the one before.
+        key: The private key.
+        until: The expiry time, in Unix seconds.
+        certificates: The CA's signature over the key and expiry. During a CA rotation, this also
+            includes the previous CA's signature.
     """
 
     key: "EllipticCurvePrivateKey"
@@ -49,28 +49,30 @@ class Registrar:
     certificates: tuple[str, ...]
 
     def encode(self) -> str:
-        """Return the content of its file, which nobody else may read."""
-        kept = _Kept(key=dump(self.key).decode(), until=self.until, certificates=self.certificates)
-        return kept.model_dump_json()
+        """Serialize the registrar, including its private key, which must be kept secret."""
+        stored = _Kept(
+            key=dump(self.key).decode(), until=self.until, certificates=self.certificates
+        )
+        return stored.model_dump_json()
 
     @staticmethod
     def decode(content: bytes) -> "Registrar":
-        """Read its file's content.
+        """Parse a serialized registrar.
 
         Raises:
-            ValueError: it is none.
+            ValueError: If the content is malformed.
         """
-        kept = _Kept.model_validate_json(content)
-        return Registrar(load(kept.key.encode()), kept.until, kept.certificates)
+        stored = _Kept.model_validate_json(content)
+        return Registrar(load(stored.key.encode()), stored.until, stored.certificates)
 
 
 @dataclass(frozen=True, slots=True)
 class Trust:
-    """What a device judges cards by.
+    """The inputs with which a device verifies cards.
 
     Attributes:
-        authorities: Public keys of those that it trusts.
-        now: The time, in Unix seconds.
+        authorities: The public keys of the trusted CAs.
+        now: The current time, in Unix seconds.
     """
 
     authorities: tuple[bytes, ...]
@@ -80,30 +82,30 @@ class Trust:
 def certify(
     authorities: Iterable["EllipticCurvePrivateKey"], key: "EllipticCurvePrivateKey", until: int
 ) -> Registrar:
-    """Let a key sign cards until some time, in Unix seconds."""
+    """Authorize a key to sign cards until a time in Unix seconds."""
     text = _of_registrar(public(key), until)
-    return Registrar(key, until, tuple(sign(each, text).hex() for each in authorities))
+    return Registrar(key, until, tuple(sign(ca_key, text).hex() for ca_key in authorities))
 
 
 def is_certified(registrar: Registrar, authorities: Iterable[bytes]) -> bool:
-    """Tell whether one of these authorities certified it."""
+    """Return whether one of these CAs certified the registrar."""
     text = _of_registrar(public(registrar.key), registrar.until)
     return _is_by_any(authorities, text, registrar.certificates)
 
 
 def issue(registrar: Registrar, name: str, key: str, until: float) -> Card:
-    """Sign that a key is a device's; the card ends with its registrar at the latest.
+    """Issue a card for a device's key. The card expires no later than its registrar.
 
     Args:
-        registrar: Who signs.
-        name: The device's id.
-        key: Its public key that signs, in hexadecimal digits.
-        until: When the card ends, in Unix seconds.
+        registrar: The signer.
+        name: The device's ID.
+        key: The device's public signing key, in hex.
+        until: The card's expiry time, in Unix seconds.
     """
-    ends = min(int(until), registrar.until)
+    expires_at = min(int(until), registrar.until)
     return Card(
-        until=ends,
-        signature=sign(registrar.key, _of_device(name, key, ends)).hex(),
+        until=expires_at,
+        signature=sign(registrar.key, _of_device(name, key, expires_at)).hex(),
         registrar=public(registrar.key).hex(),
         registrar_until=registrar.until,
         certificates=registrar.certificates,
@@ -111,12 +113,12 @@ def issue(registrar: Registrar, name: str, key: str, until: float) -> Card:
 
 
 def is_due(card: Card | None, now: float) -> bool:
-    """Tell whether it is time for another card."""
+    """Return whether a card is missing or due for renewal."""
     return card is None or card.until < now + GOOD_S - RENEWED_S
 
 
 def why_not_vouched(name: str, key: str, card: Card | None, trust: Trust) -> str | None:
-    """Say why a card does not prove that a key is this device's, or None."""
+    """Return why a card fails to prove that a key belongs to this device, or None if it does."""
     if card is None:
         return "it has no card"
     registrar = bytes.fromhex(card.registrar)
@@ -132,48 +134,48 @@ def why_not_vouched(name: str, key: str, card: Card | None, trust: Trust) -> str
 
 
 def mark(key: str) -> str:
-    """Return by what people compare keys: the beginning of the SHA-256."""
+    """Return a key's short fingerprint for manual comparison: the start of its SHA-256."""
     return sha256(bytes.fromhex(key)).hexdigest()[:16]
 
 
 def first_not_vouched(devices: Iterable[SummingDevice], trust: Trust) -> str | None:
-    """Name the first device whose keys nobody vouches for, and the cure; None: there is none."""
-    for each in devices:
-        why = why_not_vouched(each.id, each.sign, each.card, trust)
-        if why == _ENDED:
+    """Return an error, with the fix, for the first device without a valid card, or None."""
+    for peer in devices:
+        reason = why_not_vouched(peer.id, peer.sign, peer.card, trust)
+        if reason == _ENDED:
             return (
-                f"the card of {each.id} has ended: it gets another one where it joined, if "
+                f"the card of {peer.id} has ended: it gets another one where it joined, if "
                 "`roost up --listen` runs there and the clocks are right"
             )
-        if why is not None:
+        if reason is not None:
             return (
-                f"nobody vouches for the keys of {each.id}: {why}. If you know this device, run "
-                f"`roost proplet vouch {each.id}` on the broker's machine"
+                f"nobody vouches for the keys of {peer.id}: {reason}. If you know this device, run "
+                f"`roost proplet vouch {peer.id}` on the broker's machine"
             )
     return None
 
 
 def authorities_in(pem: bytes) -> tuple[bytes, ...]:
-    """Return the public keys of certificates, as far as they are of P-256.
+    """Return the P-256 public keys in a set of PEM certificates.
 
     Raises:
-        ValueError: there is no certificate.
+        ValueError: If there is no certificate.
     """
     from cryptography import x509  # noqa: PLC0415 - takes memory
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat  # noqa: PLC0415
 
-    found = [each.public_key() for each in x509.load_pem_x509_certificates(pem)]
+    public_keys = [cert.public_key() for cert in x509.load_pem_x509_certificates(pem)]
     return tuple(
         key.public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
-        for key in found
+        for key in public_keys
         if isinstance(key, ec.EllipticCurvePublicKey) and isinstance(key.curve, ec.SECP256R1)
     )
 
 
 def _is_by_any(authorities: Iterable[bytes], text: bytes, signatures: Iterable[str]) -> bool:
     pairs = product(authorities, map(bytes.fromhex, signatures))
-    return any(is_signed(authority, text, each) for authority, each in pairs)
+    return any(is_signed(authority, text, signature) for authority, signature in pairs)
 
 
 def _of_registrar(key: bytes, until: int) -> bytes:

@@ -1,6 +1,6 @@
-"""Keys of a device: one signs, the other makes the secrets that it shares with other devices.
+"""A device's keys, one for signing and one for key agreement, and the primitives that use them.
 
-They are two, and of P-256, because browsers have that and bind a key to one use.
+There are two keys, both P-256, because browsers support that curve and bind each key to one use.
 """
 
 from dataclasses import dataclass
@@ -19,38 +19,39 @@ _HALF: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class PrivateKeys:
-    """What only the device has."""
+    """A device's private signing and key agreement keys."""
 
     sign: "EllipticCurvePrivateKey"
     agree: "EllipticCurvePrivateKey"
 
 
 def generate() -> PrivateKeys:
-    """Make the keys of a device."""
+    """Generate a device's keys."""
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - takes memory
 
     return PrivateKeys(*(ec.generate_private_key(ec.SECP256R1()) for _ in range(2)))
 
 
 def told(own: PrivateKeys) -> DeviceKeys:
-    """Return what others get of them."""
+    """Return a device's public keys, with the agreement key signed by the signing key."""
     agree = public(own.agree)
     signature = sign(own.sign, vouched(agree)).hex()
     return DeviceKeys(sign=public(own.sign).hex(), agree=agree.hex(), signature=signature)
 
 
 def dump(key: "EllipticCurvePrivateKey") -> bytes:
-    """Return a private key as a file has it."""
+    """Serialize a private key as unencrypted PKCS #8 PEM."""
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat  # noqa: PLC0415 - as above
 
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def load(content: bytes) -> "EllipticCurvePrivateKey":
-    """Read a private key from a file's content.
+    """Parse a PEM private key.
 
     Raises:
-        ValueError: it is none.
+        ValueError: If the content is not a private key.
+        TypeError: If the key is not an elliptic curve key.
     """
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415 - as above
@@ -62,22 +63,22 @@ def load(content: bytes) -> "EllipticCurvePrivateKey":
 
 
 def public(key: "EllipticCurvePrivateKey") -> bytes:
-    """Return a public key as browsers write it: 65 bytes, uncompressed."""
+    """Return a public key in the browsers' raw format: a 65-byte uncompressed point."""
     from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat  # noqa: PLC0415 - takes memory
 
     return key.public_key().public_bytes(Encoding.X962, PublicFormat.UncompressedPoint)
 
 
 def vouched(agree: bytes) -> bytes:
-    """Return what a device signs of its own key for secrets."""
+    """Return the message that a device signs to certify its own agreement key."""
     return LABEL + b"agree" + agree
 
 
 def shared(key: "EllipticCurvePrivateKey", other: bytes) -> bytes:
-    """Return the secret of two devices: ECDH.
+    """Return the ECDH shared secret of two devices.
 
     Raises:
-        ValueError: the other key is none.
+        ValueError: If the other key is not a valid P-256 point.
     """
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - as above
 
@@ -87,7 +88,7 @@ def shared(key: "EllipticCurvePrivateKey", other: bytes) -> bytes:
 
 
 def derive(secret: bytes, plan: bytes, purpose: str, size: int) -> bytes:
-    """Make a key for one purpose in one sum: HKDF-SHA-256, salted with the plan's digest."""
+    """Derive a key for one purpose in one sum with HKDF-SHA-256, salted with the plan's digest."""
     from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.kdf.hkdf import HKDF  # noqa: PLC0415 - as above
 
@@ -95,17 +96,17 @@ def derive(secret: bytes, plan: bytes, purpose: str, size: int) -> bytes:
 
 
 def seal(key: bytes, nonce: bytes, text: bytes) -> bytes:
-    """Close a box: AES-GCM, behind its nonce."""
+    """Encrypt with AES-GCM, and return a box: the nonce followed by the ciphertext."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - as above
 
     return nonce + AESGCM(key).encrypt(nonce, text, None)
 
 
 def unseal(key: bytes, box: bytes) -> bytes:
-    """Open a box.
+    """Decrypt a box made by `seal`.
 
     Raises:
-        ValueError: it was closed with another key, or changed.
+        ValueError: If it was encrypted with another key or modified.
     """
     from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - as above
@@ -117,7 +118,7 @@ def unseal(key: bytes, box: bytes) -> bytes:
 
 
 def sign(key: "EllipticCurvePrivateKey", text: bytes) -> bytes:
-    """Sign with ECDSA and SHA-256: r and s, as browsers write it."""
+    """Sign with ECDSA and SHA-256, returning r and s concatenated, as browsers do."""
     from cryptography.hazmat.primitives.asymmetric import ec, utils  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - as above
 
@@ -126,7 +127,7 @@ def sign(key: "EllipticCurvePrivateKey", text: bytes) -> bytes:
 
 
 def is_signed(key: bytes, text: bytes, signature: bytes) -> bool:
-    """Tell whether a signature is of this key and text."""
+    """Return whether a signature is valid for this key and text."""
     from cryptography.exceptions import InvalidSignature  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.asymmetric import ec, utils  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.hashes import SHA256  # noqa: PLC0415 - as above
@@ -134,20 +135,20 @@ def is_signed(key: bytes, text: bytes, signature: bytes) -> bool:
     r, s = signature[:_HALF], signature[_HALF:]
     encoded = utils.encode_dss_signature(int.from_bytes(r, "big"), int.from_bytes(s, "big"))
     try:
-        found = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), key)
-        found.verify(encoded, text, ec.ECDSA(SHA256()))
+        public_key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), key)
+        public_key.verify(encoded, text, ec.ECDSA(SHA256()))
     except (InvalidSignature, ValueError):
         return False
     return True
 
 
 def stream(key: bytes) -> "CipherContext":
-    """Return what makes a key's stream of zeros: ChaCha20, nonce 0, counter from 0."""
+    """Return a ChaCha20 encryptor (nonce 0, counter 0). Encrypting zeros yields the keystream."""
     from cryptography.hazmat.primitives.ciphers import Cipher, algorithms  # noqa: PLC0415
 
     return Cipher(algorithms.ChaCha20(key, bytes(16)), mode=None).encryptor()
 
 
 def stream_bytes(key: bytes, size: int) -> bytes:
-    """Return the beginning of a key's stream."""
+    """Return the first `size` bytes of a key's keystream."""
     return stream(key).update(bytes(size))

@@ -1,7 +1,8 @@
-"""What hides a device's numbers, and what takes the masks off the total again.
+"""Masking a device's values, and unmasking the total.
 
-A part is numbers + stream(own seed) ± stream(seed shared with each neighbour). What neighbours
-share cancels. Shares of all seeds go to the members, closed in boxes that only they can open.
+A masked input (part) is values + stream(own seed) ± stream(seed shared with each neighbor). The
+pairwise masks cancel in the total. Shares of all seeds go to the committee members, each in an
+encrypted box that only that member can open.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,20 +19,20 @@ SEED_BYTES: Final = 16
 CHECK_BYTES: Final = 8
 _BOX_KEY_BYTES: Final = 32
 Chance: TypeAlias = Callable[[int], bytes]
-"""The system's source of random bytes; never that of a simulation with a known seed."""
+"""The system's source of random bytes. Never use a simulation's seeded generator."""
 
 
 class NotOpened(ValueError):  # noqa: N818 - names what was found
-    """A sum stays closed; the message says why."""
+    """A sum cannot be unmasked. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mask:
-    """A stream that is added to numbers, or taken away.
+    """A keystream that is added to or subtracted from values.
 
     Attributes:
-        key: Of the stream.
-        added: Whether it is added.
+        key: The keystream's key.
+        added: True to add the keystream, False to subtract it.
     """
 
     key: bytes
@@ -39,23 +40,23 @@ class Mask:
 
     @property
     def step(self) -> str:
-        """How the program that adds numbers is told so."""
+        """The mask as an instruction for the adding program: a sign and the hex key."""
         return f"{'+' if self.added else '-'}{self.key.hex()}"
 
     @classmethod
     def of(cls, step: str) -> "Mask":
-        """Read a `step`."""
+        """Parse a `step`."""
         return cls(bytes.fromhex(step[1:]), added=step[0] == "+")
 
 
 @dataclass(frozen=True, slots=True)
 class Cover:
-    """All that a part has beside its numbers.
+    """A device's masks, and the data that lets the committee remove them.
 
     Attributes:
-        masks: What hides the numbers.
-        boxes: For each member its shares.
-        checks: By which the seeds are recognised.
+        masks: The masks that hide the values.
+        boxes: The encrypted shares for each committee member.
+        checks: The check values that verify reconstructed seeds.
     """
 
     masks: tuple[Mask, ...]
@@ -63,25 +64,25 @@ class Cover:
     checks: bytes
 
     def head(self, plan: Plan, count: int) -> PartHead:
-        """Return what stands before the masked numbers."""
+        """Return the header that precedes the masked values."""
         return PartHead(
             plan=plan.digest.hex(),
             count=count,
-            boxes=tuple(each.hex() for each in self.boxes),
+            boxes=tuple(box.hex() for box in self.boxes),
             checks=self.checks.hex(),
         )
 
 
 def cover(plan: Plan, device: int, own: PrivateKeys, chance: Chance) -> Cover:
-    """Draw the masks of a device, once for each plan.
+    """Generate a device's masks and encrypted shares. Call this only once per plan.
 
     Raises:
-        ValueError: another device's key is none.
+        ValueError: If another device's key is invalid.
     """
     others, devices = plan.neighbours(device), plan.says.devices
     secrets = {
-        each: keys.shared(own.agree, bytes.fromhex(devices[each].agree))
-        for each in {*others, *plan.says.members}
+        peer: keys.shared(own.agree, bytes.fromhex(devices[peer].agree))
+        for peer in {*others, *plan.says.members}
     }
     seeds, masks = [chance(SEED_BYTES)], []
     masks.append(Mask(stream_key(seeds[0]), added=True))
@@ -91,21 +92,21 @@ def cover(plan: Plan, device: int, own: PrivateKeys, chance: Chance) -> Cover:
         seeds.append(seed)
         masks.append(Mask(stream_key(seed), added=device == low))
     secret, need, members = b"".join(seeds), plan.says.need, plan.says.members
-    dealt = shares.split(secret, need, len(members), chance((need - 1) * len(secret)))
+    member_shares = shares.split(secret, need, len(members), chance((need - 1) * len(secret)))
     boxes = []
-    for member, share in zip(members, dealt, strict=True):
+    for member, share in zip(members, member_shares, strict=True):
         key = keys.derive(secrets[member], plan.digest, f"box {device} {member}", _BOX_KEY_BYTES)
         boxes.append(keys.seal(key, chance(keys.NONCE_BYTES), share))
     return Cover(tuple(masks), tuple(boxes), b"".join(map(check, seeds)))
 
 
 def check(seed: bytes) -> bytes:
-    """Return by what a seed is recognised, which does not tell it."""
+    """Return a check value that verifies a seed without revealing it."""
     return sha256(LABEL + b"check" + seed).digest()[:CHECK_BYTES]
 
 
 def agreed(plan: Plan, present: Sequence[int], signatures: Mapping[int, bytes]) -> int:
-    """Count the members, by number from 1, that signed for these devices."""
+    """Count the valid signatures over these devices, given by 1-based member number."""
     text, members, devices = plan.statement(present), plan.says.members, plan.says.devices
     return sum(
         1 <= number <= len(members)
@@ -122,67 +123,71 @@ def answer(
     signatures: Mapping[int, bytes],
     boxes: Sequence[bytes],
 ) -> bytes:
-    """Return a member's shares of the seeds that are wanted, and of no others.
+    """Return a committee member's shares of only the seeds needed to unmask the sum.
 
     Args:
-        plan: Of the sum.
-        device: The member, by its number among the devices.
-        own: Its keys.
-        present: The devices of the sum.
-        signatures: Of members, by their number from 1.
-        boxes: Those for this member, of the devices present and in their order.
+        plan: The sum's plan.
+        device: The member's index among the plan's devices.
+        own: The member's private keys.
+        present: The indexes of the devices included in the sum.
+        signatures: The members' signatures, by 1-based member number.
+        boxes: This member's box from each included device, in the order of `present`.
 
     Raises:
-        NotOpened: too few members agreed to these devices, or a sum of them would tell too much.
-        ValueError: a box was not closed for this member.
+        NotOpened: If too few members signed this device list, or its sum would reveal too much.
+        ValueError: If a box was not encrypted for this member.
     """
     problem = plan.why_unsafe(present)
     if problem is not None:
         raise NotOpened(problem)
-    found = agreed(plan, present, signatures)
-    if found < plan.says.need or len(boxes) != len(present):
-        raise NotOpened(f"{found} members agreed to these devices, {plan.says.need} must")
+    signed = agreed(plan, present, signatures)
+    if signed < plan.says.need or len(boxes) != len(present):
+        raise NotOpened(f"{signed} members agreed to these devices, {plan.says.need} must")
     opened = {}
     for sender, box in zip(present, boxes, strict=True):
         secret = keys.shared(own.agree, bytes.fromhex(plan.says.devices[sender].agree))
         key = keys.derive(secret, plan.digest, f"box {sender} {device}", _BOX_KEY_BYTES)
         opened[sender] = keys.unseal(key, box)
     wanted = plan.wanted(present)
-    return b"".join(opened[each][SEED_BYTES * n : SEED_BYTES * (n + 1)] for each, n in wanted)
+    return b"".join(opened[owner][SEED_BYTES * n : SEED_BYTES * (n + 1)] for owner, n in wanted)
 
 
 def uncover(
     plan: Plan, present: Sequence[int], checks: Mapping[int, bytes], answers: Mapping[int, bytes]
 ) -> tuple[Mask, ...]:
-    """Return what opens the total: the masks that do not cancel, with the opposite sign.
+    """Return the masks that unmask the total: those that do not cancel, with opposite signs.
 
     Args:
-        plan: Of the sum.
-        present: The devices of the sum.
-        checks: Those of their parts.
-        answers: Of members, by their number from 1.
+        plan: The sum's plan.
+        present: The indexes of the devices included in the sum.
+        checks: The check values from each device's masked input.
+        answers: The members' shares, by 1-based member number.
 
     Raises:
-        NotOpened: too few members answered, or a share is wrong.
+        NotOpened: If too few members responded, or their shares are inconsistent.
     """
     wanted, need = plan.wanted(present), plan.says.need
-    whole = {n: each for n, each in answers.items() if len(each) == SEED_BYTES * len(wanted)}
-    if len(whole) < need:
-        raise NotOpened(f"{len(whole)} members answered, {need} must")
-    expected = [checks[each][CHECK_BYTES * n : CHECK_BYTES * (n + 1)] for each, n in wanted]
-    # All, then without one after the other: a wrong share spoils what it is joined with.
-    tries = (whole, *({n: whole[n] for n in whole if n != wrong} for wrong in whole))
-    seeds = (_seeds(dict(sorted(each.items())[:need])) for each in tries if len(each) >= need)
-    fitting = next((found for found in seeds if list(map(check, found)) == expected), None)
-    if fitting is None:
+    valid = {n: data for n, data in answers.items() if len(data) == SEED_BYTES * len(wanted)}
+    if len(valid) < need:
+        raise NotOpened(f"{len(valid)} members answered, {need} must")
+    expected = [checks[owner][CHECK_BYTES * n : CHECK_BYTES * (n + 1)] for owner, n in wanted]
+    # Try all responses, then leave out one at a time, since a bad share corrupts the result.
+    subsets = (valid, *({n: valid[n] for n in valid if n != wrong} for wrong in valid))
+    seeds = (
+        _seeds(dict(sorted(subset.items())[:need])) for subset in subsets if len(subset) >= need
+    )
+    verified = next(
+        (candidate for candidate in seeds if list(map(check, candidate)) == expected), None
+    )
+    if verified is None:
         raise NotOpened("the members' shares do not fit together")
     masks = []
-    for (device, place), seed in zip(wanted, fitting, strict=True):
-        was_added = place == 0 or device < plan.neighbours(device)[place - 1]
+    for (device, index), seed in zip(wanted, verified, strict=True):
+        was_added = index == 0 or device < plan.neighbours(device)[index - 1]
         masks.append(Mask(stream_key(seed), added=not was_added))
     return tuple(masks)
 
 
 def _seeds(answers: Mapping[int, bytes]) -> list[bytes]:
     text = shares.join(answers)
-    return [text[at : at + SEED_BYTES] for at in range(0, len(text), SEED_BYTES)]
+    return [text[start : start + SEED_BYTES] for start in range(0, len(text), SEED_BYTES)]

@@ -1,7 +1,8 @@
-"""What is added: whole steps, modulo 2**32.
+"""Fixed-point encoding of values as integers modulo 2**32.
 
-Text has few numbers, and people expect the very sum: each becomes millionths in three words of 20
-bits. Of float32 there are millions: each becomes one word, as fine as the sum's limit allows.
+Text outputs hold few values and users expect an exact sum, so each value is stored in millionths
+across three 20-bit words. Float32 outputs hold millions of values, so each takes one word, at the
+finest resolution that the sum's limit allows.
 """
 
 import math
@@ -13,29 +14,29 @@ MAX_TEXT_BYTES: Final = 1_000_000
 _MILLION: Final = 1_000_000
 _BITS: Final = 20
 WORDS: Final = 3
-"""For each number of a text."""
+"""The number of words for each value in a text output."""
 _LOW: Final = 2**_BITS - 1
 _LARGEST: Final = 2 ** (WORDS * _BITS - 1)
-"""In millionths; 2,000 devices with it overflow no word."""
+"""The largest value, in millionths. No word overflows even if 2,000 devices submit it."""
 
 
 class NotNumbers(ValueError):  # noqa: N818 - names what was found
-    """An output cannot be added; the message says where and why, and none of its content."""
+    """An output cannot be summed. The message gives the position and cause, but no content."""
 
 
 def read_text(text: bytes) -> bytes:
-    """Return the numbers of a text as words.
+    """Encode the whitespace-separated numbers in a text as words.
 
     Raises:
-        NotNumbers: something in it is no number, or there is none.
+        NotNumbers: If the text is empty or too long, or has an invalid or out-of-range value.
     """
     if len(text) > MAX_TEXT_BYTES:
         raise NotNumbers(
             f"the output has more than {MAX_TEXT_BYTES} bytes: write float32, and give a limit"
         )
     words: list[int] = []
-    for place, each in enumerate(text.split(), 1):
-        number = _millionths(each, place)
+    for position, token in enumerate(text.split(), 1):
+        number = _millionths(token, position)
         words.extend((number & _LOW, number >> _BITS & _LOW, number >> 2 * _BITS & 0xFFFFFFFF))
     if not words:
         raise NotNumbers("the output has no number: print some, with white space between them")
@@ -43,7 +44,7 @@ def read_text(text: bytes) -> bytes:
 
 
 def _millionths(text: bytes, place: int) -> int:
-    """Read one number, of which no message may tell anything."""
+    """Parse one number as millionths. Error messages must not reveal its value."""
     try:
         number = Decimal(text.decode("ascii"))
         if not number.is_finite() or abs(number) > _LARGEST // _MILLION:
@@ -57,11 +58,11 @@ def _millionths(text: bytes, place: int) -> int:
 
 
 def write_text(total: bytes) -> str:
-    """Return the total of such texts, a number a line."""
+    """Decode a total of text outputs, with one number per line."""
     words = struct.unpack(f"<{len(total) // 4}I", total)
     lines = []
-    for at in range(0, len(words), WORDS):
-        low, middle, high = words[at : at + WORDS]
+    for start in range(0, len(words), WORDS):
+        low, middle, high = words[start : start + WORDS]
         signed = high - 2**32 if high >= 2**31 else high
         number = Decimal(low + (middle << _BITS) + (signed << 2 * _BITS)) / _MILLION
         lines.append(f"{number:f}".rstrip("0").rstrip(".") if number % 1 else f"{number:.0f}")
@@ -69,6 +70,6 @@ def write_text(total: bytes) -> str:
 
 
 def steps(limit: float, devices: int) -> float:
-    """Return how many steps 1.0 has: the largest power of two with which no sum overflows."""
-    # Not by a logarithm, which may be rounded elsewhere in another way: phones find the same.
+    """Return the fixed-point scale: the largest power of two at which no sum can overflow."""
+    # Avoid logarithms, whose rounding varies by platform: phones must get the same result.
     return math.ldexp(0.5, math.frexp((2**31 - devices) / (devices * limit))[1])

@@ -1,4 +1,4 @@
-"""The plan of a sum, which everybody reads before doing anything."""
+"""The plan of a secure sum, which every party reads before it acts."""
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
@@ -13,7 +13,7 @@ from roost.sums.keys import LABEL, is_signed, stream_bytes, vouched
 MOST_MEMBERS: Final = 20
 _ENOUGH: Final = 4
 _DEGREES: Final = ((64, 64, 1), (256, 42, 22), (2_000, 64, 41))
-"""Up to so many devices: with how many each one shares a mask, and how many of these must be there.
+"""Mask graph parameters: (maximum devices, neighbors per device, minimum neighbors present).
 
 For a plan that is drawn at random, the mask graph exposes a device in fewer than one sum in 2**40,
 even if a tenth of the devices collude with the server and a fifth are missing. The bound does not
@@ -24,45 +24,45 @@ from the plan's digest, so each id is another draw.
 
 @dataclass(frozen=True)
 class Plan:
-    """A plan as it was published: its digest is over these very bytes."""
+    """A plan in its published form. Its digest covers exactly these bytes."""
 
     text: bytes
     _neighbours: dict[int, list[int]] = field(default_factory=dict, compare=False, repr=False)
 
     @cached_property
     def says(self) -> SumPlan:
-        """What stands in it.
+        """The parsed plan.
 
         Raises:
-            roost.wire.refusal.Refused: it cannot be read.
+            roost.wire.refusal.Refused: If the plan is malformed.
         """
         return SumPlan.decode(self.text)
 
     @cached_property
     def digest(self) -> bytes:
-        """What goes into every key, so that no key serves two sums."""
+        """The plan's SHA-256, which salts every derived key so that no two sums share one."""
         return sha256(self.text).digest()
 
     @cached_property
     def places(self) -> dict[str, int]:
-        """The numbers of the devices, by their ids."""
-        return {each.id: place for place, each in enumerate(self.says.devices)}
+        """The index of each device, by ID."""
+        return {device.id: index for index, device in enumerate(self.says.devices)}
 
     @cached_property
     def _carded(self) -> frozenset[int]:
         devices = enumerate(self.says.devices)
-        return frozenset(place for place, each in devices if each.card is not None)
+        return frozenset(index for index, device in devices if device.card is not None)
 
     @property
     def vouched(self) -> bool:
-        """Whether all devices but phones have cards; each device judges these by itself."""
-        staying = {place for place, each in enumerate(self.says.devices) if not each.leaves}
+        """Whether all devices except phones have cards. Each device verifies the cards itself."""
+        staying = {index for index, device in enumerate(self.says.devices) if not device.leaves}
         return bool(staying) and staying <= self._carded
 
     def count(self, present: Collection[int]) -> int:
-        """Count devices for the promise of the sum: where some have cards, those alone.
+        """Count devices toward the sum's minimum. If any have cards, only those count.
 
-        Whoever runs the broker could have invented the others.
+        The broker's operator could have fabricated the others.
         """
         return len(self._carded.intersection(present) if self._carded else set(present))
 
@@ -72,35 +72,35 @@ class Plan:
         return memoryview(stream_bytes(stream_key(self.digest), 4 * size * size)).cast("I")
 
     def neighbours(self, device: int) -> list[int]:
-        """Return the devices with which one shares a mask: the plan's digest draws them."""
+        """Return the devices that share a mask with this one, as drawn from the plan's digest."""
         if device not in self._neighbours:
             self._neighbours[device] = self._find_neighbours(device)
         return self._neighbours[device]
 
     def _find_neighbours(self, device: int) -> list[int]:
-        size, chance = len(self.says.devices), self.says.pair_chance
-        others = [each for each in range(size) if each != device]
-        if chance == 1:
+        size, probability = len(self.says.devices), self.says.pair_chance
+        others = [other for other in range(size) if other != device]
+        if probability == 1:
             return others
-        below = chance * 2**32
+        threshold = probability * 2**32
         pairs = ((min(device, other) * size + max(device, other), other) for other in others)
-        return [other for place, other in pairs if self._drawn[place] < below]
+        return [other for index, other in pairs if self._drawn[index] < threshold]
 
     def wanted(self, present: Sequence[int]) -> list[tuple[int, int]]:
-        """List the seeds that open the sum: whose part, and which of its seeds.
+        """List the seeds needed to unmask the sum, as (device index, seed index) pairs.
 
-        Of each device that is present its own seed, and those that it shares with absent ones. Of
-        the absent nothing: a part that comes late stays hidden for ever.
+        These are each present device's own seed and the seeds it shares with absent devices. An
+        absent device's own seed is never listed, so an input that arrives late stays masked.
         """
-        there, found = set(present), []
+        included, seeds = set(present), []
         for device in present:
-            found.append((device, 0))
+            seeds.append((device, 0))
             pairs = enumerate(self.neighbours(device), 1)
-            found += [(device, place) for place, other in pairs if other not in there]
-        return found
+            seeds += [(device, index) for index, other in pairs if other not in included]
+        return seeds
 
     def why_unsafe(self, present: Sequence[int]) -> str | None:
-        """Say why a sum of these devices would tell too much, or None."""
+        """Return why a sum of these devices would reveal too much, or None if it is safe."""
         if list(present) != sorted(set(present)) or not set(present) <= set(self.places.values()):
             return "these are not devices of the plan, each once and in order"
         if self.count(present) < self.says.at_least:
@@ -110,21 +110,21 @@ class Plan:
         return None
 
     def _pairs(self, present: Collection[int]) -> list[int]:
-        there = set(present)
-        return [len(there.intersection(self.neighbours(each))) for each in present]
+        included = set(present)
+        return [len(included.intersection(self.neighbours(device))) for device in present]
 
     def statement(self, present: Sequence[int]) -> bytes:
-        """Return what a member signs: these devices, and no others, are in the sum."""
-        places = b"".join(each.to_bytes(4, "little") for each in present)
-        return LABEL + b"present" + self.digest + places
+        """Return the message that a member signs to confirm exactly which devices are included."""
+        indexes = b"".join(device.to_bytes(4, "little") for device in present)
+        return LABEL + b"present" + self.digest + indexes
 
 
 def make(
     sum_id: str, devices: Sequence[SummingDevice], at_least: int, limit: float | None
 ) -> SumPlan:
-    """Plan a sum; a device can tell whether a server that it does not trust did so, too."""
+    """Plan a sum deterministically, so that a device can verify an untrusted server's plan."""
     size, members = len(devices), choose_members(sum_id, devices)
-    degree, least = next(found for most, *found in _DEGREES if size <= most)
+    degree, least_pairs = next(params for max_size, *params in _DEGREES if size <= max_size)
     return SumPlan(
         sum_id=sum_id,
         devices=tuple(devices),
@@ -133,49 +133,49 @@ def make(
         at_least=at_least,
         limit=limit,
         pair_chance=min(1.0, degree / (size - 1)),
-        least_pairs=least,
+        least_pairs=least_pairs,
     )
 
 
 def why_untrue(
     plan: Plan, sum_id: str, device: str, own: DeviceKeys, trust: Trust | None = None
 ) -> str | None:
-    """Say why a device must not follow a plan, or None.
+    """Return why a device must reject a plan, or None if the plan is valid.
 
     Args:
-        plan: As it was published.
-        sum_id: The sum that it should be for.
-        device: Who asks.
-        own: Its public keys.
-        trust: By what it judges others' cards; None: it has none itself, and asks for none.
+        plan: The published plan.
+        sum_id: The ID of the sum that the plan should be for.
+        device: The ID of the device that is checking the plan.
+        own: That device's public keys.
+        trust: Verifies the other devices' cards. None if this device has no card and needs none.
     """
-    says, place = plan.says, plan.places.get(device)
-    found = None if place is None else says.devices[place]
-    if found is None or (found.sign, found.agree) != (own.sign, own.agree):
+    content, index = plan.says, plan.places.get(device)
+    entry = None if index is None else content.devices[index]
+    if entry is None or (entry.sign, entry.agree) != (own.sign, own.agree):
         return "this device is not in it with its own keys"
-    if says != make(sum_id, says.devices, says.at_least, says.limit):
+    if content != make(sum_id, content.devices, content.at_least, content.limit):
         return "its members, or who shares masks with whom, were chosen"
-    for each in says.devices:
-        agree, signature = bytes.fromhex(each.agree), bytes.fromhex(each.signature)
-        if not is_signed(bytes.fromhex(each.sign), vouched(agree), signature):
-            return f"the keys of {each.id} do not belong together"
+    for peer in content.devices:
+        agree, signature = bytes.fromhex(peer.agree), bytes.fromhex(peer.signature)
+        if not is_signed(bytes.fromhex(peer.sign), vouched(agree), signature):
+            return f"the keys of {peer.id} do not belong together"
     return None if trust is None else why_not_vouched(plan, trust)
 
 
 def why_not_vouched(plan: Plan, trust: Trust) -> str | None:
-    """Say whom nobody vouches for, or that there are too many phones, which have no cards."""
-    says = plan.says
-    phones = {n for n, each in enumerate(says.devices) if each.leaves and each.card is None}
-    others = [each for n, each in enumerate(says.devices) if n not in phones]
-    if (found := first_not_vouched(others, trust)) is not None:
-        return found
-    if len(others) < says.at_least:
+    """Return an error if a device lacks a valid card or too many are phones, which have none."""
+    content = plan.says
+    phones = {n for n, dev in enumerate(content.devices) if dev.leaves and dev.card is None}
+    others = [dev for n, dev in enumerate(content.devices) if n not in phones]
+    if (error := first_not_vouched(others, trust)) is not None:
+        return error
+    if len(others) < content.at_least:
         return (
             f"nobody vouches for phones, and without them it has {len(others)} devices, where "
-            f"{says.at_least} are needed"
+            f"{content.at_least} are needed"
         )
-    # With more of them a server could have two lists of devices signed, and tell them apart.
-    if len(phones.intersection(says.members)) >= 2 * says.need - len(says.members):
+    # With more phones, a server could get two device lists signed and compare their sums.
+    if len(phones.intersection(content.members)) >= 2 * content.need - len(content.members):
         return "nobody vouches for phones, and too many would help to open it: add another board"
     return None
 
@@ -187,22 +187,22 @@ def choose_members(sum_id: str, devices: Sequence[SummingDevice]) -> tuple[int, 
     which a tenth collude, one id in 2,600 yields the 8 members needed to sign two different lists
     of devices, and one in 2**33 the 14 that can unmask any device.
 
-    Devices that may leave help only where fewer than four others do.
+    Devices that may leave are eligible only if there are fewer than four others.
     """
-    staying = [place for place, each in enumerate(devices) if not each.leaves]
-    able = staying if len(staying) >= _ENOUGH else range(len(devices))
+    staying = [index for index, device in enumerate(devices) if not device.leaves]
+    eligible = staying if len(staying) >= _ENOUGH else range(len(devices))
 
     def drawn(place: int) -> bytes:
         return sha256(LABEL + f"member {sum_id} {devices[place].id}".encode()).digest()
 
-    return tuple(sorted(sorted(able, key=drawn)[:MOST_MEMBERS]))
+    return tuple(sorted(sorted(eligible, key=drawn)[:MOST_MEMBERS]))
 
 
 def needed(members: int) -> int:
-    """Return how many members must help to open a sum: more than two thirds."""
+    """Return the number of committee members needed to unmask a sum: more than two thirds."""
     return 2 * members // 3 + 1
 
 
 def stream_key(seed: bytes) -> bytes:
-    """Return the key of a seed's stream."""
+    """Derive the keystream key for a seed."""
     return sha256(LABEL + b"stream" + seed).digest()

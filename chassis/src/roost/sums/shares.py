@@ -1,7 +1,7 @@
-"""Shares of a secret, of which enough together give it and fewer nothing.
+"""Shamir's secret sharing: a threshold of shares recovers the secret, and fewer reveal nothing.
 
-Shamir's scheme over GF(2**8) with the polynomial 0x11B, each byte by itself. Members are numbered
-from 1, since the secret lies at 0.
+Each byte is shared independently over GF(2**8) with the polynomial 0x11B. Members are numbered
+from 1, because the secret is the value at 0.
 """
 
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ def _add(a: bytes, b: bytes) -> bytes:
 
 
 def _products() -> list[bytes]:
-    """Return for each factor its products with all bytes: a * b = 2 * (a // 2 * b) + a % 2 * b."""
+    """Return the multiplication table, built from a * b = 2 * (a // 2 * b) + a % 2 * b."""
     twice = bytes((b << 1) ^ (0x11B if b & 0x80 else 0) for b in range(256))
     rows = [bytes(256), bytes(range(256))]
     for a in range(2, 256):
@@ -26,29 +26,32 @@ _INVERSE: Final = (0, *(_TIMES[a].index(1) for a in range(1, 256)))
 
 
 def split(secret: bytes, need: int, members: int, chance: bytes) -> list[bytes]:
-    """Return a share for each member.
+    """Split a secret into one share per member.
 
     Args:
-        secret: What is to be shared.
-        need: So many shares give it.
-        members: How many there are, at most 255.
+        secret: The secret to share.
+        need: The number of shares needed to recover it.
+        members: The number of members, at most 255.
         chance: ``(need - 1) * len(secret)`` random bytes.
     """
     size = len(secret)
-    powers = [secret, *(chance[at : at + size] for at in range(0, len(chance), size))]
-    if len(powers) != need or not need <= members <= 255:  # noqa: PLR2004 - of GF(2**8)
+    coefficients = [
+        secret,
+        *(chance[start : start + size] for start in range(0, len(chance), size)),
+    ]
+    if len(coefficients) != need or not need <= members <= 255:  # noqa: PLR2004 - of GF(2**8)
         raise ValueError(f"{need} of {members} members, {len(chance)} random bytes")
     shares = []
     for member in range(1, members + 1):
         value = bytes(size)
-        for coefficient in reversed(powers):
+        for coefficient in reversed(coefficients):
             value = _add(value.translate(_TIMES[member]), coefficient)
         shares.append(value)
     return shares
 
 
 def join(shares: Mapping[int, bytes]) -> bytes:
-    """Return the secret from shares by member: Lagrange's polynomial at 0."""
+    """Recover the secret from shares keyed by member, by Lagrange interpolation at 0."""
     secret = bytes(len(next(iter(shares.values()))))
     for member, share in shares.items():
         factor = 1

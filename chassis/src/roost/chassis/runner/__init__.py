@@ -1,14 +1,14 @@
-"""The only shell around a core.
+"""The runner: the imperative shell around every core.
 
-A message's way through it, module by module::
+A message passes through these modules::
 
-    queue     it waits to be taken in
-    intake    it is decoded, and the core decides; ``states`` is what the core sees
-    commit    what a batch of messages changes is stored at once
-    runner    then they are acknowledged
-    perform   and what the core wants done is done
+    queue     holds it until it is processed
+    intake    decodes it and calls the core, which reads ``states``
+    commit    stores the changes of a batch of messages atomically
+    runner    acknowledges the messages
+    perform   performs the core's effects
 
-``poison`` finds the message that ends the process each time.
+``poison`` detects a message that repeatedly crashes the process.
 """
 
 from roost.chassis.runner.perform import Performer

@@ -1,4 +1,4 @@
-"""Commits batches: states, timers, the outbox, what was set aside and what is over, at once."""
+"""Atomic commits of a batch's states, timers, outbox entries, dead letters and completions."""
 
 import sqlite3
 from collections.abc import Callable
@@ -17,21 +17,21 @@ from roost.chassis.store import Store
 
 @dataclass(slots=True)
 class Batch:
-    """What some events that were taken in together change.
+    """The changes that result from a group of events processed together.
 
     Attributes:
         puts: New states by key; None deletes.
-        effects: What is to be carried out, in order.
-        rows: The same as it is journalled; None: it is not.
-        entries: Their ids in the outbox.
-        timers: When each is due; None: not any more.
-        set_aside: Time, event and error of what the core could not digest.
-        tokens: Acknowledge the messages that were taken in.
-        done: Outbox entries that were carried out; marked in the commit of what came of them.
-        noted: Names of the messages, if it was written down that they are taken in.
-        begins: Whether the process begins with it.
-        republish: Whether the broker may have forgotten what this owner retained.
-        stops: Whether the runner shall end.
+        effects: The effects to perform, in order.
+        rows: The journal row of each effect, or None if it is not journaled.
+        entries: The outbox ID of each effect, or None if it is not journaled.
+        timers: The due time of each changed timer; None deletes.
+        set_aside: The time, event and error of each dead-lettered event.
+        tokens: The acknowledgement tokens of the processed messages.
+        done: Completed outbox entries, marked done in the same commit as their results.
+        noted: The digests of the messages that the poison guard recorded as in progress.
+        begins: Whether this is the process's first batch.
+        republish: Whether to republish retained topics, which the broker may have lost.
+        stops: Whether the runner should stop.
     """
 
     puts: dict[Key, Body | None] = field(default_factory=dict)
@@ -54,7 +54,7 @@ class Batch:
 
 
 class Committer:
-    """Writes batches to the store, and what is done at the next occasion."""
+    """A writer that commits batches, deferring completed effects to the next commit or flush."""
 
     def __init__(
         self,
@@ -64,14 +64,14 @@ class Committer:
         before_commit: Callable[[], None],
         disk: DiskHealth,
     ) -> None:
-        """Put the parts together.
+        """Initialize the committer.
 
         Args:
-            store: Where to.
-            clock: Unix seconds.
-            metrics: Where commits are timed.
-            before_commit: Makes durable what belongs to a batch and lies beside the store.
-            disk: Hears when it is full.
+            store: The store to write to.
+            clock: Returns Unix seconds.
+            metrics: Records commit durations.
+            before_commit: Syncs the files outside the store that a batch refers to.
+            disk: Notified when the disk is full.
         """
         self._store, self._clock, self._metrics = store, clock, metrics
         self._before_commit, self._disk = before_commit, disk
@@ -87,8 +87,8 @@ class Committer:
         """Store the batch.
 
         Raises:
-            OSError: what lies beside the store could not be written.
-            sqlite3.Error: the batch could not be stored.
+            OSError: If files outside the store could not be written.
+            sqlite3.Error: If the batch could not be stored.
         """
         if not batch.durable:
             self._done += batch.done
@@ -112,8 +112,8 @@ class Committer:
             store.put(key, body)
         for timer, at in batch.timers.items():
             store.set_timer(timer, at)
-        for aside in batch.set_aside:
-            store.set_aside(*aside)
+        for dead_letter in batch.set_aside:
+            store.set_aside(*dead_letter)
 
     def _journal(self, store: Store, entry: int | None, effect: Any, row: Row | None) -> None:
         if row is None:
@@ -123,13 +123,15 @@ class Committer:
         store.add_to_outbox(row, entry)
 
     def flush(self, *, is_end: bool = False) -> bool:
-        """Write down what was done; on a full disk it is done again after a restart.
+        """Mark completed effects as done. Return False if the disk is full.
+
+        Effects that are not marked are performed again after a restart.
 
         Args:
-            is_end: Whether the process ends now, and well.
+            is_end: Whether the process is shutting down cleanly.
 
         Raises:
-            sqlite3.Error: it could not be written, and not because of a trouble that passes.
+            sqlite3.Error: If the write fails with an error that is not temporary.
         """
         try:
             with self._store as store:

@@ -1,7 +1,8 @@
-"""Taking in: decodes what came, lets the core decide, and gathers what that changes.
+"""Event intake: decodes messages, calls the core, and collects the changes in a batch.
 
-A decision counts as a whole or not at all: it is written down before any of it is applied. What
-cannot be decoded, makes the core raise or cannot be written changes nothing and is set aside.
+A decision is atomic, because it is serialized in full before any of it is applied. An event that
+cannot be decoded, makes the core raise, or cannot be serialized changes nothing and is
+dead-lettered.
 """
 
 import hashlib
@@ -26,19 +27,19 @@ _TOLD_CHARS: Final = 10_000
 _WHY_CHARS: Final = 300
 
 Decode: TypeAlias = Callable[[Received, float], Any]
-"""Turns a message and its time into an event, or None for none; raises Refused."""
+"""A function from a message and its time to an event, or None to skip it. May raise Refused."""
 
 _Written: TypeAlias = tuple[dict[Key, Body | None], list[Row | None]]
-"""A decision's states and effects as they are stored."""
+"""A decision's serialized states and effects."""
 
 
 class Intake:
-    """Makes batches of what comes; nothing is stored, sent or acknowledged here.
+    """A builder of batches from incoming items. It stores, sends and acknowledges nothing.
 
     Attributes:
-        decode: Turns messages into events.
-        timers: All timers.
-        heard_at: When all that had come was taken in, the last time; None: never yet.
+        decode: Converts messages to events.
+        timers: All pending timers.
+        heard_at: The last time the queue was fully drained, or None if it never was.
     """
 
     def __init__(
@@ -50,15 +51,15 @@ class Intake:
         clock: Clock,
         metrics: Metrics,
     ) -> None:
-        """Put the parts together.
+        """Initialize the intake.
 
         Args:
-            core: All decisions.
-            states: What the core sees; changed at once, so that the next event finds it so.
-            bodies: Writes down what the core decides.
-            decode: Turns messages into events.
-            clock: Unix seconds.
-            metrics: Where messages and events are counted.
+            core: The service's decision logic.
+            states: The states the core reads. Updated immediately, so the next event sees them.
+            bodies: Serializes the core's decisions.
+            decode: Converts messages to events.
+            clock: Returns Unix seconds.
+            metrics: Counts messages and events.
         """
         self._core, self._states, self.decode = core, states, decode
         self._bodies = bodies
@@ -69,11 +70,11 @@ class Intake:
         self._passing: set[str] = set()
 
     def take(self, item: Any, batch: Batch) -> None:
-        """Take one item in.
+        """Process one item and add its changes to the batch.
 
         Raises:
-            OSError: the payload could not be kept; the item is to be taken again.
-            MemoryError: the process must end, and what it takes in comes again.
+            OSError: If the payload could not be saved. The item must be retried.
+            MemoryError: If memory runs out. The process must exit, and messages are redelivered.
         """
         match item:
             case Message(received, token):
@@ -92,18 +93,18 @@ class Intake:
                 batch.stops = True
 
     def give_up(self, message: Message, batch: Batch, deaths: int) -> None:
-        """Set a message aside unread: so many processes ended while they took it in."""
+        """Dead-letter a message without decoding it, because ``deaths`` processes crashed on it."""
         batch.tokens.append(message.token)
         self._metrics.messages.labels("failed").inc()
-        why = f"{deaths} processes ended while they took it in"
-        self._set_aside(None, why, batch, message.received)
+        reason = f"{deaths} processes ended while they took it in"
+        self._set_aside(None, reason, batch, message.received)
 
     def fire_timers(self, batch: Batch, limit: int) -> None:
-        """Fire at most so many of the timers that are due."""
+        """Fire up to ``limit`` timers that are due."""
         now = self._clock()
         for at, key in self.timers.due(now, limit):
             if not self.timers.take(key, at):
-                continue  # the one before it cleared it, or put it off
+                continue  # An earlier timer's handler cleared or rescheduled it.
             self._forget(key, batch)
             self._handle(TimerFired(now, key, self.heard_at), batch)
 
@@ -142,16 +143,16 @@ class Intake:
         except Exception as error:
             if isinstance(error, MemoryError):
                 raise
-            why = str(error) if isinstance(error, Unwritable) else repr(error)
-            self._set_aside(event, why, batch, received, error)
+            reason = str(error) if isinstance(error, Unwritable) else repr(error)
+            self._set_aside(event, reason, batch, received, error)
         else:
             self._apply(decision, written, batch)
 
     def _write(self, decision: Decision) -> _Written:
-        """Return a decision as it is stored.
+        """Serialize a decision.
 
         Raises:
-            Unwritable: some of it cannot be; then nothing of it counts.
+            Unwritable: If any part cannot be serialized. The whole decision is then discarded.
         """
         bodies = {
             key: None if state is None else self._bodies.of_state(key, state)
@@ -194,25 +195,25 @@ class Intake:
         received: Received | None,
         error: Exception | None = None,
     ) -> None:
-        """Keep what cannot be digested for a person, and tell the core, whose state may show it."""
+        """Dead-letter an event for inspection, and notify the core so that it can report it."""
         at, why = self._clock(), presentable(why[:_WHY_CHARS])
         kind = type(event if event is not None else received).__name__
-        what: dict[str, Any] = {"event_type": kind}
+        log_fields: dict[str, Any] = {"event_type": kind}
         if received is not None:
             sha256 = hashlib.sha256(received.payload).hexdigest()
             topic = presentable(received.topic[:_WHY_CHARS])
-            what |= {"topic": topic, "bytes": len(received.payload), "sha256": sha256}
+            log_fields |= {"topic": topic, "bytes": len(received.payload), "sha256": sha256}
         cure = SET_ASIDE.cure
-        self._log.error("event.set_aside", **what, why=why, cure=cure, exc_info=error)
-        text = " ".join(f"{name}={value}" for name, value in what.items())
-        kept = event if event is not None else received
-        batch.set_aside.append((at, f"{text}: {_told(kept)}"[:_TOLD_CHARS], why))
+        self._log.error("event.set_aside", **log_fields, why=why, cure=cure, exc_info=error)
+        text = " ".join(f"{name}={value}" for name, value in log_fields.items())
+        item = event if event is not None else received
+        batch.set_aside.append((at, f"{text}: {_told(item)}"[:_TOLD_CHARS], why))
         self._metrics.events.labels("event.set_aside", kind).inc()
         if not isinstance(event, SetAside):
             self._handle(SetAside(at, f"{text}: {why}"), batch)
 
     def _forget(self, timer: str, batch: Batch) -> None:
-        """Delete a timer that is gone from the store, if it is there."""
+        """Delete a fired or cleared timer from the store, if it was durable."""
         if timer in self._passing:
             self._passing.discard(timer)
         else:
@@ -227,14 +228,14 @@ class Intake:
 
 
 def _is_machines(error: Exception) -> bool:
-    """Tell whether the machine is to blame: the same message may be taken in later."""
+    """Return whether an error is the host's fault, so that the message may succeed later."""
     return isinstance(error, MemoryError) or (isinstance(error, OSError) and is_temporary(error))
 
 
 def _told(what: object) -> str:
-    """Return what is kept of something that was set aside."""
+    """Return a truncated, storable representation of a dead-lettered item."""
     try:
         text = repr(what)
-    except Exception as error:  # noqa: BLE001 - it may be nested too deep, and was set aside so
+    except Exception as error:  # noqa: BLE001 - it may have failed for being nested too deeply
         text = f"a {type(what).__name__} that cannot be shown: {type(error).__name__}"
     return text[:_TOLD_CHARS].encode(errors="backslashreplace").decode()

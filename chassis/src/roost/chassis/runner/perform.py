@@ -1,4 +1,4 @@
-"""Has effects carried out: by the connection, or by the service's performers on threads."""
+"""Performing effects: publishes on the connection, and service effects on worker threads."""
 
 import threading
 from collections import deque
@@ -17,7 +17,7 @@ from roost.chassis.runner.queue import Performed
 from roost.wire.backoff import backoff
 
 Performer: TypeAlias = Callable[[Any], Iterable[Any] | None]
-"""Carries one service effect out and returns the events that come of it."""
+"""A function that performs one service effect and returns the resulting events."""
 Job: TypeAlias = Callable[[], None]
 
 _TRIES: Final = 5
@@ -26,27 +26,27 @@ _IMPOSSIBLE: Final = (ValueError, OverflowError, StructError)
 
 
 class Publisher:
-    """Hands messages to the connection, and the broker's answers to the runner."""
+    """An adapter that publishes messages and passes the broker's responses to the runner."""
 
     def __init__(
         self, session: SessionPort, put: Callable[[Performed], None], clock: Callable[[], float]
     ) -> None:
-        """Put the parts together.
+        """Initialize the publisher.
 
         Args:
             session: The connection.
-            put: Takes what came of a publish.
-            clock: Unix seconds.
+            put: Receives the result of each publish.
+            clock: Returns Unix seconds.
         """
         self._session, self._put, self._clock = session, put, clock
         self._again: dict[str, bytes] = {}
 
     def publish(self, entry: int | None, publish: Publish) -> None:
-        """Publish what is committed, or need not be."""
+        """Publish a message that is committed or needs no commit."""
         self._publish(publish, self._done_with(entry, publish))
 
     def publish_again(self, publish: Publish) -> None:
-        """Publish a retained copy, unless the same is on its way since an earlier connect."""
+        """Republish a retained message, unless it is still in flight from an earlier connect."""
         topic, payload = publish.topic, publish.payload
         if self._again.get(topic) != payload:
             self._again[topic] = payload
@@ -56,9 +56,9 @@ class Publisher:
         self._again.pop(topic, None)
 
     def _publish(self, publish: Publish, done: Done | None) -> None:
-        """Publish; what cannot even be handed to the connection is given up like what is refused.
+        """Publish a message, treating one that the client cannot encode as rejected.
 
-        What is new was looked at before it was written down; an older Roost's may be in the store.
+        New messages are validated before they are stored, but an older release's may not have been.
         """
         try:
             self._session.publish(publish, done)
@@ -68,30 +68,30 @@ class Publisher:
                 done(repr(error))
 
     def _done_with(self, entry: int | None, effect: Publish) -> Done | None:
-        """Return what takes the broker's answer; None: nobody waits for it."""
+        """Return the callback for the broker's response, or None if none is needed."""
         if entry is None and effect.tell is None:
             return None
 
         def done(problem: str | None) -> None:
-            told = effect.tell
-            events = () if told is None else (Published(self._clock(), told, problem),)
+            key = effect.tell
+            events = () if key is None else (Published(self._clock(), key, problem),)
             self._put(Performed(entry, events, problem, effect))
 
         return done
 
 
 class Executor(Protocol):
-    """Where service effects are carried out."""
+    """An executor for service effects."""
 
     def submit(self, lane: str, job: Job, /) -> None:
-        """Run the job after all earlier ones of its lane."""
+        """Run the job after all earlier jobs in its lane."""
 
     def close(self) -> None:
-        """Take no more jobs."""
+        """Stop accepting jobs."""
 
 
 class ThreadExecutor:
-    """Runs jobs on a bounded pool, those of one lane one after the other."""
+    """A bounded thread pool that runs the jobs of each lane sequentially."""
 
     def __init__(self, workers: int) -> None:
         self._pool = ThreadPoolExecutor(workers, thread_name_prefix="effect")
@@ -99,7 +99,7 @@ class ThreadExecutor:
         self._waiting: dict[str, deque[Job]] = {}
 
     def submit(self, lane: str, job: Job) -> None:
-        """Run the job after all earlier ones of its lane."""
+        """Run the job after all earlier jobs in its lane."""
         with self._lock:
             waiting = self._waiting.get(lane)
             if waiting is not None:
@@ -124,12 +124,12 @@ class ThreadExecutor:
         self._pool.submit(self._run, lane, job)
 
     def close(self) -> None:
-        """Take no more jobs; those that wait are dropped, the journal still has them."""
+        """Stop accepting jobs and drop the queued ones, which remain in the journal."""
         self._pool.shutdown(wait=False, cancel_futures=True)
 
 
 class EffectPerformer:
-    """Hands effects to their performers, and what comes of them to the runner."""
+    """A dispatcher that runs effects with retries and passes their results to the runner."""
 
     def __init__(
         self,
@@ -139,14 +139,14 @@ class EffectPerformer:
         pause: Callable[[float], object],
         disk: DiskHealth,
     ) -> None:
-        """Put the parts together.
+        """Initialize the dispatcher.
 
         Args:
-            performers: A function for each effect.
-            executor: Runs them: in order within a lane, side by side between lanes.
-            put: Takes what came of an effect.
-            pause: Waits between tries of an effect that raised.
-            disk: Hears when it is full.
+            performers: The function for each effect type.
+            executor: Runs effects sequentially within a lane and concurrently across lanes.
+            put: Receives the result of each effect.
+            pause: Sleeps between retries of an effect that raised.
+            disk: Notified when the disk is full.
         """
         self._performers, self._executor, self._put = performers, executor, put
         self._pause, self._disk = pause, disk
@@ -155,23 +155,23 @@ class EffectPerformer:
         self._is_ending = False
 
     def end(self) -> None:
-        """Begin no more tries of what fails."""
+        """Stop retrying failed effects."""
         self._is_ending = True
 
     def begin(self, entries: Iterable[int | None], effects: Iterable[Any]) -> None:
-        """Carry out during their commit what may be ``ahead`` of it; ``submit`` passes it over."""
-        held = set[str]()
+        """Start ``ahead`` effects before their commit. A later ``submit`` skips them."""
+        blocked_lanes = set[str]()
         for entry, effect in zip(entries, effects, strict=True):
             if entry is None or isinstance(effect, Publish):
                 continue
-            if getattr(effect, "ahead", False) and effect.lane not in held:
+            if getattr(effect, "ahead", False) and effect.lane not in blocked_lanes:
                 self.submit(entry, effect)
                 self._begun.add(entry)
             else:
-                held.add(effect.lane)
+                blocked_lanes.add(effect.lane)
 
     def submit(self, entry: int, effect: ServiceEffect) -> None:
-        """Carry a journalled effect out after all earlier ones of its lane."""
+        """Perform a journaled effect after all earlier effects in its lane."""
         if entry in self._begun:
             self._begun.remove(entry)
             return
@@ -183,16 +183,16 @@ class EffectPerformer:
             self._put(performed)
 
     def _perform(self, entry: int, effect: ServiceEffect) -> Performed | None:
-        """Return what came of an effect; None: the process ends first, the next one does it.
+        """Perform an effect with retries. Return None if shutdown leaves it to the next process.
 
-        However long it waits for a broker, or for room on the disk, that is no failure.
+        Waiting for the broker or for disk space does not count toward the retry limit.
         """
         performer = self._performers[type(effect)]
         tries, failures, was_full = 0, 0, False
         while True:
             try:
                 performed = Performed(entry, tuple(performer(effect) or ()))
-            except Exception as error:  # noqa: BLE001 - tried again, then reported
+            except Exception as error:  # noqa: BLE001 - retried, then reported
                 problem = f"{type(effect).__name__}: {error!r}"
                 self._log.warning("effect.raised", problem=problem, attempt=tries)
                 if is_temporary(error):

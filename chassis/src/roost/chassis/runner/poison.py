@@ -1,11 +1,10 @@
-"""After a death: finds the message that the process dies of, if it dies of one.
+"""Detection of poison messages: those that crash the process each time they are delivered.
 
-What raises is set aside at once, for it would raise again. But a process may also be ended from
-below: by a library that crashes, or by a system that is out of memory. Its message was not
-acknowledged, comes again after the start, and may end the next process, and so on for ever. So a
-process that follows one that died writes down what it takes in before it does, for a while; and a
-message that so many processes died of is set aside unread, each time that it comes, until a process
-ends well: the next one may be a better Roost.
+A message that raises an exception is dead-lettered immediately. But a process can also die without
+an exception, from a native crash or the out-of-memory killer. The unacknowledged message is then
+redelivered and may crash every successor. So for a while after a crash, the process records each
+message before handling it. A message involved in ``MOST_DEATHS`` crashes is dead-lettered unread
+on every delivery. A clean shutdown resets the counts, since the next process may contain a fix.
 """
 
 import hashlib
@@ -18,16 +17,16 @@ from roost.chassis.runner.queue import Message
 from roost.chassis.store import PROCESS, Store
 
 CAREFUL_S: Final = 600.0
-"""For so long after a death is it written down what is taken in."""
+"""How long after a crash messages are recorded before they are handled."""
 MOST_DEATHS: Final = 5
-"""A message that so many processes ended with is set aside."""
+"""The number of crashes after which a message is dead-lettered."""
 
 
 class PoisonGuard:
-    """Remembers what processes died of; costs nothing while none does."""
+    """A tracker of the messages in progress during crashes. It costs nothing until one occurs."""
 
     def __init__(self, store: Store, clock: Callable[[], float]) -> None:
-        """Remember it in this store."""
+        """Keep the crash counts in ``store``."""
         self._store, self._clock = store, clock
         self._deaths: dict[str, int] = {}
         self._noted: set[str] = set()
@@ -35,14 +34,14 @@ class PoisonGuard:
         self._until: float | None = None
 
     def begin(self) -> None:
-        """Learn how the process before this one ended; nothing is written yet."""
+        """Load the crash counts and check whether the previous process crashed. Writes nothing."""
         self._deaths = self._store.deaths.all()
-        if self._deaths.pop(PROCESS, 0):  # it began and never ended
+        if self._deaths.pop(PROCESS, 0):  # It started but never shut down cleanly.
             self._until = self._clock() + CAREFUL_S
             get_logger().warning("process.died", careful_s=CAREFUL_S, suspects=len(self._deaths))
 
     def together(self, items: Sequence[Any]) -> int:
-        """Return how many of the first items one batch may take: a suspect goes alone."""
+        """Return how many leading items may share a batch. A suspect message is batched alone."""
         if not self._deaths:
             return len(items)
         suspects = (index for index, item in enumerate(items) if self._suspects(item))
@@ -52,10 +51,10 @@ class PoisonGuard:
         return isinstance(item, Message) and name_of(item.received) in self._deaths
 
     def note(self, items: Iterable[Any]) -> None:
-        """Write down what is going to be taken in.
+        """Record the messages that are about to be handled, if there was a recent crash.
 
         Raises:
-            sqlite3.Error: it cannot be written now.
+            sqlite3.Error: If the record cannot be written.
         """
         if self._until is None:
             return
@@ -82,30 +81,30 @@ class PoisonGuard:
         return self._deaths.get(name, 0) >= MOST_DEATHS
 
     def names_of(self, item: Any) -> list[str]:
-        """Return the name of what was taken in, if that is written down."""
+        """Return a list with the item's digest if it is a message being recorded, else empty."""
         is_noted = self._until is not None and isinstance(item, Message)
         return [name_of(item.received)] if is_noted else []
 
     def deaths_of(self, item: Any) -> int:
-        """Return how many processes ended with a message; 0 if that may be chance yet."""
+        """Return a message's crash count, or 0 if it is below ``MOST_DEATHS``."""
         if not self._deaths or not isinstance(item, Message):
             return 0
         name = name_of(item.received)
         return self._deaths[name] if self._is_deadly(name) else 0
 
     def over(self, names: Iterable[str]) -> None:
-        """Take note that messages were taken in, and nothing happened."""
+        """Mark messages as handled without a crash."""
         for name in names:
             self._over.append(name)
             self._noted.discard(name)
             self._deaths.pop(name, None)
 
     def write(self, *, is_begin: bool = False, is_end: bool = False) -> None:
-        """Within a transaction: forget what is over.
+        """Delete the records of handled messages. Call this inside a transaction.
 
         Args:
-            is_begin: Note that this process runs.
-            is_end: Note that it ended well, and that nothing is to blame.
+            is_begin: Also record that this process is running.
+            is_end: Record a clean shutdown, which clears all crash counts.
         """
         deaths = self._store.deaths
         deaths.over(deaths.all() if is_end else self._over)
@@ -113,17 +112,17 @@ class PoisonGuard:
             deaths.begun([PROCESS])
 
     def written(self) -> None:
-        """Take note that what was over is forgotten."""
+        """Clear the pending deletions after they have been committed."""
         self._over.clear()
 
     @property
     def unwritten(self) -> bool:
-        """Whether there is something for ``write``."""
+        """Whether ``write`` has pending deletions."""
         return bool(self._over)
 
 
 def name_of(received: Received) -> str:
-    """Return what tells a message from others, also when it comes again."""
+    """Return a digest of a message's topic and payload, which is stable across redeliveries."""
     digest = hashlib.sha256(received.topic.encode(errors="replace"))
     digest.update(b"\0")
     digest.update(received.payload)

@@ -1,4 +1,4 @@
-"""What waits to be taken in, and what waits for the disk."""
+"""The runner's queue of pending items, including those held back by a full disk."""
 
 import queue
 from collections.abc import Callable, Sequence
@@ -9,38 +9,38 @@ from roost.chassis.ports import Token
 from roost.chassis.received import Received
 
 GROUP: Final = 64
-"""At most so many items go into one batch."""
+"""The maximum number of items in one batch."""
 MAX_WAITING: Final = 10_000
-"""So many events may wait before messages that were sent with QoS 0 are dropped."""
+"""The queue length at which QoS 0 messages are dropped."""
 
 
 class Inbox(Protocol):
-    """Where items wait to be taken in; ``queue.SimpleQueue`` is one."""
+    """A FIFO of pending items, such as ``queue.SimpleQueue``."""
 
     def put(self, item: Any, /) -> None:
-        """Add an item, from any thread."""
+        """Add an item. Thread-safe."""
 
     def get(self, block: bool = True, timeout: float | None = None) -> Any:
-        """Take the oldest item, waiting for it.
+        """Remove and return the oldest item, waiting for one if necessary.
 
         Raises:
-            queue.Empty: none came in time.
+            queue.Empty: If no item arrives in time.
         """
 
     def get_nowait(self) -> Any:
-        """Take the oldest item.
+        """Remove and return the oldest item without waiting.
 
         Raises:
-            queue.Empty: there is none.
+            queue.Empty: If the inbox is empty.
         """
 
     def qsize(self) -> int:
-        """Return how many wait."""
+        """Return the number of pending items."""
 
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A message came; its token acknowledges it."""
+    """An incoming message and the token that acknowledges it."""
 
     received: Received
     token: Token
@@ -48,20 +48,20 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class Happened:
-    """Something happened inside: a connection, a timer, a posted event."""
+    """An internal event, such as a connection change, a timer or a posted event."""
 
     event: Any
 
 
 @dataclass(frozen=True, slots=True)
 class Performed:
-    """An effect was carried out, or ``given_up`` because of ``problem``.
+    """The result of an effect that completed or was abandoned.
 
     Attributes:
-        entry: Its entry in the outbox; None: it was not journalled.
-        events: What came of it.
-        problem: Why it could not be carried out.
-        given_up: The effect itself then, if that is to be set aside.
+        entry: The effect's outbox ID, or None if it was not journaled.
+        events: The resulting events.
+        problem: The error, or None if the effect succeeded.
+        given_up: The effect, which is dead-lettered if it was journaled and failed.
     """
 
     entry: int | None
@@ -72,18 +72,18 @@ class Performed:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """The runner shall end."""
+    """A request for the runner to stop."""
 
 
 class EventQueue:
-    """Items in the order in which they came."""
+    """A queue that returns items in batches, in arrival order."""
 
     def __init__(self, inbox: Inbox | None, together: Callable[[Sequence[Any]], int]) -> None:
-        """Begin with nothing.
+        """Create an empty queue.
 
         Args:
-            inbox: Where items wait; by default a queue between threads.
-            together: Says how many of the first items one batch may take.
+            inbox: The underlying FIFO. Defaults to a thread-safe queue.
+            together: Returns how many leading items may share a batch.
         """
         self._inbox: Inbox = queue.SimpleQueue() if inbox is None else inbox
         self._together = together
@@ -96,14 +96,14 @@ class EventQueue:
         return self._inbox.qsize() + len(self._ahead)
 
     def put(self, item: Any) -> None:
-        """Let an item wait, from any thread."""
+        """Enqueue an item. Thread-safe."""
         self._inbox.put(item)
 
     def admit(self, message: Message) -> bool:
-        """Let a message wait, from any thread; False: there are too many.
+        """Enqueue a message, or return False if it is dropped. Thread-safe.
 
-        The broker holds back what was sent with QoS 1 while some of it is not acknowledged. QoS 0
-        has no such end: a flood of it would fill the memory.
+        The broker limits the number of unacknowledged QoS 1 messages. QoS 0 has no such flow
+        control, so a flood would exhaust memory.
         """
         if message.token.qos == 0 and self._inbox.qsize() >= MAX_WAITING:
             return False
@@ -112,43 +112,43 @@ class EventQueue:
 
     @property
     def is_ahead(self) -> bool:
-        """Whether the next items are here already."""
+        """Whether items for the next batch have already been read from the inbox."""
         return bool(self._ahead)
 
     @property
     def is_drained(self) -> bool:
-        """Whether the last items that were taken were all there was."""
+        """Whether the last ``take`` emptied the queue."""
         return self._is_drained and not self._ahead and not self._held
 
     @property
     def holds(self) -> bool:
-        """Whether items wait for the disk."""
+        """Whether items are held back until the disk is writable."""
         return bool(self._held)
 
     @property
     def is_behind(self) -> bool:
-        """Whether something waits that came while the disk was full."""
+        """Whether items that arrived while the disk was full are still pending."""
         return self.holds or self._behind > 0
 
     def fall_behind(self) -> None:
-        """Note that all that waits now came while the disk was full."""
+        """Mark all pending items as having arrived while the disk was full."""
         self._behind = len(self)
 
     def hold(self, items: Sequence[Any]) -> None:
-        """Keep items that were taken, to be taken again before all others."""
+        """Put back items so that the next ``take`` returns them first."""
         self._held = list(items)
 
     def take(self, wait_s: float) -> list[Any]:
-        """Return what the next batch may take, waiting for the first item."""
+        """Return the items for the next batch, waiting up to ``wait_s`` for the first."""
         if self._held:
             items, self._held = self._held, []
             self.fall_behind()
             return items
         items = self._ahead or self._come(wait_s)
-        together = self._together(items)
-        self._ahead = items[together:]
-        self._behind = max(0, self._behind - together)
-        return items[:together]
+        count = self._together(items)
+        self._ahead = items[count:]
+        self._behind = max(0, self._behind - count)
+        return items[:count]
 
     def _come(self, wait_s: float) -> list[Any]:
         items: list[Any] = []

@@ -1,9 +1,9 @@
-"""The loop: receive, decide, commit, acknowledge, carry out.
+"""The event loop: receive, decide, commit, acknowledge, perform.
 
-For a batch of events the runner stores the new states and all effects in one transaction,
-commits, acknowledges the MQTT messages, and only then performs the effects, each marked done
-afterwards. So ``kill -9`` at any instant loses nothing and counts nothing twice: before the
-commit the broker sends the messages again, after it the outbox holds what is left to do.
+For each batch of events, the runner commits the new states and all effects in one transaction,
+acknowledges the MQTT messages, and only then performs the effects, marking each done afterward.
+A ``kill -9`` at any instant therefore loses nothing and counts nothing twice: before the commit
+the broker redelivers the messages, and after it the outbox holds the remaining work.
 """
 
 import sqlite3
@@ -31,7 +31,7 @@ from roost.chassis.runner.queue import GROUP, EventQueue, Happened, Inbox, Messa
 from roost.chassis.runner.states import States, Timers
 from roost.chassis.store import Store
 
-# Of what waits when the end is asked for; thousands may, and a supervisor has little patience.
+# Batches to process after a stop request. Thousands may be queued, and supervisors time out.
 _LAST_BATCHES: Final = 4
 _LONGEST_WAIT_S: Final = 1.0
 _IDLE_WAIT_S: Final = 0.2
@@ -39,33 +39,33 @@ _EFFECT_WORKERS: Final = 8
 
 
 class Runner:
-    """Runs one core over one store and one session, on one thread.
+    """A single-threaded event loop that connects one core, one store and one session.
 
-    ``run`` is a loop around ``begin``, ``step`` and ``end``; whoever has a clock and threads of
-    another kind, such as a simulation, calls these instead. A step is ``process``, ``commit``,
-    ``perform``: between these the tests kill the process.
+    ``run`` is a loop around ``begin``, ``step`` and ``end``. A caller with its own clock and
+    scheduler, such as a simulation, calls those directly. A step consists of ``process``,
+    ``commit`` and ``perform``; the crash tests kill the process between them.
 
     Args:
-        core: All decisions.
-        store: Its durable side.
-        session: The connection; its callbacks are taken over.
-        decode: Turns messages into events.
-        performers: A function for each of the core's own effects.
-        clock: Unix seconds.
-        metrics: Where events are counted.
-        workers: How many service effects run side by side.
-        pause: Waits between tries of an effect that raised.
-        inbox: Where items wait to be taken in; by default a queue between threads.
-        executor: Carries service effects out; by default on ``workers`` threads.
-        before_commit: Makes durable what ``decode`` wrote beside the store, for a whole group
-            of messages at once; what it raises keeps them from being acknowledged.
-        tell_trouble: Called again and again with what keeps the store from being written.
+        core: The service's decision logic.
+        store: The service's durable state.
+        session: The connection. The runner replaces its connect and disconnect callbacks.
+        decode: Converts messages to events.
+        performers: The function for each of the core's own effect types.
+        clock: Returns Unix seconds.
+        metrics: Counts events.
+        workers: The maximum number of concurrent service effects.
+        pause: Sleeps between retries.
+        inbox: The FIFO of pending items. Defaults to a thread-safe queue.
+        executor: Runs service effects. Defaults to a pool of ``workers`` threads.
+        before_commit: Syncs the files that ``decode`` wrote outside the store, once per batch.
+            If it raises, the batch's messages are not acknowledged.
+        tell_trouble: Called repeatedly with the error while the store cannot be written.
 
     Attributes:
-        intake: Makes batches of what comes.
+        intake: Builds batches from incoming items.
 
     Raises:
-        PerformerMissing: nobody carries out one of the core's effects.
+        PerformerMissing: If one of the core's effects has no performer.
     """
 
     def __init__(  # noqa: PLR0913 - a shell is the sum of its parts
@@ -85,7 +85,7 @@ class Runner:
         before_commit: Callable[[], None] = lambda: None,
         tell_trouble: Callable[[str], None] = lambda _text: None,
     ) -> None:
-        """Put the parts together; ``run`` begins."""
+        """Initialize the runner without starting it."""
         _refuse_missing(core, performers)
         self._core, self._store, self._session = core, store, session
         self._clock, self._metrics, self._pause = clock, metrics, pause
@@ -107,50 +107,50 @@ class Runner:
         session.on_disconnected = lambda: self.post(Disconnected(clock()))
 
     def subscribe(self, topic_filters: Iterable[str], orders: Iterable[str] = ()) -> None:
-        """Take the messages of these filters in.
+        """Subscribe to topic filters and queue their messages for the core.
 
         Args:
-            topic_filters: MQTT filters.
-            orders: Those of them that carry orders, which may not be published as retained.
+            topic_filters: The MQTT filters.
+            orders: The subset that carries requests, which must not be published as retained.
         """
-        flagged = set(orders)
+        request_filters = set(orders)
         for topic_filter in topic_filters:
-            as_published = topic_filter in flagged
+            as_published = topic_filter in request_filters
             self._session.subscribe(topic_filter, self.receive, as_published=as_published)
 
     def post(self, event: Any) -> None:
-        """Hand an event in, from any thread."""
+        """Queue an event for the core. Thread-safe."""
         self._queue.put(Happened(event))
 
     def stop(self) -> None:
-        """Let ``run`` end, from any thread; most of what waits then is left to come again."""
+        """Make ``run`` return soon, leaving most queued messages for redelivery. Thread-safe."""
         self._asked_to_end = True
         self._performer.end()
         self._queue.put(Stop())
 
     @property
     def waiting(self) -> int:
-        """Number of events that wait to be taken in."""
+        """The number of queued events."""
         return len(self._queue)
 
     @property
     def trouble(self) -> str | None:
-        """What keeps this service from writing its state now, or None."""
+        """The error that currently prevents writing the state, or None."""
         return self._disk.problem
 
     def receive(self, received: Received, token: Token) -> None:
-        """Let a message wait to be taken in, from any thread."""
+        """Queue an incoming message. Thread-safe."""
         if not self._queue.admit(Message(received, token)):
             self._metrics.messages.labels("dropped").inc()
 
     def run(self) -> None:
-        """Load what is there, do what is left, then take events in until ``stop``.
+        """Load the state, resume unfinished effects, and process events until ``stop``.
 
-        While the disk is full, nothing is taken in and nothing acknowledged.
+        While the disk is full, no messages are processed or acknowledged.
 
         Raises:
-            Exception: the store could not be written, and not because of a trouble that passes;
-                the process must end and start again.
+            Exception: If writing the store fails with an error that is not temporary. The process
+                must then restart.
         """
         self.begin()
         last_batches = _LAST_BATCHES
@@ -165,35 +165,35 @@ class Runner:
 
     @property
     def stuck(self) -> bool:
-        """Whether something waits for the disk."""
+        """Whether a batch or items are waiting for the disk to become writable."""
         return self._unwritten is not None or self._queue.holds
 
     def begin(self) -> None:
-        """Load what is there, do what an earlier process left, and tell the core of the start.
+        """Load the state, send ``Started`` to the core, and resume unfinished effects.
 
         Raises:
-            Exception: as ``run``.
+            Exception: As for ``run``.
         """
         for key, state in self._store.load_states(but=cold_kinds(self._core)):
             self._states.put(key, state)
         self.intake.timers = Timers(self._store.timers())
         self._poison.begin()
-        # Before what the core wants done at the start, which is newer, but not before its commit:
-        # it may say what of all this is not wanted any more.
+        # Leftover effects run before the newer effects of ``Started``, but after its commit,
+        # because that decision may make some of them obsolete.
         self._left = [(entry.id, entry.effect) for entry in self._store.outbox()]
         self.process([Happened(Started(self._clock()))], begins=True)
 
     def step(self, wait_s: float = 0.0) -> bool:
-        """Take in what came and fire the timers that are due, if there is anything.
+        """Process one batch of queued items and due timers, if there are any.
 
         Args:
-            wait_s: How long to wait for something to come.
+            wait_s: How long to wait for an item.
 
         Returns:
             Whether there was anything to do.
 
         Raises:
-            Exception: as ``run``.
+            Exception: As for ``run``.
         """
         if self._unwritten is not None:
             self._queue.fall_behind()
@@ -204,7 +204,7 @@ class Runner:
         return not self._committer.is_idle and self._committer.flush()
 
     def end(self) -> None:
-        """Write down what was done, and that it ends well; what was not is in the journal."""
+        """Record completed effects and a clean shutdown. Unfinished effects stay in the journal."""
         self._committer.flush(is_end=True)
         self._executor.close()
 
@@ -215,7 +215,7 @@ class Runner:
 
     @property
     def patience_s(self) -> float:
-        """Seconds until the next step is due although nothing comes."""
+        """The seconds until the next step is due if no item arrives."""
         if self.stuck:
             return RETRY_S
         if self._queue.is_ahead:
@@ -229,10 +229,10 @@ class Runner:
         return due is not None and due <= self._clock()
 
     def process(self, items: Sequence[Any], *, begins: bool = False) -> bool:
-        """Make a batch of items and of the timers that are due, and finish it; False: disk full.
+        """Process items and due timers as one batch. Return False if the disk is full.
 
         Raises:
-            Exception: as ``run``.
+            Exception: As for ``run``.
         """
         batch = Batch(begins=begins)
         try:
@@ -248,10 +248,10 @@ class Runner:
         if self._queue.is_drained:
             self.intake.heard_at = begun_at
         if not self._queue.is_behind:
-            self.intake.fire_timers(batch, GROUP)  # else what came before they were due goes first
+            self.intake.fire_timers(batch, GROUP)  # A backlog must be processed before timers.
         self._stopping = self._stopping or batch.stops
         batch.entries = [None if row is None else self._store.new_entry() for row in batch.rows]
-        if not begins:  # then what an earlier process left goes first
+        if not begins:  # At startup, the previous process's effects must run first.
             self._performer.begin(batch.entries, batch.effects)
         return self._finish(batch)
 
@@ -264,14 +264,14 @@ class Runner:
                     continue
                 self.intake.take(item, batch)
             except OSError as error:
-                # Only decoding raises it, when a payload could not be kept. It is taken in later.
+                # Only decoding raises this, when it cannot save a payload. Retry the item later.
                 self._disk.failed(error)
                 self._queue.hold(items[index:])
                 break
             batch.noted += self._poison.names_of(item)
 
     def _finish(self, batch: Batch) -> bool:
-        """Commit, acknowledge, carry out; or keep the batch for later while the disk is full."""
+        """Commit, acknowledge and perform a batch, or hold it for later if the disk is full."""
         try:
             self.commit(batch)
         except (OSError, sqlite3.Error) as error:
@@ -288,8 +288,8 @@ class Runner:
             self._session.ack(token)
         if batch.republish:
             self.republish()
-        left, self._left = self._left, []
-        self.perform([*left, *zip(batch.entries, batch.effects, strict=True)])
+        leftover, self._left = self._left, []
+        self.perform([*leftover, *zip(batch.entries, batch.effects, strict=True)])
         self._metrics.queue.set(len(self._queue))
         return True
 
@@ -298,12 +298,12 @@ class Runner:
         self._committer.commit(batch)
 
     def republish(self) -> None:
-        """Publish this owner's retained topics again: a broker may have forgotten them."""
+        """Republish this service's retained topics, which the broker may have lost."""
         for publish in self._store.retained(self._clock()):
             self._publisher.publish_again(publish)
 
     def perform(self, entries: Iterable[tuple[int | None, Any]]) -> None:
-        """Have effects carried out that are committed, or need not be."""
+        """Perform effects that are committed or need no commit."""
         for entry, effect in entries:
             if isinstance(effect, Publish):
                 self._publisher.publish(entry, effect)
@@ -312,6 +312,6 @@ class Runner:
 
 
 def _refuse_missing(core: Core, performers: Mapping[type[Any], Performer]) -> None:
-    missing = sorted(each.__name__ for each in set(core.effects) - performers.keys())
+    missing = sorted(effect.__name__ for effect in set(core.effects) - performers.keys())
     if missing:
         raise PerformerMissing(f"nothing carries out {', '.join(missing)}: add it to the wiring")

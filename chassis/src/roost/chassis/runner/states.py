@@ -1,4 +1,4 @@
-"""What a core sees of the present, in memory: entities, but for cold ones, and timers."""
+"""The in-memory entity states and timers that a core works with."""
 
 import heapq
 from collections.abc import Callable, Collection, Mapping
@@ -10,20 +10,20 @@ _SPARE: Final = 64
 
 
 def _nothing(_key: Key) -> None:
-    """There is no store."""
+    """Return None for every key, as the default when there is no store."""
 
 
 class States:
-    """All entities; the durable ones mirror the store, the cold ones are read from it."""
+    """All entities. Durable kinds mirror the store, and cold kinds are read from it on demand."""
 
     def __init__(
         self, cold: Collection[str] = (), look_up: Callable[[Key], Any] = _nothing
     ) -> None:
-        """Begin with nothing.
+        """Start with no entities.
 
         Args:
             cold: Kinds that are not kept in memory.
-            look_up: Reads an entity of those from the store, as it was committed.
+            look_up: Reads the committed state of a cold entity from the store.
         """
         self._kinds: dict[str, dict[str, Any]] = {}
         self._cold, self._look_up = cold, look_up
@@ -54,32 +54,32 @@ class States:
             entities[id_] = state
 
     def committed(self) -> None:
-        """Forget what the store has now."""
+        """Drop the buffered cold entities, now that the store has them."""
         self._uncommitted.clear()
 
 
 class Timers:
-    """Keys and the Unix seconds at which each is due."""
+    """A set of timers, each with a key and a due time in Unix seconds."""
 
     def __init__(self, timers: Mapping[str, float]) -> None:
-        """Begin with these."""
+        """Initialize from a mapping of keys to due times."""
         self._at = dict(timers)
         self._heap: list[tuple[float, str]] = []
         self._renew()
 
     def set(self, key: str, at: float) -> None:
-        """Set a timer, or put it to another time."""
+        """Set or reschedule a timer."""
         self._at[key] = at
         heapq.heappush(self._heap, (at, key))
         if len(self._heap) > 2 * len(self._at) + _SPARE:
             self._renew()
 
     def clear(self, key: str) -> bool:
-        """Forget a timer, and tell whether there was one."""
+        """Remove a timer, and return whether it existed."""
         return self._at.pop(key, None) is not None
 
     def take(self, key: str, at: float) -> bool:
-        """Forget a timer if it is set to this very time, and tell whether it was."""
+        """Remove a timer if it is still set to ``at``, and return whether it was."""
         if self._at.get(key) != at:
             return False
         del self._at[key]
@@ -87,24 +87,24 @@ class Timers:
 
     @property
     def due_at(self) -> float | None:
-        """When the next one is due."""
+        """The due time of the next timer, or None if there are no timers."""
         while self._heap and not self._holds(*self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
     def due(self, now: float, limit: int) -> list[tuple[float, str]]:
-        """Return time and key of the first that are due, the earliest first; ``take`` ends each."""
-        found: list[tuple[float, str]] = []
-        while self._heap and self._heap[0][0] <= now and len(found) < limit:
+        """Pop the time and key of up to ``limit`` due timers, earliest first; ``take`` each one."""
+        entries: list[tuple[float, str]] = []
+        while self._heap and self._heap[0][0] <= now and len(entries) < limit:
             entry = heapq.heappop(self._heap)
-            if self._holds(*entry) and entry not in found[-1:]:
-                found.append(entry)
-        return found
+            if self._holds(*entry) and entry not in entries[-1:]:
+                entries.append(entry)
+        return entries
 
     def _holds(self, at: float, key: str) -> bool:
         return self._at.get(key) == at
 
     def _renew(self) -> None:
-        """Build the heap from what holds; cleared and moved timers leave entries behind."""
+        """Rebuild the heap without the stale entries of cleared and rescheduled timers."""
         self._heap = [(at, key) for key, at in self._at.items()]
         heapq.heapify(self._heap)
