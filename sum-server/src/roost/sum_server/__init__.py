@@ -1,1 +1,1 @@
-"""The sum server: adds numbers of many devices, and can read none of them."""
+"""The sum server, which adds values from many devices without being able to read any of them."""

@@ -26,7 +26,7 @@ _FETCH_TIMEOUT_S: Final = 30.0
 
 
 def build(settings: SumServerSettings, context: Context) -> Wiring:
-    """Put the sum server's parts together."""
+    """Assemble the sum server's components."""
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
     files = PartFiles(settings.state_dir / "parts", lambda: f"{process}-{next(count)}")
     transport = MqttTransport(context.session, context.fetcher)
@@ -39,14 +39,14 @@ def build(settings: SumServerSettings, context: Context) -> Wiring:
         try:
             if not context.blobs.link(effect.manifest, path):
                 context.fetcher.fetch_blob(effect.manifest, _FETCH_TIMEOUT_S, path)
-            found = files.read(path)
-        except (ChassisError, OSError, Refused) as error:  # it is asked for again
+            part = files.read(path)
+        except (ChassisError, OSError, Refused) as error:  # The part is requested again later.
             get_logger().warning("part.unavailable", device=effect.device, why=str(error))
             return ()
-        return (PartArrived(context.clock(), effect.sum_id, effect.device, *found),)
+        return (PartArrived(context.clock(), effect.sum_id, effect.device, *part),)
 
     def tidy(effect: Tidy) -> None:
-        if effect.at >= begun_at:  # else parts have come since that nobody knew of then
+        if effect.at >= begun_at:  # An earlier process's list would miss newer parts.
             files.tidy(effect.files)
             adding.tidy(effect.sums)
 
@@ -68,7 +68,7 @@ def build(settings: SumServerSettings, context: Context) -> Wiring:
 
 
 def main() -> int:
-    """Run the sum server until it is told to end."""
+    """Run the sum server until it is stopped."""
     settings = load_settings(SumServerSettings)
     return serve(OWNER, settings, lambda context: build(settings, context))
 

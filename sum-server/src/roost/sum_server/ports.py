@@ -1,4 +1,4 @@
-"""What the sum server's shell needs of the outside; real ones in adapters, fakes in tests."""
+"""The sum server's external interfaces, implemented by adapters and faked in tests."""
 
 from pathlib import Path
 from typing import Protocol
@@ -7,7 +7,7 @@ from roost.wire.blob import Manifest
 
 
 class Fetcher(Protocol):
-    """Fetches blobs."""
+    """An interface for fetching blobs."""
 
     def fetch_blob(self, manifest: Manifest, timeout_s: float, into: Path) -> None:
         """Write a blob's verified bytes to a file."""

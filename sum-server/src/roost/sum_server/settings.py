@@ -7,7 +7,7 @@ from roost.chassis.settings import ServiceSettings
 
 
 class SumServerSettings(ServiceSettings):
-    """What the sum server can be told."""
+    """The sum server's settings."""
 
     state_dir: Path = Field(
         default=Path(".roost/sum-server"), description="folder of the sum server's own state"

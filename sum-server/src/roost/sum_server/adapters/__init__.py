@@ -1,1 +1,1 @@
-"""The sum server's way to the world."""
+"""The sum server's I/O adapters."""

@@ -1,4 +1,4 @@
-"""Makes a total from masked parts and the masks that are left, and publishes it."""
+"""Computing a total from masked parts and the remaining masks, and publishing it."""
 
 import shutil
 import tempfile
@@ -25,13 +25,13 @@ _DIGITS: Final = 32
 
 @dataclass
 class Adding:
-    """Makes totals, and keeps them for who missed them.
+    """An adapter that computes totals, and stores them so that they can be resent.
 
     Attributes:
         parts: The folder of parts.
-        folder: Where totals lie.
-        offers: Sends them.
-        clock: Seconds, as in the events.
+        folder: The folder of totals.
+        offers: Publishes the totals.
+        clock: Returns the time in seconds, on the same clock as events.
     """
 
     parts: Path
@@ -45,21 +45,21 @@ class Adding:
         self._left = frozenset(self.folder.iterdir())
 
     def add(self, effect: Add) -> Iterable[Any]:
-        """Make and publish a total; done again after a kill it is the same, bit for bit.
+        """Compute and publish a total. Repeating this after a crash gives identical bytes.
 
         Raises:
-            BrokerAway: it will be done once the broker is there.
+            BrokerAway: If the broker is unreachable. The effect is retried.
         """
-        kept = self._of(effect.sum_id)
-        kept.mkdir(parents=True, exist_ok=True)
+        folder = self._of(effect.sum_id)
+        folder.mkdir(parents=True, exist_ok=True)
         try:
-            if not (kept / _NAME).exists():
-                with tempfile.TemporaryDirectory(dir=kept) as name:
+            if not (folder / _NAME).exists():
+                with tempfile.TemporaryDirectory(dir=folder) as name:
                     total = Path(name) / _NAME
                     make_total(effect, self.parts, total)
                     if effect.scale is None:
                         total.write_text(write_text(total.read_bytes()), encoding="ascii")
-                    total.replace(kept / _NAME)
+                    total.replace(folder / _NAME)
             self.send(SendTotal(effect.sum_id, effect.topic, effect.keep_s))
         except (BrokerRefused, NotAdded) as error:
             self.drop(effect.sum_id)
@@ -67,45 +67,50 @@ class Adding:
         return (Added(self.clock(), effect.sum_id),)
 
     def send(self, effect: SendTotal) -> None:
-        """Publish a total that is there.
+        """Publish a stored total.
 
         Raises:
-            BrokerAway: it did not take it yet.
-            BrokerRefused: it never will.
+            BrokerAway: If the broker has not acknowledged it yet.
+            BrokerRefused: If the broker rejects it.
         """
-        kept = self._of(effect.sum_id)
-        if not (kept / _NAME).exists():
-            return  # it was dropped meanwhile
+        folder = self._of(effect.sum_id)
+        if not (folder / _NAME).exists():
+            return  # It was deleted in the meantime.
         try:
             self.offers.send(
-                kept / _NAME, effect.topic, OWNER, kept / LISTED, _OFFERED_S, keep_s=effect.keep_s
+                folder / _NAME,
+                effect.topic,
+                OWNER,
+                folder / LISTED,
+                _OFFERED_S,
+                keep_s=effect.keep_s,
             )
-        except FetchTimeout as why:  # it was cut off in between: that is no failure either
-            raise BrokerAway(str(why)) from None
+        except FetchTimeout as error:  # A connection lost mid-transfer is retried too.
+            raise BrokerAway(str(error)) from None
 
     def drop(self, sum_id: str) -> None:
         """Remove a total, and withdraw the blob that carried it."""
         self._drop([self._of(sum_id)])
 
     def tidy(self, kept: Iterable[str]) -> None:
-        """Remove what an earlier process left, but the totals of these sums."""
+        """Delete the totals left by an earlier process, except those of the sums in ``kept``."""
         self._drop(self._left.difference(map(self._of, kept)))
 
     def _drop(self, folders: Iterable[Path]) -> None:
-        going = list(folders)
-        self.offers.withdraw([each / LISTED for each in going])
-        for each in going:
-            shutil.rmtree(each, ignore_errors=True)
+        obsolete = list(folders)
+        self.offers.withdraw([folder / LISTED for folder in obsolete])
+        for folder in obsolete:
+            shutil.rmtree(folder, ignore_errors=True)
 
     def _of(self, sum_id: str) -> Path:
         return self.folder / sha256(sum_id.encode()).hexdigest()[:_DIGITS]
 
 
 def make_total(effect: Add, parts: Path, into: Path) -> None:
-    """Add the parts that lie in a folder, and take off the masks that are left.
+    """Add the part files in a folder, remove the remaining masks, and write the total.
 
     Raises:
-        NotAdded: a part is damaged, or gone.
+        NotAdded: If a part is corrupt or missing.
     """
     files, masks = [], []
     for step in effect.steps:

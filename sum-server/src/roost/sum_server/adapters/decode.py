@@ -1,4 +1,4 @@
-"""Messages to events; parts are on disk when their event exists."""
+"""Decoding of messages into events. An inline part is saved before its event is returned."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -48,17 +48,17 @@ _MOST_SAID: Final = 1_000
 
 
 class Decode:
-    """Turns messages into events."""
+    """A callable that converts messages to events."""
 
     def __init__(self, files: PartFiles) -> None:
-        """Keep parts in this folder."""
+        """Save incoming parts in ``files``."""
         self._files = files
 
     def __call__(self, received: Received, at: float) -> Any:
-        """Return the event that a message means, or None.
+        """Return the event for a message, or None to ignore it.
 
         Raises:
-            Refused: it cannot be read.
+            Refused: If the message is malformed, or is a request that was published as retained.
         """
         if received.retain and not any(row.match(received.topic) for row in _RETAINED):
             raise Refused(RETAINED_ORDER, f"{received.topic} came retained")
@@ -79,10 +79,10 @@ def _task(received: Received, at: float, task_id: str) -> TaskTold | None:
     if not received.payload:
         return None
     task = TaskState.decode(received.payload)
-    succeeded, why = task.state is TaskStatus.SUCCEEDED, (task.message or "")[:_MOST_SAID]
+    succeeded, message = task.state is TaskStatus.SUCCEEDED, (task.message or "")[:_MOST_SAID]
     if not task.state.final:
         return None
-    return TaskTold(at, task_id, succeeded, why or None, task.state is TaskStatus.CANCELLED)
+    return TaskTold(at, task_id, succeeded, message or None, task.state is TaskStatus.CANCELLED)
 
 
 def _keys(received: Received, at: float, device: str) -> KeysTold:
@@ -92,11 +92,11 @@ def _keys(received: Received, at: float, device: str) -> KeysTold:
 def _order(received: Received, at: float, sum_id: str) -> SumOrdered | None:
     if not received.payload:
         return None
-    order = OrderSum.decode(received.payload)
-    if received.expiry_s is not None:  # it may have waited here for a while
-        left_s = max(0.0, received.expiry_s - ORDER_KEPT_S)
-        order = order.model_copy(update={"within_s": min(order.within_s, left_s)})
-    return SumOrdered(at, sum_id, order)
+    request = OrderSum.decode(received.payload)
+    if received.expiry_s is not None:  # The request may have waited at the broker.
+        remaining_s = max(0.0, received.expiry_s - ORDER_KEPT_S)
+        request = request.model_copy(update={"within_s": min(request.within_s, remaining_s)})
+    return SumOrdered(at, sum_id, request)
 
 
 def _agreed(received: Received, at: float, sum_id: str, device: str) -> Agreed:

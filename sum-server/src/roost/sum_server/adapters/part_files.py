@@ -1,4 +1,4 @@
-"""Parts of sums on disk: durable before their arrival is committed."""
+"""On-disk storage of masked inputs (parts), synced before their arrival is committed."""
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -15,15 +15,15 @@ class PartFiles:
     """The sum server's folder of parts.
 
     Attributes:
-        unsynced: Those that came since the last commit.
+        unsynced: The files written since the last commit.
     """
 
     def __init__(self, folder: Path, nonce: Callable[[], str]) -> None:
-        """Use a folder; it is created.
+        """Create the folder if needed, and note the files already in it.
 
         Args:
-            folder: Holds the files.
-            nonce: Returns a text that no earlier arrival had.
+            folder: The folder for the files.
+            nonce: Returns a unique file name on each call.
         """
         self.folder, self._nonce = folder, nonce
         self.unsynced = Unsynced(folder)
@@ -31,55 +31,55 @@ class PartFiles:
         self._left = frozenset(path.name for path in folder.iterdir())
 
     def temporary(self) -> Path:
-        """Return a new path."""
+        """Return a new, unique path in the folder."""
         return self.folder / self._nonce()
 
     def take_in(self, payload: bytes) -> tuple[str, PartHead, int]:
-        """Keep a part; return its file's name, its head, and where its numbers begin.
+        """Save a part, and return its file name, its header and the offset of its values.
 
         Raises:
-            Refused: it is no part.
+            Refused: If the payload is not a valid part.
         """
-        found = read_head(payload, len(payload))
+        header = read_head(payload, len(payload))
         path = self.temporary()
         path.write_bytes(payload)
         self.unsynced.add(path)
-        return path.name, *found
+        return path.name, *header
 
     def read(self, path: Path) -> tuple[str, PartHead, int]:
-        """Read a part that was fetched to a file.
+        """Parse a part that was fetched to a file, and return the same values as ``take_in``.
 
         Raises:
-            Refused: it is no part, and deleted.
+            Refused: If the file is not a valid part. The file is then deleted.
         """
         try:
             with path.open("rb") as file:
-                found = read_head(file.readline(PartHead.MAX_BYTES + 1), path.stat().st_size)
+                header = read_head(file.readline(PartHead.MAX_BYTES + 1), path.stat().st_size)
         except BaseException:
             path.unlink()
             raise
         self.unsynced.add(path)
-        return path.name, *found
+        return path.name, *header
 
     def drop(self, names: Iterable[str]) -> None:
-        """Remove files that nobody needs any more."""
+        """Delete the named files, if they exist."""
         for name in names:
             (self.folder / name).unlink(missing_ok=True)
 
     def tidy(self, kept: Iterable[str]) -> None:
-        """Remove what an earlier process left, but these."""
+        """Delete the files left by an earlier process, except those in ``kept``."""
         self.drop(self._left.difference(kept))
 
 
 def read_head(content: bytes, size: int) -> tuple[PartHead, int]:
-    """Read the line before the numbers; return it, and where they begin.
+    """Parse a part's header line, and return it with the offset of the values.
 
     Args:
-        content: A part, or its beginning.
-        size: Of the whole part.
+        content: The part, or a prefix of it.
+        size: The size of the whole part in bytes.
 
     Raises:
-        Refused: it is no part.
+        Refused: If the content is not a valid part.
     """
     line = content[: content.find(_LINE_END) + 1]
     if not line.endswith(_LINE_END):

@@ -1,1 +1,1 @@
-"""What the sum server decides."""
+"""The sum server's decision logic."""

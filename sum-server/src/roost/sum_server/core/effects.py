@@ -1,4 +1,4 @@
-"""What the sum server has done by its adapters. Doing any of it twice does no harm."""
+"""The sum server's effects. Adapters perform them, and all are idempotent."""
 
 from dataclasses import dataclass
 from typing import Any, Final
@@ -8,7 +8,7 @@ from roost.wire.blob import Manifest
 
 @dataclass(frozen=True, slots=True)
 class FetchPart:
-    """Fetch a part that came as a manifest; comes back as PartArrived."""
+    """An effect that fetches a part sent as a blob, resulting in PartArrived."""
 
     sum_id: str
     device: str
@@ -16,21 +16,21 @@ class FetchPart:
 
     @property
     def lane(self) -> str:
-        """Parts of several devices come side by side."""
+        """A lane per device, so that parts are fetched concurrently."""
         return f"fetch:{self.sum_id}/{self.device}"
 
 
 @dataclass(frozen=True, slots=True)
 class Add:
-    """Add the parts, take the masks off and publish the total; comes back as Added.
+    """An effect that adds the parts, unmasks the total and publishes it, resulting in Added.
 
     Attributes:
-        sum_id: Which sum.
-        topic: Where the total goes.
-        keep_s: How long the broker keeps it.
-        count: How many numbers it has.
-        steps: The parts' files and the masks, as the program that adds numbers reads them.
-        scale: How many steps 1.0 has; None: the numbers stand for text.
+        sum_id: The sum's ID.
+        topic: The topic for the total.
+        keep_s: How long the broker retains the total.
+        count: The number of values in the total.
+        steps: The part files and masks, as instructions for the adding program.
+        scale: The fixed-point scale, or None if the values encode text.
     """
 
     sum_id: str
@@ -42,13 +42,13 @@ class Add:
 
     @property
     def lane(self) -> str:
-        """One sum has one total."""
+        """A lane per sum, which serializes the effects on its total."""
         return f"add:{self.sum_id}"
 
 
 @dataclass(frozen=True, slots=True)
 class DropFiles:
-    """Remove files of parts that nobody needs any more."""
+    """An effect that deletes part files that are no longer needed."""
 
     files: tuple[str, ...]
     lane = "drop"
@@ -56,7 +56,7 @@ class DropFiles:
 
 @dataclass(frozen=True, slots=True)
 class SendTotal:
-    """Publish a total again that was made before."""
+    """An effect that republishes a stored total."""
 
     sum_id: str
     topic: str
@@ -64,30 +64,30 @@ class SendTotal:
 
     @property
     def lane(self) -> str:
-        """As of ``Add``."""
+        """The same lane as ``Add``."""
         return f"add:{self.sum_id}"
 
 
 @dataclass(frozen=True, slots=True)
 class DropTotal:
-    """Remove a total, and withdraw the blob that carried it."""
+    """An effect that deletes a total and withdraws its blob."""
 
     sum_id: str
 
     @property
     def lane(self) -> str:
-        """As of ``Add``."""
+        """The same lane as ``Add``."""
         return f"add:{self.sum_id}"
 
 
 @dataclass(frozen=True, slots=True)
 class Tidy:
-    """Remove what an earlier process left: all that lay there at the start, but this.
+    """An effect that deletes the files present at startup, except the listed ones.
 
     Attributes:
-        at: When the process began that decided it; a later one knows better.
-        files: Of parts.
-        sums: Whose totals stay.
+        at: The start time of the process that emitted it. A later process ignores it.
+        files: The part files to keep.
+        sums: The sums whose totals to keep.
     """
 
     at: float

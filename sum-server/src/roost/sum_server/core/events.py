@@ -1,4 +1,4 @@
-"""What happens to the sum server. Each event carries its time."""
+"""The sum server's events. Each carries its time."""
 
 from dataclasses import dataclass
 
@@ -9,7 +9,7 @@ from roost.wire.blob import Manifest
 
 @dataclass(frozen=True, slots=True)
 class SumOrdered(Event):
-    """The manager launched tasks whose outputs shall be added."""
+    """The manager launched tasks whose outputs are to be summed."""
 
     sum_id: str
     order: OrderSum
@@ -17,7 +17,7 @@ class SumOrdered(Event):
 
 @dataclass(frozen=True, slots=True)
 class KeysTold(Event):
-    """The public keys of a device came, or were cleared."""
+    """A device's public keys were published or cleared."""
 
     device: str
     keys: DeviceKeys | None
@@ -25,7 +25,7 @@ class KeysTold(Event):
 
 @dataclass(frozen=True, slots=True)
 class PartOffered(Event):
-    """A device's part came as a manifest."""
+    """A device offered its part as a blob."""
 
     sum_id: str
     device: str
@@ -34,14 +34,14 @@ class PartOffered(Event):
 
 @dataclass(frozen=True, slots=True)
 class PartArrived(Event):
-    """A device's part lies in a file.
+    """A device's part was saved to a file.
 
     Attributes:
-        sum_id: Of which sum.
-        device: Whose.
-        file: Its name; unique to this arrival.
-        head: What stands before the numbers.
-        offset: Where these begin.
+        sum_id: The sum's ID.
+        device: The device's ID.
+        file: The file name, which is unique to this arrival.
+        head: The header that precedes the values.
+        offset: The byte offset of the values.
     """
 
     sum_id: str
@@ -53,13 +53,13 @@ class PartArrived(Event):
 
 @dataclass(frozen=True, slots=True)
 class TaskTold(Event):
-    """A task has ended.
+    """A task finished.
 
     Attributes:
-        task_id: Which.
-        succeeded: Whether its outputs are on their way, or here.
-        why: What was said of its failure.
-        cancelled: Whether somebody ended it.
+        task_id: The task's ID.
+        succeeded: Whether it succeeded, so that its outputs have been sent.
+        why: The failure message, if any.
+        cancelled: Whether it was cancelled.
     """
 
     task_id: str
@@ -70,7 +70,7 @@ class TaskTold(Event):
 
 @dataclass(frozen=True, slots=True)
 class Agreed(Event):
-    """A member answered whether it signs the devices of a sum."""
+    """A committee member signed a sum's device list, or refused to."""
 
     sum_id: str
     device: str
@@ -79,7 +79,7 @@ class Agreed(Event):
 
 @dataclass(frozen=True, slots=True)
 class Opened(Event):
-    """A member answered with its shares, or why it gives none."""
+    """A committee member sent its shares, or its reason for refusing."""
 
     sum_id: str
     device: str
@@ -88,7 +88,7 @@ class Opened(Event):
 
 @dataclass(frozen=True, slots=True)
 class Added(Event):
-    """The total of a sum is on its topic, or there will be none; answers ``Add``."""
+    """The result of ``Add``: the total was published, or failed with ``problem``."""
 
     sum_id: str
     problem: str | None = None
@@ -96,13 +96,13 @@ class Added(Event):
 
 @dataclass(frozen=True, slots=True)
 class TotalMissed(Event):
-    """Somebody has not heard a total, and asks for it."""
+    """A consumer missed a total and requested it again."""
 
     sum_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class TotalDiscarded(Event):
-    """Nobody needs a total any more."""
+    """A total is no longer needed."""
 
     sum_id: str

@@ -1,7 +1,7 @@
-"""The sum server's core: which devices are in a sum, who opens it, and when it has failed.
+"""The sum server's core: it decides which devices a sum includes, and when it unmasks or fails.
 
-A sum closes when all devices have handed in, or at its deadline. Then it is final which devices are
-in it: members sign that, and only with enough of these signatures they tell what opens the total.
+A sum closes when all devices have submitted their parts, or at its deadline. The device list is
+then final. Committee members sign it, and reveal their shares only after enough have signed.
 """
 
 from collections import Counter
@@ -59,25 +59,25 @@ from roost.sums.plan import Plan, make
 from roost.wire.ids import DERIVED_SEPARATOR
 
 OPENED_WITHIN_S: Final = 60.0
-"""So long members may take to help, from the moment when it is final who is in the sum."""
+"""How long committee members have to respond once the device list is final."""
 KEYS_WITHIN_S: Final = 2.0
-"""So long an order waits for keys that are not known; a device without them has an older Roost."""
+"""How long a request waits for unknown device keys. A device without keys runs an older Roost."""
 PLAN_KEPT_S: Final = 3_600.0
-"""So long after the deadline a member finds the plan that was killed meanwhile, and has to help."""
+"""How long the plan is retained after the deadline, for members that restart in the meantime."""
 TOTAL_KEPT_S: Final = 3_600.0
-"""So long a total is sent again to who missed it."""
+"""How long a total is kept for resending to consumers that missed it."""
 TOO_FEW: Final = "too_few_devices"
 _ADDED_KEPT: Final = 5
 _AGAIN: Final = "again"
 _TOTAL: Final = "total"
 _KEYS_DUE: Final = "keys"
 _SHOWN: Final = 20
-"""So often a sum says how many parts it has."""
+"""The approximate number of progress updates that a sum publishes while collecting parts."""
 _Handlers: TypeAlias = Mapping[type[Any], Callable[[Changes, Any], None]]
 
 
 class SumServerCore:
-    """All decisions of the sum server. Pure: time comes with the events."""
+    """The sum server's decision logic. It is pure: the time comes from the events."""
 
     kinds: Mapping[str, type[Any]] = {SUM: Sum, PART: Part}
     volatile = frozenset({KEYS, ORDER})
@@ -101,13 +101,13 @@ def _keys_told(changes: Changes, event: KeysTold) -> None:
 
 
 def _ordered(changes: Changes, event: SumOrdered) -> None:
-    """Begin a sum once the keys of its devices are known; an order may come twice.
+    """Start a sum once its devices' keys are known, ignoring duplicate requests.
 
-    After a start the broker tells orders and keys in any order.
+    After a restart, the broker may deliver requests and keys in any order.
     """
     if changes.get(SUM, event.sum_id) is not None:
         return
-    if all(changes.get(KEYS, each) is not None for each in event.order.devices):
+    if all(changes.get(KEYS, device) is not None for device in event.order.devices):
         _begin(changes, event)
     elif changes.get(ORDER, event.sum_id) is None:
         changes.put(ORDER, event.sum_id, event)
@@ -118,27 +118,33 @@ def _ordered(changes: Changes, event: SumOrdered) -> None:
 def _begin(changes: Changes, event: SumOrdered) -> None:
     """Plan a sum with the devices whose keys are known."""
     changes.put(ORDER, event.sum_id, None)
-    order, at = event.order, event.at
-    known = {each: keys for each in order.devices if (keys := changes.get(KEYS, each)) is not None}
-    begun = Sum(event.sum_id, "", order.topic, order.keep_s, at + order.within_s, order.enough)
-    begun = replace(begun, extension_factor=order.extension_factor)
-    if len(known) < order.at_least:
-        without = names([each for each in order.devices if each not in known])
-        why = f"{len(known)} devices have keys for it, {order.at_least} are needed"
-        cure = f"update Roost on {without}" if without else "run it on more devices"
-        _end(changes, begun, at, (TOO_FEW, f"{why}: {cure}"))
+    request, at = event.order, event.at
+    known = {
+        device: keys
+        for device in request.devices
+        if (keys := changes.get(KEYS, device)) is not None
+    }
+    state = Sum(
+        event.sum_id, "", request.topic, request.keep_s, at + request.within_s, request.enough
+    )
+    state = replace(state, extension_factor=request.extension_factor)
+    if len(known) < request.at_least:
+        keyless = names([device for device in request.devices if device not in known])
+        reason = f"{len(known)} devices have keys for it, {request.at_least} are needed"
+        hint = f"update Roost on {keyless}" if keyless else "run it on more devices"
+        _end(changes, state, at, (TOO_FEW, f"{reason}: {hint}"))
         return
     devices = [
-        SummingDevice(id=each, **keys.model_dump(exclude={"v"})) for each, keys in known.items()
+        SummingDevice(id=device, **keys.model_dump(exclude={"v"})) for device, keys in known.items()
     ]
-    plan = make(event.sum_id, devices, order.at_least, order.limit)
-    begun = replace(begun, plan=plan.encode().decode())
-    changes.put(SUM, begun.id, begun)
+    plan = make(event.sum_id, devices, request.at_least, request.limit)
+    state = replace(state, plan=plan.encode().decode())
+    changes.put(SUM, state.id, state)
     changes.emit(
-        plan_message(begun, order.within_s + PLAN_KEPT_S),
-        state_message(begun),
-        SetTimer(_until(begun), begun.until),
-        note("sum.begun", sum=begun.id, devices=len(devices)),
+        plan_message(state, request.within_s + PLAN_KEPT_S),
+        state_message(state),
+        SetTimer(_until(state), state.until),
+        note("sum.begun", sum=state.id, devices=len(devices)),
     )
 
 
@@ -148,24 +154,24 @@ def _part_offered(changes: Changes, event: PartOffered) -> None:
 
 
 def _part_arrived(changes: Changes, event: PartArrived) -> None:
-    """Take a part in; the first one of a device counts, and none that comes late."""
-    found = _collecting(changes, event.sum_id, event.device)
-    if found is None:
+    """Accept a device's first part, and drop duplicate, late or mismatched ones."""
+    pending = _collecting(changes, event.sum_id, event.device)
+    if pending is None:
         changes.emit(DropFiles((event.file,)), _left_out(event, "late"))
         return
-    told, place = found
-    plan, head = plan_of(told), event.head
+    state, index = pending
+    plan, head = plan_of(state), event.head
     if head.plan != plan.digest.hex() or len(head.boxes) != len(plan.says.members):
         changes.emit(DropFiles((event.file,)), _left_out(event, "other_plan"))
         return
-    part = Part(told.id, place, event.file, event.offset, head.count, head.boxes, head.checks)
-    changes.put(PART, part_id(told.id, place), part)
-    told = replace(told, here=told.here | {place}, gone=told.gone - {place})
-    changes.put(SUM, told.id, told)
-    if _close_if_whole(changes, told, event.at):
+    part = Part(state.id, index, event.file, event.offset, head.count, head.boxes, head.checks)
+    changes.put(PART, part_id(state.id, index), part)
+    state = replace(state, here=state.here | {index}, gone=state.gone - {index})
+    changes.put(SUM, state.id, state)
+    if _close_if_whole(changes, state, event.at):
         return
-    if len(told.here) % max(1, len(plan.places) // _SHOWN) == 0:
-        changes.emit(state_message(told))
+    if len(state.here) % max(1, len(plan.places) // _SHOWN) == 0:
+        changes.emit(state_message(state))
 
 
 def _left_out(event: PartArrived, reason: str) -> Note:
@@ -173,79 +179,79 @@ def _left_out(event: PartArrived, reason: str) -> Note:
 
 
 def _collecting(changes: Changes, sum_id: str, device: str) -> tuple[Sum, int] | None:
-    """Return a sum that still lacks a device's part, and the device's number."""
-    told: Sum | None = changes.get(SUM, sum_id)
-    if told is None or told.phase is not Phase.COLLECTING:
+    """Return the sum and the device's index if the sum still awaits its part, otherwise None."""
+    state: Sum | None = changes.get(SUM, sum_id)
+    if state is None or state.phase is not Phase.COLLECTING:
         return None
-    place = plan_of(told).places.get(device)
-    return None if place is None or place in told.here else (told, place)
+    index = plan_of(state).places.get(device)
+    return None if index is None or index in state.here else (state, index)
 
 
 def _task_told(changes: Changes, event: TaskTold) -> None:
-    """Wait no longer for a device whose task has failed; ask for a part that should be here."""
-    whole: Sum | None = changes.get(SUM, event.task_id)
-    if whole is not None:
-        if event.cancelled and whole.phase not in (Phase.ADDING, Phase.ENDED):
-            _end(changes, whole, event.at, ("cancelled", event.why or "its task was cancelled"))
+    """Handle a finished task: cancel its sum, stop waiting for it, or request its missing part."""
+    parent: Sum | None = changes.get(SUM, event.task_id)
+    if parent is not None:
+        if event.cancelled and parent.phase not in (Phase.ADDING, Phase.ENDED):
+            _end(changes, parent, event.at, ("cancelled", event.why or "its task was cancelled"))
         return
     sum_id, _, device = event.task_id.rpartition(DERIVED_SEPARATOR)
-    found = _collecting(changes, sum_id, device)
-    if found is None:
+    pending = _collecting(changes, sum_id, device)
+    if pending is None:
         return
-    told, place = found
+    state, index = pending
     if not event.succeeded:
-        why = event.why and f"{device}: {event.why}"
-        told = replace(told, gone=told.gone | {place}, why=told.why or why)
-    elif place not in told.owed:
-        told = replace(told, owed=told.owed | {place})
-        changes.emit(SetTimer(_again(told), again_at(told, event.at)))
-    changes.put(SUM, told.id, told)
-    _close_if_whole(changes, told, event.at)
+        reason = event.why and f"{device}: {event.why}"
+        state = replace(state, gone=state.gone | {index}, why=state.why or reason)
+    elif index not in state.owed:
+        state = replace(state, owed=state.owed | {index})
+        changes.emit(SetTimer(_again(state), again_at(state, event.at)))
+    changes.put(SUM, state.id, state)
+    _close_if_whole(changes, state, event.at)
 
 
 def _close_if_whole(changes: Changes, told: Sum, at: float) -> bool:
     missing = set(plan_of(told).places.values()) - told.gone - told.here
-    is_whole = not missing or len(told.here) == told.enough
-    if is_whole:
+    is_complete = not missing or len(told.here) == told.enough
+    if is_complete:
         _close(changes, told, at)
-    return is_whole
+    return is_complete
 
 
 def _parts(changes: Changes, told: Sum) -> dict[int, Part]:
-    return {place: changes.get(PART, part_id(told.id, place)) for place in sorted(told.here)}
+    return {index: changes.get(PART, part_id(told.id, index)) for index in sorted(told.here)}
 
 
 def _close(changes: Changes, told: Sum, at: float) -> None:
-    """Fix which devices are in the sum, and ask members to sign that."""
+    """Finalize the device list and ask the committee to sign it, or fail if it is too short."""
     plan, parts = plan_of(told), _parts(changes, told)
     counts = Counter(part.count for part in parts.values())
     addable = {count: _addable(told, parts, count) for count in counts}
     usual = max(counts, key=lambda count: (len(addable[count]), count), default=0)
     present = fitting = addable.get(usual, [])
-    while alone := [
-        each
-        for each in present
-        if len(set(present).intersection(plan.neighbours(each))) < plan.says.least_pairs
+    while isolated := [
+        index
+        for index in present
+        if len(set(present).intersection(plan.neighbours(index))) < plan.says.least_pairs
     ]:
-        present = [each for each in present if each not in alone]
+        present = [index for index in present if index not in isolated]
     if plan.count(present) < plan.says.at_least:
-        absent = [each.id for n, each in enumerate(plan.says.devices) if n not in present]
-        why = f"{len(present)} of {len(plan.says.devices)} devices handed in"
+        absent = [device.id for n, device in enumerate(plan.says.devices) if n not in present]
+        reason = f"{len(present)} of {len(plan.says.devices)} devices handed in"
         if len(counts) > 1:
-            why += " equally many numbers"
+            reason += " equally many numbers"
         if plan.count(present) < len(present):
-            why += f"; {plan.count(present)} of them have cards"
-        text = f"{why}, {plan.says.at_least} are needed; not in it: {names(absent)}"
+            reason += f"; {plan.count(present)} of them have cards"
+        text = f"{reason}, {plan.says.at_least} are needed; not in it: {names(absent)}"
         if len(counts) > 1:
             odd_first = sorted(parts.values(), key=lambda part: part.count == usual)
-            each = [f"{_printed(plan, part)} from {_name(plan, part)}" for part in odd_first]
-            text += f"; numbers: {names(each)}"
+            sizes = [f"{_printed(plan, part)} from {_name(plan, part)}" for part in odd_first]
+            text += f"; numbers: {names(sizes)}"
         text += f"; {told.why}" if told.why else ""
         _end(changes, told, at, (TOO_FEW, text))
         return
     apart = None
-    shortest = tuple(each for each in present if parts[each].count == usual)
-    if odd := [_name(plan, part) for place, part in parts.items() if place not in fitting]:
+    shortest = tuple(index for index in present if parts[index].count == usual)
+    if odd := [_name(plan, part) for index, part in parts.items() if index not in fitting]:
         others = _printed(plan, parts[present[0]])
         apart = f"{names(odd)} handed in more or fewer numbers than the others, who gave {others}"
     closed = replace(
@@ -266,8 +272,8 @@ def _addable(told: Sum, parts: Mapping[int, Part], count: int) -> list[int]:
     """Return the devices whose parts have this many numbers, or extend such a part."""
     factor = told.extension_factor
     return [
-        place
-        for place, part in parts.items()
+        index
+        for index, part in parts.items()
         if part.count == count or (factor is not None and part.count >= factor * count)
     ]
 
@@ -277,100 +283,102 @@ def _name(plan: Plan, part: Part) -> str:
 
 
 def _printed(plan: Plan, part: Part) -> int:
-    """Return how many numbers a device handed in, as people count them."""
+    """Return the number of values that a device submitted, as opposed to encoded words."""
     return part.count if plan.says.limit is not None else part.count // WORDS
 
 
 def _ask(changes: Changes, told: Sum, at: float) -> None:
-    """Ask who has not answered, now and again."""
+    """Send requests to the devices that have not responded, and schedule a retry."""
     changes.emit(*questions(told, _parts(changes, told)))
     changes.emit(SetTimer(_again(told), again_at(told, at)))
     changes.put(SUM, told.id, replace(told, asked=told.asked + 1))
 
 
 def _member(changes: Changes, sum_id: str, device: str, phase: Phase) -> tuple[Sum, int] | None:
-    """Return a sum in a phase, and the number from 1 of a device that helps to open it."""
-    told: Sum | None = changes.get(SUM, sum_id)
-    if told is None or told.phase is not phase:
+    """Return the sum and the device's 1-based member number, if the sum is in this phase."""
+    state: Sum | None = changes.get(SUM, sum_id)
+    if state is None or state.phase is not phase:
         return None
-    plan = plan_of(told)
-    place = plan.places.get(device)
-    return (told, plan.says.members.index(place) + 1) if place in plan.says.members else None
+    plan = plan_of(state)
+    index = plan.places.get(device)
+    return (state, plan.says.members.index(index) + 1) if index in plan.says.members else None
 
 
 def _agreed(changes: Changes, event: Agreed) -> None:
-    found = _member(changes, event.sum_id, event.device, Phase.AGREEING)
-    if found is None:
+    member = _member(changes, event.sum_id, event.device, Phase.AGREEING)
+    if member is None:
         return
-    told, number = found
-    plan, signature = plan_of(told), event.answer.signature
+    state, number = member
+    plan, signature = plan_of(state), event.answer.signature
     signed = {} if signature is None else {number: bytes.fromhex(signature)}
-    if signature is None or not masks.agreed(plan, told.present, signed):
+    if signature is None or not masks.agreed(plan, state.present, signed):
         changes.emit(_refused(event, event.answer.refused))
         return
-    told = replace(told, signatures={**told.signatures, str(number): signature})
-    if len(told.signatures) < plan.says.need:
-        changes.put(SUM, told.id, told)
+    state = replace(state, signatures={**state.signatures, str(number): signature})
+    if len(state.signatures) < plan.says.need:
+        changes.put(SUM, state.id, state)
         return
-    _ask(changes, replace(told, phase=Phase.OPENING, asked=0), event.at)
+    _ask(changes, replace(state, phase=Phase.OPENING, asked=0), event.at)
 
 
 def _opened(changes: Changes, event: Opened) -> None:
-    found = _member(changes, event.sum_id, event.device, Phase.OPENING)
-    if found is None:
+    member = _member(changes, event.sum_id, event.device, Phase.OPENING)
+    if member is None:
         return
-    told, number = found
+    state, number = member
     if event.answer.shares is None:
         changes.emit(_refused(event, event.answer.refused))
         return
-    told = replace(told, answers={**told.answers, str(number): event.answer.shares})
-    changes.put(SUM, told.id, told)
-    if len(told.answers) >= plan_of(told).says.need:
-        _add(changes, told)
+    state = replace(state, answers={**state.answers, str(number): event.answer.shares})
+    changes.put(SUM, state.id, state)
+    if len(state.answers) >= plan_of(state).says.need:
+        _add(changes, state)
 
 
 def _refused(event: Agreed | Opened, why: str | None) -> Note:
-    said = why or "its signature is wrong"
-    return note("member.refused", "warning", sum=event.sum_id, device=event.device, why=said)
+    reason = why or "its signature is wrong"
+    return note("member.refused", "warning", sum=event.sum_id, device=event.device, why=reason)
 
 
 def _add(changes: Changes, told: Sum) -> None:
-    """Have the total made, if the shares fit; else further members may help."""
+    """Request the total if the shares are consistent; otherwise wait for more members."""
     try:
         adding = add_again(told, _parts(changes, told))
-    except masks.NotOpened as why:
-        changes.emit(note("sum.closed", "warning", sum=told.id, why=str(why)))
+    except masks.NotOpened as error:
+        changes.emit(note("sum.closed", "warning", sum=told.id, why=str(error)))
         return
     changes.put(SUM, told.id, replace(told, phase=Phase.ADDING))
     changes.emit(ClearTimer(_again(told)), ClearTimer(_until(told)), adding)
 
 
 def add_again(told: Sum, parts: Mapping[int, Part]) -> Add:
-    """Return what makes the total of a sum: the same whenever it is asked for.
+    """Return the effect that computes a sum's total. The result is deterministic.
 
     Raises:
-        roost.sums.masks.NotOpened: too few members answered, or their shares do not fit.
+        roost.sums.masks.NotOpened: If too few members responded or their shares are inconsistent.
     """
-    plan, chosen = plan_of(told), [parts[each] for each in told.present]
-    checks = {each.device: bytes.fromhex(each.checks) for each in chosen}
-    answers = {int(n): bytes.fromhex(each) for n, each in told.answers.items()}
-    left = masks.uncover(plan, told.present, checks, answers)
+    plan, chosen = plan_of(told), [parts[index] for index in told.present]
+    checks = {part.device: bytes.fromhex(part.checks) for part in chosen}
+    answers = {int(n): bytes.fromhex(shares) for n, shares in told.answers.items()}
+    remaining_masks = masks.uncover(plan, told.present, checks, answers)
     files = [f"u32:{part.offset}:{part.file}" for part in chosen]
     limit = plan.says.limit
     scale = None if limit is None else steps(limit, len(plan.says.devices))
-    todo = (*files, *(mask.step for mask in left))
-    return Add(told.id, told.topic, told.keep_s, min(part.count for part in chosen), todo, scale)
+    operations = (*files, *(mask.step for mask in remaining_masks))
+    return Add(
+        told.id, told.topic, told.keep_s, min(part.count for part in chosen), operations, scale
+    )
 
 
 def _added(changes: Changes, event: Added) -> None:
-    told: Sum | None = changes.get(SUM, event.sum_id)
-    if told is not None and told.phase is Phase.ADDING:
+    state: Sum | None = changes.get(SUM, event.sum_id)
+    if state is not None and state.phase is Phase.ADDING:
         problem = None if event.problem is None else ("not_added", event.problem)
-        _end(changes, told, event.at, problem)
+        _end(changes, state, event.at, problem)
 
 
 def _end(changes: Changes, told: Sum, at: float, problem: tuple[str, str] | None) -> None:
-    """Say how a sum has ended; of the last ones all is kept, so that they can be added again."""
+    """Publish a sum's outcome. The latest successful sums keep their data for recomputation."""
     ended = replace(told, phase=Phase.ENDED, until=at + KEPT_S, kept=problem is None)
     changes.put(SUM, told.id, ended)
     changes.emit(
@@ -381,43 +389,45 @@ def _end(changes: Changes, told: Sum, at: float, problem: tuple[str, str] | None
             note("sum.added", sum=told.id, devices=len(told.present)),
             SetTimer(_total(told), at + TOTAL_KEPT_S),
         )
-        added = [each for each in changes.all(SUM).values() if each.phase is Phase.ENDED]
-        whole = sorted((each for each in added if each.plan), key=lambda each: each.until)
-        for each in whole[:-_ADDED_KEPT]:
-            _forget_parts(changes, each)
+        finished = [other for other in changes.all(SUM).values() if other.phase is Phase.ENDED]
+        with_data = sorted(
+            (other for other in finished if other.plan), key=lambda other: other.until
+        )
+        for other in with_data[:-_ADDED_KEPT]:
+            _forget_parts(changes, other)
     else:
         changes.emit(note("sum.failed", "warning", problem[0], sum=told.id, why=problem[1]))
         _forget_parts(changes, ended)
 
 
 def _forget_parts(changes: Changes, ended: Sum) -> None:
-    """Forget all of a sum but that there was one."""
+    """Delete a sum's parts and plan, keeping only a record that it existed."""
     if files := tuple(part.file for part in _parts(changes, ended).values()):
         changes.emit(DropFiles(files))
-    for place in ended.here:
-        changes.put(PART, part_id(ended.id, place), None)
+    for index in ended.here:
+        changes.put(PART, part_id(ended.id, index), None)
     bare = Sum(ended.id, "", ended.topic, ended.keep_s, ended.until, phase=Phase.ENDED)
     changes.put(SUM, ended.id, replace(bare, kept=ended.kept))
 
 
 def _total_missed(changes: Changes, event: TotalMissed) -> None:
-    told: Sum | None = changes.get(SUM, event.sum_id)
-    if told is not None and told.kept:
-        changes.emit(SendTotal(told.id, told.topic, told.keep_s))
+    state: Sum | None = changes.get(SUM, event.sum_id)
+    if state is not None and state.kept:
+        changes.emit(SendTotal(state.id, state.topic, state.keep_s))
 
 
 def _total_discarded(changes: Changes, event: TotalDiscarded) -> None:
-    told: Sum | None = changes.get(SUM, event.sum_id)
-    if told is not None and told.kept:
-        changes.put(SUM, told.id, replace(told, kept=False))
-        changes.emit(ClearTimer(_total(told)), DropTotal(told.id))
+    state: Sum | None = changes.get(SUM, event.sum_id)
+    if state is not None and state.kept:
+        changes.put(SUM, state.id, replace(state, kept=False))
+        changes.emit(ClearTimer(_total(state)), DropTotal(state.id))
 
 
 def _started(changes: Changes, event: Started) -> None:
-    """Remove what a killed process left; what it was to ask again, timers do."""
+    """Remove files left by a killed process. Timers take care of repeating its requests."""
     parts: Mapping[str, Part] = changes.all(PART)
     sums: Mapping[str, Sum] = changes.all(SUM)
-    kept = tuple(told.id for told in sums.values() if told.kept or told.phase is Phase.ADDING)
+    kept = tuple(state.id for state in sums.values() if state.kept or state.phase is Phase.ADDING)
     changes.emit(Tidy(event.at, tuple(part.file for part in parts.values()), kept))
 
 
@@ -428,26 +438,26 @@ def _on_timer(changes: Changes, event: TimerFired) -> None:
         if waiting is not None:
             _begin(changes, replace(waiting, at=event.at))
         return
-    told: Sum | None = changes.get(SUM, sum_id)
-    if told is None:
+    state: Sum | None = changes.get(SUM, sum_id)
+    if state is None:
         return
     if kind == _TOTAL:
         _total_discarded(changes, TotalDiscarded(event.at, sum_id))
     elif kind == _AGAIN:
-        _ask(changes, told, event.at)
-    elif told.phase is Phase.ENDED:
-        _forget_parts(changes, told)
-        changes.put(SUM, told.id, None)
-    elif told.phase is Phase.COLLECTING:
-        _close(changes, told, event.at)
+        _ask(changes, state, event.at)
+    elif state.phase is Phase.ENDED:
+        _forget_parts(changes, state)
+        changes.put(SUM, state.id, None)
+    elif state.phase is Phase.COLLECTING:
+        _close(changes, state, event.at)
     else:
-        silent = names(silent_members(told))
-        plan = plan_of(told).says
+        silent = names(silent_members(state))
+        plan = plan_of(state).says
         text = (
             f"{silent} did not help to open it in {OPENED_WITHIN_S:g} s, and {plan.need} of "
             f"{len(plan.members)} devices must"
         )
-        _end(changes, told, event.at, ("too_few_members", text))
+        _end(changes, state, event.at, ("too_few_members", text))
 
 
 def _until(told: Sum) -> str:

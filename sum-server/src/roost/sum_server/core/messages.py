@@ -1,4 +1,4 @@
-"""What the sum server says: plans, questions to members, and where a sum stands."""
+"""The sum server's outgoing messages: plans, requests to devices, and sum states."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -31,27 +31,27 @@ def _read(text: str) -> Plan:
 
 
 def plan_of(told: Sum) -> Plan:
-    """Return the plan of a sum, read once for all its events."""
+    """Return a sum's plan, cached so that it is parsed only once."""
     return _read(told.plan)
 
 
 def again_at(told: Sum, at: float) -> float:
-    """Return when to ask once more: after 2, 4, 8 … 30 s."""
+    """Return the time of the next retry, with a backoff of 2, 4, 8 … 30 s."""
     return at + backoff(told.asked + 1, *_AGAIN_S)
 
 
 def plan_message(told: Sum, within_s: float) -> Publish:
-    """Return the plan as devices find it, until nobody may hand in any more."""
+    """Return the retained message that publishes a sum's plan for ``within_s`` seconds."""
     topic = SUM_PLAN.format(sum_id=told.id)
     return Publish(topic, told.plan.encode(), retain=True, expiry_s=ceil(max(1.0, within_s)))
 
 
 def questions(told: Sum, parts: Mapping[int, Part]) -> Iterator[Publish]:
-    """Yield what is asked now; who has answered is asked no more."""
+    """Yield the current phase's requests to the devices that have not responded."""
     if told.phase is Phase.COLLECTING:
         devices = plan_of(told).says.devices
-        for place in sorted(told.owed - told.here):
-            task = derive(told.id, devices[place].id)
+        for index in sorted(told.owed - told.here):
+            task = derive(told.id, devices[index].id)
             yield Publish(RESEND.format(task_id=task), durable=False)
     elif told.phase is Phase.AGREEING:
         agree = AgreeOnSum(plan=plan_of(told).digest.hex(), present=told.present).encode()
@@ -59,7 +59,7 @@ def questions(told: Sum, parts: Mapping[int, Part]) -> Iterator[Publish]:
             topic = SUM_AGREE.format(sum_id=told.id, proplet_id=device)
             yield Publish(topic, agree, durable=False)
     elif told.phase is Phase.OPENING:
-        chosen = [parts[place] for place in told.present]
+        chosen = [parts[index] for index in told.present]
         for number, device in _silent(told, told.answers):
             message = OpenSum(
                 plan=plan_of(told).digest.hex(),
@@ -72,41 +72,41 @@ def questions(told: Sum, parts: Mapping[int, Part]) -> Iterator[Publish]:
 
 
 def _silent(told: Sum, answered: Iterable[str]) -> list[tuple[int, str]]:
-    """Return the members without an answer, by their number from 1."""
-    plan, heard = plan_of(told).says, set(answered)
-    members = enumerate((plan.devices[place].id for place in plan.members), 1)
-    return [(number, device) for number, device in members if str(number) not in heard]
+    """Return the 1-based number and ID of each member that has not responded."""
+    plan, responded = plan_of(told).says, set(answered)
+    members = enumerate((plan.devices[index].id for index in plan.members), 1)
+    return [(number, device) for number, device in members if str(number) not in responded]
 
 
 def silent_members(told: Sum) -> list[str]:
-    """Return who did not help to open a sum."""
+    """Return the IDs of the committee members that have not responded in the current phase."""
     answered = told.signatures if told.phase is Phase.AGREEING else told.answers
     return [device for _, device in _silent(told, answered)]
 
 
 def names(devices: Sequence[str]) -> str:
-    """Name devices, at most twenty."""
+    """Format a list of device names, showing at most twenty."""
     return some(devices, NAMED)
 
 
 def state_message(told: Sum, problem: tuple[str, str] | None = None) -> Publish:
-    """Return where a sum stands.
+    """Return the retained message that reports a sum's state.
 
     Args:
-        told: The sum, as it was before it ended.
-        problem: Reason and message of its failure.
+        told: The sum, with its plan and device lists still intact.
+        problem: The reason code and message, if the sum failed.
     """
     ended = problem is not None or told.phase is Phase.ENDED
     status = _STATUS.get(told.phase, SumStatus.ADDED) if problem is None else SumStatus.FAILED
-    places = plan_of(told).places if told.plan else {}
-    inside = told.here if told.phase is Phase.COLLECTING else frozenset(told.present)
-    absent = [device for device, place in places.items() if place not in inside]
+    indexes = plan_of(told).places if told.plan else {}
+    included = told.here if told.phase is Phase.COLLECTING else frozenset(told.present)
+    absent = [device for device, index in indexes.items() if index not in included]
     message = SumState(
         state=status,
-        devices=len(places),
-        parts=len(inside),
+        devices=len(indexes),
+        parts=len(included),
         missing=tuple(absent),
-        unextended=tuple(name for name, n in places.items() if n in told.unextended) or None,
+        unextended=tuple(name for name, n in indexes.items() if n in told.unextended) or None,
         topic=told.topic,
         reason=problem and problem[0],
         message=told.apart if problem is None else problem[1],

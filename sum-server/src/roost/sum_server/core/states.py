@@ -1,4 +1,4 @@
-"""What the sum server remembers."""
+"""The sum server's stored states."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -11,40 +11,40 @@ ORDER: Final = "order"
 
 
 class Phase(StrEnum):
-    """Where a sum stands."""
+    """The phase of a sum."""
 
-    COLLECTING = "collecting"  # devices hand in their parts
-    AGREEING = "agreeing"  # members sign which devices are in it: from here on nobody joins
-    OPENING = "opening"  # members tell their shares of the masks that are left
-    ADDING = "adding"  # the total is made and sent
+    COLLECTING = "collecting"  # devices submit their masked inputs
+    AGREEING = "agreeing"  # the device list is final, and committee members sign it
+    OPENING = "opening"  # committee members reveal their shares of the remaining masks
+    ADDING = "adding"  # the total is computed and published
     ENDED = "ended"
 
 
 @dataclass(frozen=True, slots=True)
 class Sum:
-    """One sum.
+    """The state of one secure sum.
 
     Attributes:
-        id: Its id.
-        plan: The text of its plan, as it was published; empty: there was none.
-        topic: Where the total goes.
-        keep_s: How long the broker keeps that.
-        enough: With how many parts it closes, without the others; None: with all.
-        until: When it stops waiting: for parts, later for members.
-        phase: Where it stands.
-        here: Numbers of the devices whose part is here.
-        gone: Numbers of the devices whose task has ended without a part.
-        owed: Numbers of those whose task succeeded, and whose part has not come.
-        present: Numbers of the devices that are in it, once that is fixed.
-        signatures: Of members, by their number from 1.
-        answers: Shares of members, by their number from 1, in hexadecimal digits.
-        why: What the first device said whose task failed.
-        apart: Why devices that handed in are not in it, once that is fixed.
-        asked: How often members, or devices without a part, were asked.
-        ended_at: When it ended.
-        kept: Whether its total is here, to be sent again.
+        id: The sum's ID.
+        plan: The published text of its plan, or empty if it has none.
+        topic: The topic for the total.
+        keep_s: How long the broker retains the total.
+        enough: The number of parts at which it closes early, or None to wait for all.
+        until: The current deadline: for parts, then for committee members, then for deletion.
+        phase: The current phase.
+        here: The indexes of the devices whose part has arrived.
+        gone: The indexes of the devices whose task ended without a part.
+        owed: The indexes of the devices whose task succeeded before their part arrived.
+        present: The indexes of the included devices, once that list is final.
+        signatures: The members' signatures, by 1-based member number.
+        answers: The members' shares in hex, by 1-based member number.
+        why: The error message of the first device whose task failed.
+        apart: Why some submitted parts were excluded, once the device list is final.
+        asked: How many times requests were sent to members, or to devices with a missing part.
+        ended_at: When the sum ended.
+        kept: Whether its total is stored and can be resent.
         extension_factor: How many times as long a part must be to extend another; None: none does.
-        unextended: Numbers of the devices whose shorter parts truncate the total.
+        unextended: The indexes of the devices whose shorter parts truncate the total.
     """
 
     id: str
@@ -71,16 +71,16 @@ class Sum:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """What one device handed in.
+    """One device's masked input.
 
     Attributes:
-        sum_id: Of which sum.
-        device: Its number in the plan.
-        file: Where its masked numbers lie.
-        offset: Where they begin in there.
-        count: How many they are.
-        boxes: For each member its shares, in hexadecimal digits.
-        checks: By which its seeds are recognised, in hexadecimal digits.
+        sum_id: The sum's ID.
+        device: The device's index in the plan.
+        file: The name of the file with the masked values.
+        offset: The byte offset of the values in the file.
+        count: The number of values.
+        boxes: The encrypted shares for each committee member, in hex.
+        checks: The check values of its seeds, in hex.
     """
 
     sum_id: str
