@@ -1,16 +1,16 @@
-"""The agent on Linux devices that runs Wasm tasks in worker processes (specs/task-protocol.md).
+"""The Linux device agent, which runs Wasm tasks in worker processes (specs/task-protocol.md).
 
-Error tree of this package::
+Exception hierarchy::
 
     PropletError
-    ├── ImageUnavailable    an image could not be had from where its reference points
-    ├── ImageRefused        an image is there, and is no program that this proplet runs
-    ├── InputUnavailable    an input could not be had
-    ├── MountUnknown        a task names a data mount that this device has not got
-    ├── DataRefused         the device's owner does not allow it
+    ├── ImageUnavailable    an image could not be fetched from its source
+    ├── ImageRefused        an image exists, but this proplet will not run it
+    ├── InputUnavailable    an input could not be fetched
+    ├── MountUnknown        a task names a data mount that this device does not have
+    ├── DataRefused         the device owner does not allow the access
     │   └── NotCounted      a mount's budget does not cover the task
-    ├── NotSummed           an output cannot be part of a private sum
-    │   └── NotAddable      what it holds is no number, or too large
-    ├── OutOfTime           the deadline came before the guest could begin
-    └── TaskStopped         someone stopped the task while it was being prepared
+    ├── NotSummed           an output cannot be contributed to a secure sum
+    │   └── NotAddable      the output holds a value that is not a number, or is too large
+    ├── OutOfTime           the deadline passed before the guest could start
+    └── TaskStopped         the task was stopped while it was being prepared
 """

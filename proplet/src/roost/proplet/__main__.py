@@ -1,4 +1,4 @@
-"""``python -m roost.proplet``: one proplet as one process, configured by the environment."""
+"""Entry point for ``python -m roost.proplet``, configured by environment variables."""
 
 from roost.proplet.adapters.slowdown import Slowdown
 from roost.updater.launch import launch
@@ -80,7 +80,7 @@ _MB = 1024 * 1024
 
 
 def card(settings: PropletSettings, boot_id: str) -> Presence:
-    """Return this proplet's presence, as far as it never changes."""
+    """Build the static part of this proplet's presence message."""
     return Presence(
         proplet_id=settings.proplet_id,
         status=PresenceStatus.ONLINE,
@@ -108,25 +108,27 @@ def card(settings: PropletSettings, boot_id: str) -> Presence:
 
 
 def mounts_of(settings: PropletSettings) -> Mounts:
-    """Return the private data, and who may read it.
+    """Return the device's data mounts, with their access rules and budget ledgers.
 
     Raises:
-        RulesUnusable: the owner's file about that cannot be read.
+        RulesUnusable: If the owner's mount rules file cannot be read.
     """
-    named, folder = settings.mount_rules, settings.data_dir
-    path = named or (None if folder is None else folder / NAME)
-    return Mounts(folder, RulesFile(path, required=named is not None), Ledgers(settings.state_dir))
+    rules_path, folder = settings.mount_rules, settings.data_dir
+    path = rules_path or (None if folder is None else folder / NAME)
+    return Mounts(
+        folder, RulesFile(path, required=rules_path is not None), Ledgers(settings.state_dir)
+    )
 
 
 def rests(settings: PropletSettings) -> bool:
-    """Tell whether this device begins no task now."""
+    """Return whether new tasks are paused because this personal device is on battery power."""
     return settings.personal and not settings.on_battery and on_battery()
 
 
 def programs_of(
     settings: PropletSettings, guarded: Callable[[], tuple[str, ...]] = tuple
 ) -> Programs:
-    """Return what runs the commands that the device's owner allowed; nothing is left running."""
+    """Create the runtime for owner-approved programs, and clean up after earlier runs."""
     state, data = settings.state_dir.absolute(), settings.data_dir
     files = settings.programs or (() if data is None else (data / PROGRAMS_FILE,))
     hidden = {state, *({path.absolute().parent for path in files} - SYSTEM_FOLDERS)}
@@ -139,7 +141,7 @@ def programs_of(
     programs = Programs(
         ProgramFiles(files),
         folder=state / "programs",
-        hidden=tuple(sorted(hidden | {each.resolve() for each in hidden})),
+        hidden=tuple(sorted(hidden | {path.resolve() for path in hidden})),
         bytecode=settings.images.absolute() / "bytecode",
         loaded=Loaded(settings.slots),
         threads=settings.threads,
@@ -152,22 +154,24 @@ def programs_of(
 
 
 def build(settings: PropletSettings, online: Presence, context: Context) -> Wiring:
-    """Put a proplet's parts together."""
+    """Create and connect the proplet's components."""
     mounts = mounts_of(settings)
-    if settings.blobs_dir is None:  # else the services of this machine have it there
+    if settings.blobs_dir is None:  # otherwise local Roost services already store it there
         context.fetcher.last = BlobFolder(settings.images.absolute() / "last-input")
     transport = MqttTransport(context.session, context.fetcher)
     folders = TaskFolders(settings.state_dir / "tasks")
     programs = programs_of(settings, mounts.guarded)
-    sent = SentLog(settings.state_dir, context.clock)
-    sums, *helping = _sums(settings, context, transport)
-    executor = _executor(settings, context, transport, folders, mounts, programs, sent)
+    egress_log = SentLog(settings.state_dir, context.clock)
+    sums, *sum_services = _sums(settings, context, transport)
+    executor = _executor(settings, context, transport, folders, mounts, programs, egress_log)
     executor = replace(executor, check_sums=sums.check_unused)
     offers = Offers(transport, folders.lists, context.blobs)
     log = executor.printed
-    outputs = Outputs(settings.proplet_id, folders, mounts, offers, context.clock, sums, sent.add)
+    outputs = Outputs(
+        settings.proplet_id, folders, mounts, offers, context.clock, sums, egress_log.add
+    )
     folders.finish_removals()
-    found = tuple(folders.all())
+    existing_tasks = tuple(folders.all())
     will = LastWill(online, context.leave, context.post)
     upkeep = Upkeep.make(settings, context, transport, executor, lambda: will.left)
     programs.own.update(upkeep.programs)
@@ -184,19 +188,19 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         rests=partial(rests, settings),
         packet_loss=LossMeter(context.session.segments).sample,
     )
-    orders = subscriptions(settings.proplet_id)
+    request_filters = subscriptions(settings.proplet_id)
     return Wiring(
         core=PropletCore(online, settings.slots, keys=sums.keys.public),
         decode=decode,
-        subscriptions=[*orders, own_presence(settings.proplet_id)],
-        orders=orders,
+        subscriptions=[*request_filters, own_presence(settings.proplet_id)],
+        orders=request_filters,
         performers={
             Execute: executor.execute,
             StopGuest: executor.stop,
             PutOff: executor.put_off,
             SendOutputs: outputs.send,
             Discard: outputs.discard,
-            Sweep: lambda effect: outputs.sweep(effect, found),
+            Sweep: lambda effect: outputs.sweep(effect, existing_tasks),
         },
         before_commit=executor.unsettled.settle,
         workers=2 * settings.slots + MAX_PREPARING + MAX_SERVICES + _SPARE_WORKERS,
@@ -207,9 +211,9 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
             BudgetWatch(mounts, settings.telemetry_s, context.clock, context.post),
             ProgramWatch(programs, context.clock, will.post),
             log.every,
-            LogRequests(context.session, settings.proplet_id, log, context.clock, sent.add),
-            sent,
-            *helping,
+            LogRequests(context.session, settings.proplet_id, log, context.clock, egress_log.add),
+            egress_log,
+            *sum_services,
             *upkeep.background,
         ),
     )
@@ -218,10 +222,10 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
 def _sums(
     settings: PropletSettings, context: Context, transport: MqttTransport
 ) -> tuple[PrivateSums, SumRequests, Every]:
-    """Return what hides outputs in private sums, what helps to open these, and its upkeep."""
+    """Create the secure sum components: output masking, unmasking requests and maintenance."""
     folder, name = settings.state_dir / "sums", settings.proplet_id
     folder.mkdir(parents=True, exist_ok=True)
-    keys, once = SumKeys(folder, settings.ca_file), Once(folder / "used")
+    keys, replay_guard = SumKeys(folder, settings.ca_file), Once(folder / "used")
     keys.begin()
 
     def now() -> float:
@@ -232,8 +236,8 @@ def _sums(
 
     plans = SumPlans(name, keys, transport, folder, now)
     return (
-        PrivateSums(name, keys, once, plans),
-        SumRequests(context.session, name, keys, once, plans),
+        PrivateSums(name, keys, replay_guard, plans),
+        SumRequests(context.session, name, keys, replay_guard, plans),
         SumUpkeep(settings, keys, lambda: context.session.peer, tell, now).every,
     )
 
@@ -247,13 +251,13 @@ def _executor(
     programs: Programs,
     sent: SentLog,
 ) -> Executor:
-    """Return what runs tasks, its caches swept of what a killed process left."""
+    """Create the task executor, after clearing its caches of files left by a killed process."""
     images = image_store(settings, transport)
     modules = ModuleCache(settings.images, settings.max_image_bytes)
     for cache in (images, modules):
         cache.sweep(shared=settings.images_dir is not None)
-    kept = KeptFolders(settings.state_dir / "kept", context.clock, settings.keep_mb * _MB)
-    kept.sweep()
+    storage = KeptFolders(settings.state_dir / "kept", context.clock, settings.keep_mb * _MB)
+    storage.sweep()
     streams = Streams(
         context.session,
         settings.state_dir / "streams",
@@ -267,7 +271,7 @@ def _executor(
     return Executor(
         folders=folders,
         runtimes=Runtimes(
-            wasm=Wasm(images, modules, kept) if settings.guests else None, program=programs
+            wasm=Wasm(images, modules, storage) if settings.guests else None, program=programs
         ),
         transport=transport,
         mounts=mounts,
@@ -285,17 +289,17 @@ def _executor(
 
 
 def able(settings: PropletSettings) -> PropletSettings:
-    """Return the settings without what this system cannot do."""
-    if not settings.guests or (why := why_no_guests()) is None:
+    """Return the settings, with Wasm guests disabled if this system cannot run them."""
+    if not settings.guests or (reason := why_no_guests()) is None:
         return settings
-    get_logger().warning("guests.unavailable", why=why)
+    get_logger().warning("guests.unavailable", why=reason)
     return settings.model_copy(update={"guests": False})
 
 
 def main(wire: Callable[[PropletSettings, Presence, Context], Wiring] = build) -> int:
-    """Run a proplet until it is told to end; ``wire`` puts its parts together."""
+    """Run a proplet until it is asked to stop. ``wire`` builds its components."""
     settings = load_settings(PropletSettings)
-    if updates_of(settings.state_dir) is not None:  # a board, where somebody may look for them
+    if updates_of(settings.state_dir) is not None:  # on an enrolled device, keep recent logs
         keep_last(settings.state_dir / LAST)
     settings = able(settings)
     online = card(settings, uuid.uuid4().hex)
@@ -306,7 +310,7 @@ def main(wire: Callable[[PropletSettings, Presence, Context], Wiring] = build) -
         client_id=settings.proplet_id,
         will=goodbye(online),
         last_word=last_word,
-        unable=lambda why: last_trouble(settings.proplet_id, why),
+        unable=lambda reason: last_trouble(settings.proplet_id, reason),
     )
 
 

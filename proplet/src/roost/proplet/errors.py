@@ -1,4 +1,4 @@
-"""The error tree of the proplet; drawn in the package's docstring."""
+"""The proplet's exceptions. The package docstring shows their hierarchy."""
 
 from dataclasses import replace
 from typing import ClassVar
@@ -9,49 +9,49 @@ from roost.wire.refusal import Refused
 
 
 class PropletError(Exception):
-    """A task cannot go on; the message says why and what to do.
+    """A task cannot continue. The message gives the cause and the fix.
 
     Attributes:
-        reason: The name of the task's failure.
+        reason: The failure reason reported for the task.
     """
 
     reason: ClassVar[FailureReason] = FailureReason.INTERNAL
 
     def __init__(self, message: str) -> None:
-        # The name of a file is bytes, and what a report says must be text.
+        # File names may contain undecodable bytes, but a report must be valid text.
         super().__init__(message.encode(errors="replace").decode())
 
 
-class ImageUnavailable(PropletError):  # noqa: N818 - names an outcome, as the others
-    """An image could not be had from where its reference points."""
+class ImageUnavailable(PropletError):  # noqa: N818 - named after the outcome, like the others
+    """An image could not be fetched from its source."""
 
     reason = FailureReason.IMAGE_UNAVAILABLE
 
 
 class ImageRefused(PropletError):  # noqa: N818
-    """An image is there, and is no program that this proplet runs."""
+    """An image exists, but this proplet will not run it."""
 
     reason = FailureReason.IMAGE_REFUSED
 
 
 class InputUnavailable(PropletError):  # noqa: N818
-    """An input could not be had."""
+    """An input could not be fetched."""
 
     reason = FailureReason.INPUT_UNAVAILABLE
 
 
 class MountUnknown(PropletError):  # noqa: N818
-    """A task names a data mount that this device has not got."""
+    """A task names a data mount that this device does not have."""
 
     reason = FailureReason.MOUNT_UNKNOWN
 
 
 class DataRefused(PropletError):  # noqa: N818
-    """The device's owner does not allow it; the message has the refusal's number and cure.
+    """The device owner does not allow the access. The message has a refusal code and a fix.
 
     Args:
-        detail: What is refused.
-        cure: What helps, if it is not that the owner allows it; empty if the detail says so.
+        detail: A description of what was refused.
+        cure: The fix, if it is not asking the owner for access. Empty if ``detail`` gives it.
     """
 
     reason = FailureReason.DATA_REFUSED
@@ -61,24 +61,24 @@ class DataRefused(PropletError):  # noqa: N818
 
 
 class NotCounted(DataRefused):
-    """A mount's budget does not cover the task; the message tells nothing of the data."""
+    """A mount's budget does not cover the task. The message reveals nothing about the data."""
 
 
 class NotSummed(PropletError):  # noqa: N818
-    """An output cannot be part of a private sum; the message tells nothing of its content."""
+    """An output cannot be contributed to a secure sum. The message does not reveal its content."""
 
     reason = FailureReason.OUTPUT_REFUSED
 
 
 class NotAddable(NotSummed):
-    """What an output holds cannot be added; the message says at which place."""
+    """An output holds a value that cannot be summed. The message gives its position."""
 
 
 class OutOfTime(PropletError):  # noqa: N818
-    """The deadline came before the guest could begin."""
+    """The deadline passed before the guest could start."""
 
     reason = FailureReason.TIME_LIMIT
 
 
 class TaskStopped(PropletError):  # noqa: N818
-    """Someone stopped the task while it was being prepared."""
+    """The task was stopped while it was being prepared."""

@@ -1,4 +1,4 @@
-"""How a Linux device does, from ``/proc`` and ``/sys``; with Python's standard library alone."""
+"""Linux host statistics from ``/proc`` and ``/sys``, using only the standard library."""
 
 from pathlib import Path
 from typing import Final
@@ -10,10 +10,10 @@ _NEAR_C: Final = 10.0
 
 
 def feelings(root: Path = Path("/")) -> dict[str, float | str | None]:
-    """Sample the device; what it does not tell is None.
+    """Sample load, free memory, battery and thermal state. Unavailable sensors are None.
 
     Args:
-        root: Where ``proc`` and ``sys`` lie.
+        root: The directory that contains ``proc`` and ``sys``.
     """
     return {
         "load": float(_text(root / "proc/loadavg", "0").split()[0]),
@@ -25,7 +25,7 @@ def feelings(root: Path = Path("/")) -> dict[str, float | str | None]:
 
 
 def _text(path: Path, default: str = "") -> str:
-    """Return a small file's text; such files come and go with the hardware."""
+    """Return a small file's text, or ``default`` if the hardware does not provide it."""
     try:
         return path.read_text(encoding="utf-8", errors="replace").strip() or default
     except OSError:
@@ -40,20 +40,20 @@ def _number(path: Path) -> float | None:
 
 
 def _memory_free_mb(root: Path) -> int:
-    left = cgroup.memory_left(root)
+    cgroup_free = cgroup.memory_left(root)
     for line in _text(root / "proc/meminfo").splitlines():
         if line.startswith("MemAvailable:"):
             free = int(line.split()[1]) * 1024
-            return min(free, free if left is None else left) // _MB
+            return min(free, free if cgroup_free is None else cgroup_free) // _MB
     return 0
 
 
 def _supplies(root: Path, kind: str) -> list[Path]:
     folder = root / "sys/class/power_supply"
-    found = sorted(folder.iterdir()) if folder.is_dir() else []
+    supplies = sorted(folder.iterdir()) if folder.is_dir() else []
     return [
         supply
-        for supply in found
+        for supply in supplies
         if _text(supply / "type") == kind and _text(supply / "scope", "System") == "System"
     ]
 
@@ -68,7 +68,7 @@ def _battery(root: Path) -> float | None:
 
 
 def _on_power(root: Path) -> bool | None:
-    """Tell whether a charger is connected; None where the device does not say."""
+    """Return whether a charger is connected, or None if the device does not report it."""
     chargers = [*_supplies(root, "Mains"), *_supplies(root, "USB")]
     states = [_number(supply / "online") for supply in chargers]
     known = [state for state in states if state is not None]
@@ -76,7 +76,7 @@ def _on_power(root: Path) -> bool | None:
 
 
 def _thermal(root: Path) -> str | None:
-    """Return the worst state of all zones that name a temperature at which they throttle."""
+    """Return the worst thermal state among the zones with a throttling or critical trip point."""
     folder = root / "sys/class/thermal"
     zones = sorted(folder.glob("thermal_zone*")) if folder.is_dir() else []
     levels = [level for zone in zones if (level := _zone_level(zone)) is not None]
@@ -88,7 +88,7 @@ def _zone_level(zone: Path) -> int | None:
     limits: dict[str, float] = {}
     for path in zone.glob("trip_point_*_type"):
         limit = _number(path.with_name(path.name.replace("_type", "_temp")))
-        if limit is not None and limit > 0:  # else nobody has set it
+        if limit is not None and limit > 0:  # otherwise the trip point is not configured
             kind = _text(path)
             limits[kind] = min(limit, limits.get(kind, limit))
     throttle = limits.get("passive", limits.get("hot"))

@@ -18,13 +18,13 @@ _MOST_SLOTS: Final = 64
 
 
 def _pairs(value: Any) -> Any:
-    """Read ``room=attic,camera=yes`` or a JSON object."""
+    """Parse labels given as ``room=attic,camera=yes`` or as a JSON object."""
     if not isinstance(value, str):
         return value
     if value.lstrip().startswith("{"):
         return json.loads(value)
     pairs = [pair.partition("=") for pair in value.split(",") if pair.strip()]
-    if not all(mark for _, mark, _ in pairs):
+    if not all(separator for _, separator, _ in pairs):
         raise ValueError("write labels as name=value,name=value")
     return {name.strip(): text.strip() for name, _, text in pairs}
 
@@ -38,7 +38,7 @@ def _keys(value: Any) -> Any:
 
 
 class PropletSettings(RegistrySettings, ServiceSettings):
-    """What a proplet can be told."""
+    """The settings of a proplet."""
 
     proplet_id: Id = Field(description="this proplet's id, its client id at the broker as well")
     labels: Annotated[dict[Id, str], NoDecode, BeforeValidator(_pairs)] = Field(
@@ -135,5 +135,5 @@ class PropletSettings(RegistrySettings, ServiceSettings):
 
     @property
     def images(self) -> Path:
-        """Where images lie."""
+        """The directory of the image cache."""
         return self.images_dir or self.state_dir / "images"

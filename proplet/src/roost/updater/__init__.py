@@ -1,12 +1,11 @@
-"""Chooses which version of Roost a board runs, and goes back if a new one does not do.
+"""Selection of the Roost release that a device runs, with rollback if a new release fails.
 
-It uses Python's standard library alone: what is wrong with a version, or with what that needs, must
-not keep the one before from coming back.
+It uses only the standard library, so that a broken release or dependency cannot prevent a rollback.
 """
 
 from typing import Final
 
 SETTINGS: Final = "proplet.env"
-"""What a board that joined keeps beside its state."""
+"""The settings file that an enrolled device keeps next to its state directory."""
 NOBODY: Final = "none"
-"""The value of ``ROOST_SITE_KEYS`` with which the owner alone changes the version."""
+"""The value of ``ROOST_SITE_KEYS`` that allows only the device owner to change the release."""

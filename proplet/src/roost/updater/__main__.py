@@ -1,7 +1,7 @@
-"""``python -m roost.updater``: runs a proplet, and again after a change of its version.
+"""``python -m roost.updater``: run a proplet, and restart it when its release changes.
 
-For a proplet that was started by hand. Where systemd starts it again whenever it ends, that is
-enough.
+This is for proplets that are started manually. It is not needed if systemd restarts the proplet
+whenever it exits.
 """
 
 import os
@@ -15,30 +15,30 @@ from typing import Final
 from roost.updater.launch import updates_of
 
 EXIT_RESTART: Final = 75
-"""As in ``roost.chassis.service``."""
+"""The exit code that requests a restart, as in ``roost.chassis.service``."""
 _PAUSE_S: Final = 1.0
 
 
 def main() -> int:
-    """Run the proplet until it ends for good, and return its exit code."""
-    told: list[int] = []
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda got, _frame: told.append(got))
+    """Run the proplet until it exits without needing a restart, and return its exit code."""
+    received: list[int] = []
+    for signum in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(signum, lambda caught, _frame: received.append(caught))
     while True:
         with subprocess.Popen([sys.executable, "-m", "roost.proplet"]) as proplet:
-            code = _end_of(proplet, told)
-        if told or (code != EXIT_RESTART and not _is_on_trial()):
+            code = _end_of(proplet, received)
+        if received or (code != EXIT_RESTART and not _is_on_trial()):
             return code if code >= 0 else 128 - code
         time.sleep(_PAUSE_S)
 
 
 def _end_of(proplet: "subprocess.Popen[bytes]", told: list[int]) -> int:
-    """Wait for the proplet, and let it end when this process is told to."""
+    """Wait for the proplet to exit, terminating it once this process has received a signal."""
     while True:
         try:
             return proplet.wait(_PAUSE_S)
         except subprocess.TimeoutExpired:
-            if told:  # a terminal's Ctrl-C has reached it already, which does no harm
+            if told:  # harmless if the terminal's Ctrl-C has already reached it
                 proplet.terminate()
 
 

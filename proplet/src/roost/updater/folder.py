@@ -1,10 +1,10 @@
-"""The folder where a board keeps versions of Roost, and copies of its state from before a change.
+"""The directory where a device stores Roost releases and pre-update copies of its state.
 
-record.json          which version runs, and which one is next
-releases/VERSION/    a version, with a Python of its own in bin/
-states/VERSION       the proplet's state as that version left it
-archives/            packages as they came; the next version fetches only what is not here
-trial.log            what a version on trial has said
+record.json          the running release and the next one
+releases/VERSION/    a release, with its own Python in bin/
+states/VERSION       the proplet's state as that release left it
+archives/            downloaded packages; the next release fetches only missing ones
+trial.log            the log output of a release on trial
 """
 
 import json
@@ -20,16 +20,16 @@ from typing import Final
 from roost.updater.record import Record
 
 INSTALLED: Final = "installed"
-"""Stands for the version that was installed by hand, where a name is needed."""
+"""The name used for the manually installed release."""
 _STATES_FROM: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Updates:
-    """One board's versions.
+    """The releases installed on one device.
 
     Attributes:
-        root: The folder.
+        root: The updates directory.
         state: The proplet's state file.
     """
 
@@ -38,28 +38,28 @@ class Updates:
 
     @property
     def releases(self) -> Path:
-        """Where versions lie."""
+        """The directory of installed releases."""
         return self.root / "releases"
 
     @property
     def archives(self) -> Path:
-        """Where packages lie as they came."""
+        """The directory of downloaded packages."""
         return self.root / "archives"
 
     @property
     def log(self) -> Path:
-        """What a version on trial says, until it has shown that it does."""
+        """The file that captures a release's standard error while it is on trial."""
         return self.root / "trial.log"
 
     def python(self, release: str) -> Path:
-        """The Python that runs a version."""
+        """Return the path of a release's Python interpreter."""
         return self.releases / release / "bin" / "python"
 
     def read(self) -> Record:
-        """Return the record; an empty one if there is none yet.
+        """Return the record, or an empty one if there is none yet.
 
         Raises:
-            ValueError: it is damaged.
+            ValueError: If the record is corrupt.
         """
         try:
             return Record.parse(json.loads((self.root / "record.json").read_bytes()))
@@ -76,11 +76,11 @@ class Updates:
         return record
 
     def save_state(self, release: str | None) -> None:
-        """Copy the state as a version leaves it.
+        """Save a copy of the state as ``release`` leaves it.
 
         Raises:
-            OSError: there is no room.
-            sqlite3.Error: as above, or it cannot be read.
+            OSError: If the disk is full.
+            sqlite3.Error: If the disk is full or the state cannot be read.
         """
         if self.state.exists():
             copy = self.saved_state(release)
@@ -88,20 +88,20 @@ class Updates:
             self._replace(copy, lambda partial: _copy(self.state, partial))
 
     def fit_state(self, release: str | None) -> None:
-        """Put back the state that a version left, if it cannot read the present one."""
+        """Restore a release's saved state if the current state's format is too new for it."""
         copy = self.saved_state(release)
         if copy.exists() and self.state.exists():
-            before, now = _form(copy), _form(self.state)
-            if any(mine < theirs for mine, theirs in zip(before, now, strict=True)):
+            saved, current = _form(copy), _form(self.state)
+            if any(old < new for old, new in zip(saved, current, strict=True)):
                 _copy(copy, self.state)
 
     def tidy(self, kept: Collection[str | None]) -> None:
-        """Remove all versions but these, and what they left."""
+        """Remove all releases and saved states except those of the releases in ``kept``."""
         names = {release or INSTALLED for release in kept}
         for folder in (self.releases, self.root / "states"):
-            for found in folder.iterdir() if folder.is_dir() else ():
-                if found.name not in names:
-                    shutil.rmtree(found) if found.is_dir() else found.unlink()
+            for path in folder.iterdir() if folder.is_dir() else ():
+                if path.name not in names:
+                    shutil.rmtree(path) if path.is_dir() else path.unlink()
 
     def saved_state(self, release: str | None) -> Path:
         """Return the path of the state as a release left it."""
@@ -109,7 +109,7 @@ class Updates:
 
     @staticmethod
     def _replace(file: Path, write: Callable[[Path], None]) -> None:
-        """Replace a file whole: after a loss of power it is the old or the new one."""
+        """Replace a file atomically, so that a power loss leaves either the old or the new one."""
         partial = file.with_name(f".{file.name}.partial")
         partial.unlink(missing_ok=True)
         write(partial)
@@ -127,14 +127,14 @@ def _rename(file: Path, to: Path) -> None:
 
 
 def _copy(source: Path, target: Path) -> None:
-    """Copy a database in one transaction of the target's."""
+    """Copy a database in a single transaction on the target."""
     with closing(sqlite3.connect(source)) as old, closing(sqlite3.connect(target)) as new:
         new.execute("PRAGMA synchronous=FULL")
         old.backup(new)
 
 
 def _form(file: Path) -> tuple[int, int]:
-    """Return the versions of a state's tables and of what is in them."""
+    """Return a state file's schema version and data version."""
     with closing(sqlite3.connect(file)) as database:
         (tables,) = database.execute("PRAGMA user_version").fetchone()
         if tables < _STATES_FROM:

@@ -1,7 +1,7 @@
-"""Turns a proplet's process, at its start, into the version of Roost that the board is to run.
+"""The launcher, which execs the selected Roost release when a proplet process starts.
 
-While a version is on trial the kernel ends its process when the time is up, whatever the version
-does. Whoever starts the proplet again, such as systemd, then gets the one before.
+While a release is on trial, a kernel timer kills its process when time runs out, whatever the
+release is doing. The next start, by systemd for example, then rolls back to the previous release.
 """
 
 import json
@@ -21,16 +21,16 @@ from roost.updater.folder import INSTALLED, Updates
 from roost.updater.record import Record, Switch
 
 LAUNCHED: Final = "ROOST_LAUNCHED"
-"""Environment: the version that was chosen."""
+"""The environment variable that holds the selected release."""
 STDERR: Final = "ROOST_STDERR"
-"""Environment: the descriptor of the real standard error, while a version is on trial."""
+"""The environment variable that holds the original stderr's file descriptor during a trial."""
 _BOOT: Final = Path("/proc/sys/kernel/random/boot_id")
 _SAID_BYTES: Final = 65_536
 _SAID_CHARS: Final = 500
 
 
 def updates_of(state: Path) -> Updates | None:
-    """Return the versions of the board with this state folder; None: it never joined a site."""
+    """Return the releases for a state directory, or None if the device is not enrolled."""
     home = state.absolute().parent
     if not (home / SETTINGS).exists():
         return None
@@ -38,7 +38,7 @@ def updates_of(state: Path) -> Updates | None:
 
 
 def launch(environ: MutableMapping[str, str] = os.environ) -> None:
-    """Become the version that the board is to run; returns if this is the one."""
+    """Exec the selected release, or return if this process should keep running."""
     state = environ.get("ROOST_STATE_DIR")
     updates = updates_of(Path(state)) if state else None
     if sys.platform != "linux" or updates is None or LAUNCHED in environ:
@@ -55,8 +55,8 @@ def launch(environ: MutableMapping[str, str] = os.environ) -> None:
             failed, record = record.runs, _chosen(updates, by_hand=by_hand)
             if record.runs == failed:  # another process holds the state
                 raise error
-    except (OSError, ValueError) as problem:
-        _tell(f"the version that was installed by hand runs: {problem}")
+    except (OSError, ValueError) as launch_error:
+        _tell(f"the version that was installed by hand runs: {launch_error}")
         environ[LAUNCHED] = INSTALLED
 
 
@@ -89,17 +89,17 @@ def _become(updates: Updates, record: Record, environ: MutableMapping[str, str])
 
 def _chosen(updates: Updates, *, by_hand: bool) -> Record:
     updates.root.mkdir(exist_ok=True)
-    with _alone(updates.state.with_name("lock")) as alone:
-        if not alone:  # this proplet will be told so, and end
+    with _alone(updates.state.with_name("lock")) as locked:
+        if not locked:  # the proplet will also find the state locked, and exit
             return updates.read()
         return choose(updates, _now(), _BOOT.read_text().strip(), by_hand=by_hand)
 
 
 def settle(updates: Updates, environ: MutableMapping[str, str] = os.environ) -> Record:
-    """End the trial of the version that runs: it does.
+    """Commit the running release, ending its trial.
 
     Raises:
-        OSError: that cannot be written.
+        OSError: If the record cannot be written.
     """
     record = updates.write(updates.read().settled())
     _leave_trial(updates, environ)
@@ -110,23 +110,23 @@ def _leave_trial(updates: Updates, environ: MutableMapping[str, str]) -> None:
     """Cancel the trial's timer and restore standard error."""
     if sys.platform == "linux":
         signal.setitimer(signal.ITIMER_REAL, 0)
-    if (real := environ.pop(STDERR, None)) is not None:
-        _pass_on(updates.log, int(real))
-        os.dup2(int(real), sys.stderr.fileno())
-        os.close(int(real))
+    if (stderr_fd := environ.pop(STDERR, None)) is not None:
+        _pass_on(updates.log, int(stderr_fd))
+        os.dup2(int(stderr_fd), sys.stderr.fileno())
+        os.close(int(stderr_fd))
 
 
 def choose(updates: Updates, now: float, boot: str, *, by_hand: bool = False) -> Record:
-    """Do what is due at a start, and return which version runs.
+    """Apply any pending switch or rollback at startup, and return the resulting record.
 
     Args:
-        updates: The board's versions.
-        now: Seconds of the boot's clock.
-        boot: Which boot that is.
-        by_hand: Whether the owner wants the version that was installed by hand.
+        updates: The device's releases.
+        now: The time since boot, in seconds.
+        boot: The id of the current boot.
+        by_hand: Whether the owner requires the manually installed release.
 
     Raises:
-        ValueError: the record is damaged.
+        ValueError: If the record is corrupt.
     """
     record = updates.read()
     try:
@@ -140,23 +140,23 @@ def choose(updates: Updates, now: float, boot: str, *, by_hand: bool = False) ->
                 _pass_on(updates.log, sys.stderr.fileno())
         if record.switch is not None:
             record = _switch(updates, record, record.switch, now, boot)
-    except (OSError, sqlite3.Error) as problem:
-        _tell(f"the version of Roost cannot be changed now: {problem}")
+    except (OSError, sqlite3.Error) as error:
+        _tell(f"the version of Roost cannot be changed now: {error}")
         if record.switch is not None and record.switch.order is None:
-            # The way back is not noted, so the next start takes it again.
+            # The rollback could not be recorded, so the next start repeats it.
             return replace(record, runs=record.switch.to, trial=None)
     return record
 
 
 def _switch(updates: Updates, record: Record, switch: Switch, now: float, boot: str) -> Record:
-    """Begin another version, with a state that it can read."""
+    """Switch to another release, making sure that it can read the state."""
     if not switch.saved:
         try:
             updates.save_state(record.runs)
-        except (OSError, sqlite3.Error) as problem:
-            if switch.order is not None:  # the way back goes on without a copy
-                why = f"the state could not be copied before the update: {problem}"
-                return updates.write(record.given_up(why))
+        except (OSError, sqlite3.Error) as error:
+            if switch.order is not None:  # a rollback proceeds even without a copy
+                reason = f"the state could not be copied before the update: {error}"
+                return updates.write(record.given_up(reason))
         record = updates.write(record.saved())
     updates.fit_state(switch.to)
     return updates.write(record.switched(now, boot))
@@ -164,10 +164,10 @@ def _switch(updates: Updates, record: Record, switch: Switch, now: float, boot: 
 
 @contextmanager
 def _alone(lock: Path) -> Iterator[bool]:
-    """Tell whether no other process uses the state, and let none begin meanwhile."""
+    """Try to lock the state for the duration of the context, and yield whether that worked."""
     if sys.platform != "linux":
         raise OSError("versions are changed on Linux alone")
-    import fcntl  # noqa: PLC0415 - Windows has none
+    import fcntl  # noqa: PLC0415 - not available on Windows
 
     lock.parent.mkdir(parents=True, exist_ok=True)
     handle = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -187,18 +187,18 @@ def _now() -> float:
 
 
 def _redirect(log: Path, *, fresh: bool) -> int:
-    """Let a file get what this process complains of; returns a descriptor of who got it before."""
-    real = os.dup(sys.stderr.fileno())
-    os.set_inheritable(real, True)  # noqa: FBT003 - its only argument
-    how = os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC if fresh else 0)
-    file = os.open(log, how, 0o600)
+    """Redirect standard error to a file, and return a descriptor for the original stream."""
+    original = os.dup(sys.stderr.fileno())
+    os.set_inheritable(original, True)  # noqa: FBT003 - the argument is positional-only
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | (os.O_TRUNC if fresh else 0)
+    file = os.open(log, flags, 0o600)
     os.dup2(file, sys.stderr.fileno())
     os.close(file)
-    return real
+    return original
 
 
 def _pass_on(log: Path, to: int) -> None:
-    """Bring what was said during a trial to where it belongs."""
+    """Copy the end of the trial log to a file descriptor, then delete the log."""
     if log.exists():
         os.write(to, _tail(log))
         log.unlink()
@@ -211,26 +211,26 @@ def _tail(log: Path) -> bytes:
 
 
 def _last_words(log: Path) -> str:
-    """Return the last reason that a version gave for its end, or its last line."""
+    """Return the last failure reason in a trial log, or else its last line."""
     try:
         lines = _tail(log).decode(errors="replace").splitlines()
     except OSError:
         return ""
-    said = [line.strip() for line in lines if line.strip()]
-    for line in reversed(said):
-        if (why := _why(line)) is not None:
-            return why[:_SAID_CHARS]
-    return said[-1][:_SAID_CHARS] if said else ""
+    nonempty = [line.strip() for line in lines if line.strip()]
+    for line in reversed(nonempty):
+        if (reason := _why(line)) is not None:
+            return reason[:_SAID_CHARS]
+    return nonempty[-1][:_SAID_CHARS] if nonempty else ""
 
 
 def _why(line: str) -> str | None:
-    """Return the ``why`` of a line of the log, if it has one."""
+    """Return the ``why`` field of a JSON log line, or None if it has none."""
     try:
-        found = json.loads(line)
+        event = json.loads(line)
     except ValueError:
         return None
-    why = found.get("why") if isinstance(found, dict) else None
-    return why if isinstance(why, str) else None
+    reason = event.get("why") if isinstance(event, dict) else None
+    return reason if isinstance(reason, str) else None
 
 
 def _tell(text: str) -> None:

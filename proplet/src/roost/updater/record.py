@@ -1,7 +1,7 @@
-"""What a board keeps of the versions of Roost that it has, and what follows from that at a start.
+"""A device's record of its Roost releases, and the state transitions applied at startup.
 
-A version is *on trial* from its first start until it has joined the broker and ended a test task.
-One that does not get so far in `TRIAL_S` seconds or `TRIAL_STARTS` starts has failed.
+A release is *on trial* from its first start until it has connected to the broker and passed its
+health check. It fails if that takes more than `TRIAL_S` seconds or `TRIAL_STARTS` starts.
 """
 
 from collections.abc import Mapping
@@ -9,20 +9,20 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any, Final, Self
 
 TRIAL_S: Final = 570.0
-"""With the pause before the next start that makes less than ten minutes."""
+"""The time limit for a trial. With the restart delay, the total stays under ten minutes."""
 TRIAL_STARTS: Final = 5
 _MOST_MARKS: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """A version that has yet to show that it does.
+    """A newly installed release that has not passed its health check yet.
 
     Attributes:
-        order: Which order asked for it.
-        starts: How often it was started.
-        boot: The board's boot in which it began; another one has another clock.
-        until: Seconds of that boot's clock when it has failed.
+        order: The request that asked for the release.
+        starts: The number of times it has been started.
+        boot: The id of the boot that ``until`` refers to, since each boot has its own clock.
+        until: The deadline, in seconds since that boot.
     """
 
     order: str
@@ -33,12 +33,12 @@ class Trial:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """The version that the next start begins.
+    """A pending change of release, applied at the next start.
 
     Attributes:
-        to: Its name; None: what was installed on the board by hand.
-        order: Which order asked for it; None: the version before comes back.
-        saved: Whether the state was copied as the present version leaves it.
+        to: The target release, or None for the manually installed one.
+        order: The request that asked for it, or None for a rollback.
+        saved: Whether the current release's state has been copied.
     """
 
     to: str | None
@@ -48,11 +48,11 @@ class Switch:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a version was given up.
+    """The failure of an update.
 
     Attributes:
-        order: Which order had asked for it.
-        why: For a person.
+        order: The request that asked for the release.
+        why: A human-readable reason.
     """
 
     order: str
@@ -61,15 +61,15 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """Everything that a board keeps about it.
+    """The persistent update state of one device.
 
     Attributes:
-        runs: The version that runs; None: what was installed on the board by hand.
-        before: The one that ran before it.
-        switch: What the next start changes.
-        trial: Set while the running version has yet to show that it does.
-        failure: The last version that was given up.
-        marks: Versions that ran when somebody asked to note them, by the name of the note.
+        runs: The running release, or None for the manually installed one.
+        before: The previous release.
+        switch: The change to apply at the next start.
+        trial: Set until the running release has passed its health check.
+        failure: The most recent failed update.
+        marks: Named bookmarks, each holding the release that ran when it was created.
     """
 
     runs: str | None = None
@@ -81,51 +81,51 @@ class Record:
 
     @classmethod
     def parse(cls, found: Mapping[str, Any]) -> Self:
-        """Read what ``dump`` wrote, perhaps in another version: what is not known is left out."""
-        known = _known(cls, found)
+        """Parse the output of ``dump``, ignoring unknown fields written by other releases."""
+        values = _known(cls, found)
         for name, kind in (("switch", Switch), ("trial", Trial), ("failure", Failure)):
-            if known.get(name) is not None:
-                known[name] = kind(**_known(kind, known[name]))
-        return cls(**known)
+            if values.get(name) is not None:
+                values[name] = kind(**_known(kind, values[name]))
+        return cls(**values)
 
     def dump(self) -> dict[str, Any]:
-        """Return it as JSON can hold it."""
+        """Return the record as a JSON-serializable dictionary."""
         return asdict(self)
 
     def wanting(self, release: str | None, order: str | None) -> Self:
-        """Let the next start begin another version; without an order it needs no trial."""
+        """Schedule a switch for the next start. Without a request, it needs no trial."""
         return replace(self, switch=Switch(release, order))
 
     def marking(self, name: str) -> Self:
-        """Note under a name what runs now; a name that was used before keeps what it says."""
+        """Bookmark the running release under ``name``, unless that bookmark already exists."""
         if name in self.marks:
             return self
-        kept = list({**self.marks, name: self.runs}.items())[-_MOST_MARKS:]
-        return replace(self, marks=dict(kept))
+        newest = list({**self.marks, name: self.runs}.items())[-_MOST_MARKS:]
+        return replace(self, marks=dict(newest))
 
     def settled(self) -> Self:
-        """The running version has shown that it does."""
+        """Mark the running release as having passed its trial."""
         return replace(self, trial=None, failure=None)
 
     def started(self, now: float, boot: str, said: str) -> Self:
-        """Count one more start of a version on trial, or give it up.
+        """Count another start of the release on trial, or reject it if it is out of chances.
 
         Args:
-            now: Seconds of the boot's clock.
-            boot: Which boot that is.
-            said: The last words of the start before.
+            now: The time since boot, in seconds.
+            boot: The id of the current boot.
+            said: The last error logged by the previous start.
         """
         trial = self.trial
         if trial is None:
             return self
-        is_same = trial.boot == boot
-        if trial.starts < TRIAL_STARTS and (not is_same or now < trial.until):
-            until = trial.until if is_same else now + TRIAL_S
+        same_boot = trial.boot == boot
+        if trial.starts < TRIAL_STARTS and (not same_boot or now < trial.until):
+            until = trial.until if same_boot else now + TRIAL_S
             return replace(self, trial=Trial(trial.order, trial.starts + 1, boot, until))
-        what = "did not join the broker and end a test task in time"
+        problem = "did not join the broker and end a test task in time"
         if trial.starts >= TRIAL_STARTS:
-            what = f"ended {trial.starts} times before it had joined the broker"
-        return self.rejected(what + (said and f": {said}"))
+            problem = f"ended {trial.starts} times before it had joined the broker"
+        return self.rejected(problem + (said and f": {said}"))
 
     def rejected(self, problem: str) -> Self:
         """Fail the release on trial, so that the next start rolls back.
@@ -143,12 +143,12 @@ class Record:
         return replace(self, trial=None, switch=switch)
 
     def saved(self) -> Self:
-        """The state was copied."""
+        """Record that the state has been copied for the pending switch."""
         assert self.switch is not None
         return replace(self, switch=replace(self.switch, saved=True))
 
     def switched(self, now: float, boot: str) -> Self:
-        """Begin the version that was wanted; one that comes back needs no trial."""
+        """Apply the pending switch, starting a trial unless it is a rollback."""
         switch = self.switch
         assert switch is not None
         trial = None
@@ -157,7 +157,7 @@ class Record:
         return replace(self, runs=switch.to, before=self.runs, switch=None, trial=trial)
 
     def given_up(self, why: str) -> Self:
-        """Leave the version that runs in its place, and say why."""
+        """Cancel the pending switch, keeping the running release and recording the reason."""
         switch = self.switch
         assert switch is not None
         failure = self.failure if switch.order is None else Failure(switch.order, why)
@@ -165,4 +165,4 @@ class Record:
 
 
 def _known(kind: type, found: Mapping[str, Any]) -> dict[str, Any]:
-    return {each.name: found[each.name] for each in fields(kind) if each.name in found}
+    return {spec.name: found[spec.name] for spec in fields(kind) if spec.name in found}

@@ -1,1 +1,1 @@
-"""What a proplet does to the world: fetching, running, sending, sampling."""
+"""The proplet's I/O adapters: fetching images, running tasks, sending outputs and telemetry."""

@@ -1,4 +1,4 @@
-"""Beside the core: what is left of the budgets, for whoever plans an order."""
+"""Background reporting of the remaining privacy budgets, so that clients can plan requests."""
 
 import threading
 from collections.abc import Callable
@@ -10,9 +10,10 @@ from roost.protocol.task.budgets import Budget
 
 
 class BudgetWatch(Every):
-    """Tells the core at once what a task has spent, and soon what the owner has changed.
+    """A watcher that reports budget changes to the core.
 
-    The last will knows nothing of it: a new one takes a new connection.
+    Spending is reported immediately, and the owner's edits at the next poll. The last will omits
+    budgets, because changing it requires a new connection.
     """
 
     def __init__(
@@ -22,13 +23,13 @@ class BudgetWatch(Every):
         clock: Callable[[], float],
         post: Callable[[BudgetsFound], None],
     ) -> None:
-        """Put the parts together.
+        """Initialize the watcher.
 
         Args:
-            mounts: The data, with its rules and ledgers.
-            period_s: Seconds between two looks at these.
-            clock: Seconds, as in the events.
-            post: Hands an event to the core.
+            mounts: The data mounts, with their rules and ledgers.
+            period_s: The polling interval in seconds.
+            clock: Returns the event time in seconds.
+            post: Delivers an event to the core.
         """
         super().__init__(period_s, "budgets", self.look)
         self._mounts, self._clock, self._post = mounts, clock, post
@@ -38,14 +39,14 @@ class BudgetWatch(Every):
             mounts.ledgers.changed = self.look
 
     def start(self) -> None:
-        """Begin: the core has to know of them before the first presence."""
+        """Report the budgets before the first presence is published, then start polling."""
         self.look()
         super().start()
 
     def look(self) -> None:
-        """Tell the core of the budgets if they changed."""
+        """Report the budgets to the core if they changed."""
         with self._lock:
-            found = tuple(self._mounts.budgets().items())
-            if found != self._known:
-                self._known = found
-                self._post(BudgetsFound(self._clock(), found))
+            budgets = tuple(self._mounts.budgets().items())
+            if budgets != self._known:
+                self._known = budgets
+                self._post(BudgetsFound(self._clock(), budgets))

@@ -1,4 +1,4 @@
-"""Where a run saves how far it is, so that it goes on from there if it is killed (GUEST-071)."""
+"""Checkpoint directories, which let a killed run resume from its saved state (GUEST-071)."""
 
 import hashlib
 from dataclasses import replace
@@ -11,48 +11,48 @@ from roost.proplet.guest.folders import remove
 from roost.proplet.runtimes.port import Run
 
 MOST_KILLS: Final = 3
-"""So often a run that was killed begins again: whoever kills it once more means it."""
+"""The maximum number of restarts after a kill. A further kill is treated as deliberate."""
 
 
-class Killed(Exception):  # noqa: N818 - no error: the attempt goes on
-    """A run was killed after so many seconds, and can go on."""
+class Killed(Exception):  # noqa: N818 - not an error: the attempt continues
+    """A signal that a run was killed and can resume from its checkpoint."""
 
     def __init__(self, ran_s: float) -> None:
-        """Keep the seconds."""
+        """Record how many seconds the run lasted."""
         super().__init__()
         self.ran_s = ran_s
 
 
 def open_checkpoint(folder: AttemptFolder, program: str, run: Run) -> Path:
-    """Return the folder of a run, with what an earlier run of this attempt saved there.
+    """Return a run's checkpoint directory, including anything that earlier runs saved there.
 
-    Each program has its own for each choice of mounts: the owner's rules go by these two, and both
-    may have changed since the attempt first ran.
+    Each combination of program and mounts gets a separate directory within the attempt. The owner's
+    rules depend on both, and either may have changed since the attempt first ran.
     """
     key = hashlib.sha256("\n".join([program, *sorted(run.mounts)]).encode()).hexdigest()
-    found = folder.root / f"checkpoint-{key[:32]}"
-    if found.is_symlink() or found.is_file():  # a program put it in the folder's place
-        remove(found)
-    found.mkdir(exist_ok=True)
-    return found
+    checkpoint = folder.root / f"checkpoint-{key[:32]}"
+    if checkpoint.is_symlink() or checkpoint.is_file():  # a program replaced the directory
+        remove(checkpoint)
+    checkpoint.mkdir(exist_ok=True)
+    return checkpoint
 
 
 def has_saved(checkpoint: Path | None) -> bool:
-    """Tell whether there is something to go on from."""
+    """Return whether the checkpoint directory holds any saved state."""
     return checkpoint is not None and checkpoint.is_dir() and any(checkpoint.iterdir())
 
 
 def judge_run(ended: GuestOutcome, run: Run, kills: int, *, resumed: bool) -> GuestOutcome:
-    """Return the end of a run as that of its attempt.
+    """Return a run's outcome as the outcome of its attempt, unless the run should be resumed.
 
     Args:
-        ended: How the run ended.
+        ended: The run's outcome.
         run: The run.
-        kills: How many runs before it were killed.
-        resumed: Whether it found a checkpoint when it began.
+        kills: The number of earlier runs that were killed.
+        resumed: Whether the run started from a checkpoint.
 
     Raises:
-        Killed: another run is to follow.
+        Killed: If the run was killed and should resume from its checkpoint.
     """
     if ended.killed and kills < MOST_KILLS and has_saved(run.checkpoint):
         raise Killed(ended.usage.wall_s or 0.0)
@@ -62,6 +62,6 @@ def judge_run(ended: GuestOutcome, run: Run, kills: int, *, resumed: bool) -> Gu
 
 
 def remove_checkpoints(folder: AttemptFolder) -> None:
-    """Remove all that the runs of an attempt saved."""
-    for found in list(folder.root.glob("checkpoint-*")):
-        remove(found)
+    """Remove all checkpoints of an attempt."""
+    for checkpoint in list(folder.root.glob("checkpoint-*")):
+        remove(checkpoint)

@@ -1,4 +1,4 @@
-"""Runs a program on data that has a budget: ask, charge, run, correct (rules BUDGET-010 ff.)."""
+"""Privacy budget enforcement: estimate the cost, charge it, run, then correct (BUDGET-010 ff.)."""
 
 import os
 import shutil
@@ -28,12 +28,12 @@ _SIGNALLED: Final = 128
 
 @dataclass(frozen=True, slots=True)
 class Counted:
-    """A program that its owner allowed on mounts with a budget.
+    """An owner-approved program that runs on mounts with a privacy budget.
 
     Attributes:
         runs: The program.
-        limits: The budgets, by mount.
-        ledgers: What is spent of them; None: this device keeps no count.
+        limits: The budget of each mount.
+        ledgers: The record of spending, or None if this device has no ledger.
     """
 
     runs: Runnable
@@ -41,50 +41,52 @@ class Counted:
     ledgers: Ledgers | None
 
     def run(self, run: Run, stopper: Stopper) -> GuestOutcome:
-        """Run an attempt, once what it may cost is on the disk.
+        """Charge the maximum cost to the ledgers on disk, then run the attempt.
 
         Raises:
-            NotCounted: it got no data, or nothing of it may leave.
-            TaskStopped: before it got any.
+            NotCounted: If the program is denied the data, or its outputs must not be sent.
+            TaskStopped: If the task was stopped before it had access to the data.
         """
         if self.ledgers is None:
             raise self._refusal("is on a device without a ledger")
         if isinstance(self.runs, Program) and self.runs.entry.script:
             raise self._refusal("runs whatever script a task brings, so its word is not taken")
-        most, took_s = self._ask(run, stopper)
+        max_cost, estimate_s = self._ask(run, stopper)
         entry = Entry(
             id=uuid.uuid4().hex,
             at=round(time.time()),
             task=run.task_id,
             program=self.runs.identity,
-            cost=most,
+            cost=max_cost,
         )
         self.ledgers.charge(self.limits, entry)
-        run = replace(run, env={**run.env, VARIABLE: TELL}, wall_s=max(0.001, run.wall_s - took_s))
-        ended = self.runs.run(run, stopper, None)
-        # It stands in for an output that is missing, and nobody has counted what it tells.
+        run = replace(
+            run, env={**run.env, VARIABLE: TELL}, wall_s=max(0.001, run.wall_s - estimate_s)
+        )
+        outcome = self.runs.run(run, stopper, None)
+        # Stdout substitutes for a missing output, and the budget does not cover what it reveals.
         os.truncate(run.stdout, 0)
-        if not _ended_itself(ended):
-            return ended
-        said = None
-        with suppress(ValueError):  # why would be the program's words
-            said = _said(run.out)
-        if said is None or not said.is_within(most):
-            if ended.reason is None:
+        if not _ended_itself(outcome):
+            return outcome
+        actual_cost = None
+        with suppress(ValueError):  # the error message would quote the program's output
+            actual_cost = _said(run.out)
+        if actual_cost is None or not actual_cost.is_within(max_cost):
+            if outcome.reason is None:
                 raise self._refusal("named no cost afterwards, or more than before: nothing leaves")
-        elif said != most:
+        elif actual_cost != max_cost:
             with suppress(OSError):
-                self.ledgers.correct(self.limits, entry.model_copy(update={"cost": said}))
-        return ended
+                self.ledgers.correct(self.limits, entry.model_copy(update={"cost": actual_cost}))
+        return outcome
 
     def _ask(self, run: Run, stopper: Stopper) -> tuple[Cost, float]:
-        """Run the program without any data; what it may cost, and how many seconds that took."""
+        """Run the program without data, and return its maximum cost and the seconds that took."""
         folder = run.out.with_name("ask")
         remove(folder)
         try:
-            # A program takes its inputs away.
+            # Running a program consumes its inputs, so give it copies.
             inputs = shutil.copytree(run.inputs, folder / "in", copy_function=_link)
-            asking = replace(
+            dry_run = replace(
                 run,
                 env={**run.env, VARIABLE: ASK},
                 mounts={},
@@ -92,25 +94,27 @@ class Counted:
                 out=folder / "out",
                 stdout=folder / "stdout",
             )
-            ended = self.runs.run(asking, stopper, None)
-            if ended.stopped:
+            outcome = self.runs.run(dry_run, stopper, None)
+            if outcome.stopped:
                 raise TaskStopped("stopped while it was asked for its cost")
-            return self._answer(ended, asking.out), ended.usage.wall_s or 0.0
+            return self._answer(outcome, dry_run.out), outcome.usage.wall_s or 0.0
         finally:
             remove(folder)
 
     def _answer(self, ended: GuestOutcome, out: Path) -> Cost:
-        why = complaint(ended.stderr_tail).removeprefix("error: ") or ended.message
+        reason = complaint(ended.stderr_tail).removeprefix("error: ") or ended.message
         if ended.reason is None:
             try:
                 return _said(out)
             except ValueError as error:
-                why = str(error)
-        # One that is not shut in may have found data all the same.
-        told = (
-            f": {why[:_WHY_CHARS]}" if self.runs.keeps_apart else ". Does the order ask for noise?"
+                reason = str(error)
+        # Hide the reason if the program is not sandboxed: it may have read the data anyway.
+        detail = (
+            f": {reason[:_WHY_CHARS]}"
+            if self.runs.keeps_apart
+            else ". Does the order ask for noise?"
         )
-        raise self._refusal(f"names no cost{told}")
+        raise self._refusal(f"names no cost{detail}")
 
     def _refusal(self, why: str) -> NotCounted:
         names = ", ".join(f"'{name}'" for name in self.limits)
@@ -118,16 +122,18 @@ class Counted:
 
 
 def _ended_itself(ended: GuestOutcome) -> bool:
-    """Tell whether a program had the last word: one that was killed may have written it earlier."""
-    gave_up = ended.reason is FailureReason.EXIT_CODE and 0 < (ended.exit_code or 0) < _SIGNALLED
-    return not ended.stopped and (ended.reason is None or gave_up)
+    """Return whether the program exited on its own. A killed one may have left an outdated cost."""
+    exited_with_error = (
+        ended.reason is FailureReason.EXIT_CODE and 0 < (ended.exit_code or 0) < _SIGNALLED
+    )
+    return not ended.stopped and (ended.reason is None or exited_with_error)
 
 
 def _said(out: Path) -> Cost:
-    """Return the cost among a program's outputs.
+    """Read the cost that a program reported in its output directory.
 
     Raises:
-        ValueError: there is none that can be read.
+        ValueError: If the cost file is missing or invalid.
     """
     handle = read_regular(out, FILE)
     if handle is None:
@@ -139,5 +145,5 @@ def _said(out: Path) -> Cost:
 def _link(source: str, target: str) -> None:
     try:
         os.link(source, target)
-    except OSError:  # not every disk can
+    except OSError:  # not every file system supports hard links
         shutil.copyfile(source, target)

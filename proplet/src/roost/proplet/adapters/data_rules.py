@@ -1,4 +1,4 @@
-"""The owner's file about private data, on this device's disk (rules GUEST-040, -041, -049)."""
+"""Loading of the owner's mount rules file (rules GUEST-040, -041, -049)."""
 
 import threading
 from pathlib import Path
@@ -15,21 +15,21 @@ MAX_BYTES: Final = 1_000_000
 
 
 class RulesUnusable(ChassisError):  # noqa: N818 - names what cannot be used
-    """A proplet must not start without knowing who may read its data."""
+    """The mount rules cannot be loaded, so the proplet must not start."""
 
 
 class RulesFile:
-    """The file, read again whenever somebody asks: it is small, and its owner edits it."""
+    """The mount rules file, reread on every access because it is small and may be edited."""
 
     def __init__(self, path: Path | None, *, required: bool = False) -> None:
-        """Read the file for the first time.
+        """Load the file for the first time.
 
         Args:
-            path: The file; None: there is no data, and nothing to guard.
-            required: Whether it has to be there now.
+            path: The file, or None if the device has no data to protect.
+            required: Whether the file must already exist.
 
         Raises:
-            RulesUnusable: it has errors, cannot be read, or is not there and has to be.
+            RulesUnusable: If the file is invalid, unreadable, or required but missing.
         """
         self._path = path
         self._lock = threading.Lock()
@@ -43,13 +43,13 @@ class RulesFile:
     def stamp(self) -> tuple[int, ...]:
         """Return a value that changes whenever the file does, without reading it."""
         try:
-            found = None if self._path is None else self._path.stat()
+            status = None if self._path is None else self._path.stat()
         except OSError:
             return ()
-        return () if found is None else (found.st_ino, found.st_mtime_ns, found.st_size)
+        return () if status is None else (status.st_ino, status.st_mtime_ns, status.st_size)
 
     def now(self) -> Rules:
-        """Return what counts at this moment; what cannot be read lets nobody in."""
+        """Return the current rules. If the file is unreadable, they deny all access."""
         if self._path is None:
             return self._rules
         with self._lock:
@@ -75,8 +75,8 @@ class RulesFile:
 
 
 def _in_words(path: Path, error: Exception) -> str:
-    words = f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)
-    return presentable(words)  # telemetry says it
+    message = f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)
+    return presentable(message)  # it is published in telemetry
 
 
 def _say(broken: str | None) -> None:

@@ -1,4 +1,4 @@
-"""Orders as they arrive, turned into events."""
+"""Decoding of incoming MQTT requests into core events."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from roost.wire.refusal import BAD_TOPIC, RETAINED_ORDER, Refused
 
 
 def subscriptions(proplet_id: str) -> list[str]:
-    """Return the filters of the orders to one proplet."""
+    """Return the topic filters for requests addressed to one proplet."""
     return [row.filter.replace("+", proplet_id, 1) for row in (*ORDERS, topics.DRAIN)]
 
 
@@ -22,10 +22,10 @@ def own_presence(proplet_id: str) -> str:
 
 
 def decode(received: Received, at: float) -> Any:
-    """Turn an order, or what is said of this proplet's presence, into its event.
+    """Decode a request, or a message on this proplet's presence topic, into an event.
 
     Raises:
-        Refused: it is retained, malformed, or on a topic with a bad id.
+        Refused: If the request is retained, is malformed, or has an invalid id in its topic.
     """
     if topics.PRESENCE.match(received.topic) is not None:
         return _presence(received, at)
@@ -41,7 +41,7 @@ def decode(received: Received, at: float) -> Any:
 
 
 def _presence(received: Received, at: float) -> SaidOffline | None:
-    """Look for a last will; what the broker keeps is replaced after each connect anyway."""
+    """Detect a live last will. Retained messages are ignored: each connect replaces them."""
     if received.retain or not received.payload:
         return None
     online = Presence.decode(received.payload).status is PresenceStatus.ONLINE

@@ -1,4 +1,4 @@
-"""What a device has and how it does: on Linux by ``/proc`` and ``/sys``, elsewhere by psutil."""
+"""Device resources and telemetry, from ``/proc`` and ``/sys`` on Linux and psutil elsewhere."""
 
 import os
 import platform
@@ -18,14 +18,14 @@ from roost.protocol.task.runtimes import WASM
 _MB: Final = 1024 * 1024
 _TEXT_CHARS: Final = 4096
 _GPUS: Final = ("nvidia[0-9]*", "nvgpu", "nvhost-gpu", "kfd", "dxg")
-"""Of NVIDIA, its Jetsons, AMD's ROCm, and Linux under Windows."""
+"""GPU device files for NVIDIA, NVIDIA Jetson, AMD ROCm and WSL."""
 
 
 def resources(root: Path = Path("/")) -> Resources:
-    """Return processors and memory that this process may use, and the architecture.
+    """Return the CPUs and memory available to this process, the architecture and GPU presence.
 
     Args:
-        root: Where ``proc`` and ``sys`` lie.
+        root: The directory that contains ``proc`` and ``sys``.
     """
     if sys.platform == "linux":
         memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
@@ -42,27 +42,27 @@ def resources(root: Path = Path("/")) -> Resources:
 
 
 def _has_gpu(root: Path) -> bool:
-    """Tell whether there is one to compute with; nearly every board has one for its screen."""
+    """Return whether the device has a GPU for computing, rather than only for its display."""
     if sys.platform == "linux":
-        return any(any((root / "dev").glob(each)) for each in _GPUS)
-    is_apples = sys.platform == "darwin" and platform.machine() == "arm64"
-    return is_apples or shutil.which("nvidia-smi") is not None
+        return any(any((root / "dev").glob(pattern)) for pattern in _GPUS)
+    is_apple_silicon = sys.platform == "darwin" and platform.machine() == "arm64"
+    return is_apple_silicon or shutil.which("nvidia-smi") is not None
 
 
 def runtimes() -> tuple[str, ...]:
-    """Return what runs guests here, by name and version, and what guests may expect."""
+    """Return the supported WASI version, the Wasmtime version and the Wasm capability."""
     return ("wasi-preview1", f"wasmtime-{version('wasmtime')}", WASM)
 
 
 def own_python() -> str:
-    """Return the version of Python that runs Roost here, as presences name it."""
+    """Return this interpreter's Python version in the format used by presence messages."""
     return f"{PYTHON}{sysconfig.get_python_version()}"
 
 
 def on_battery() -> bool:
-    """Tell whether this device runs on a battery now."""
-    felt = _feelings(Path("/"))
-    return felt["battery"] is not None and felt["on_power"] is False
+    """Return whether this device is currently running on battery power."""
+    stats = _feelings(Path("/"))
+    return stats["battery"] is not None and stats["on_power"] is False
 
 
 def _feelings(root: Path) -> dict[str, float | str | None]:
@@ -82,16 +82,16 @@ def _feelings(root: Path) -> dict[str, float | str | None]:
 def telemetry(
     running: int, root: Path = Path("/"), *, trouble: str | None = None, rests: bool = False
 ) -> Telemetry:
-    """Sample the device.
+    """Take a telemetry sample.
 
     Args:
-        running: Tasks that run now.
-        root: Where ``proc`` and ``sys`` lie.
-        trouble: What keeps the proplet from its work.
-        rests: Whether it begins nothing now.
+        running: The number of running tasks.
+        root: The directory that contains ``proc`` and ``sys``.
+        trouble: The fault that prevents the proplet from working, if any.
+        rests: Whether new tasks are paused.
     """
     return Telemetry(
-        **_feelings(root),  # type: ignore[arg-type] # by name, as the message has them
+        **_feelings(root),  # type: ignore[arg-type] # the keys match the message's fields
         running=running,
         readiness="standby" if rests else None,
         trouble=None if trouble is None else trouble[:_TEXT_CHARS],

@@ -1,7 +1,7 @@
-"""The energy of a run, on Linux devices that measure any.
+"""Energy measurement for runs, on Linux devices that have a meter.
 
-A meter knows the whole device, or all its processors. A run gets the share of that which it had of
-the device's processor seconds, so that runs side by side are not counted twice.
+A meter covers the whole device or all its processors. Each run is assigned a share in proportion to
+its share of the device's CPU time, so that concurrent runs are not counted twice.
 """
 
 import os
@@ -22,12 +22,12 @@ _BUSY: Final = (1, 2, 3, 6, 7)
 
 
 class _Powercap:
-    """Counters of microjoules, one for each processor package, which begin anew now and then."""
+    """The RAPL energy counters: one per processor package, in microjoules, with wraparound."""
 
     kind: Final = EnergyMeter.POWERCAP
 
     def __init__(self, root: Path) -> None:
-        # Zones within a package, the platform's and those below `intel-rapl-mmio` count it again.
+        # Subzones, the platform zone and `intel-rapl-mmio` zones would count the same energy twice.
         zones = sorted((root / "sys/class/powercap").glob("intel-rapl:*"))
         packages = [zone for zone in zones if _text(zone / "name").startswith("package")]
         if not packages:
@@ -35,7 +35,7 @@ class _Powercap:
         self._last = {zone: int(_text(zone / "energy_uj")) for zone in packages}
 
     def joules_since(self) -> float:
-        """Return what was used since the last look."""
+        """Return the joules used since the previous sample."""
         used = 0
         for zone, before in self._last.items():
             now = self._last[zone] = int(_text(zone / "energy_uj"))
@@ -44,40 +44,42 @@ class _Powercap:
 
 
 class _Battery:
-    """What batteries give while they discharge; their charge is told in steps too large for it."""
+    """A meter that integrates battery discharge power, because charge readings are too coarse."""
 
     kind: Final = EnergyMeter.BATTERY
 
     def __init__(self, root: Path, clock: Callable[[], float]) -> None:
         self._batteries = [
-            each
-            for each in sorted((root / "sys/class/power_supply").glob("*"))
-            if _text(each / "type") == "Battery"
-            and (not (each / "scope").exists() or _text(each / "scope") == "System")
+            supply
+            for supply in sorted((root / "sys/class/power_supply").glob("*"))
+            if _text(supply / "type") == "Battery"
+            and (not (supply / "scope").exists() or _text(supply / "scope") == "System")
         ]
         self._clock, self._at, self._watts = clock, clock(), self._watts_now()
 
     def joules_since(self) -> float:
-        """Return what was used since the last look."""
+        """Return the joules used since the previous sample."""
         at, watts = self._at, self._watts
         self._at, self._watts = self._clock(), self._watts_now()
         return (watts + self._watts) / 2 * (self._at - at)
 
     def _watts_now(self) -> float:
-        giving = [each for each in self._batteries if _text(each / "status") == "Discharging"]
-        if not giving:
+        discharging = [
+            battery for battery in self._batteries if _text(battery / "status") == "Discharging"
+        ]
+        if not discharging:
             raise ValueError("no battery discharges")
-        return sum(map(_watts_of, giving))
+        return sum(map(_watts_of, discharging))
 
 
 @dataclass(frozen=True)
 class Meter:
-    """Measures runs.
+    """An energy meter for runs.
 
     Attributes:
-        root: Where ``proc`` and ``sys`` lie.
-        clock: Seconds.
-        period_s: Seconds between two looks during a run.
+        root: The directory that contains ``proc`` and ``sys``.
+        clock: Returns the time in seconds.
+        period_s: The sampling interval during a run, in seconds.
     """
 
     root: Path = Path("/")
@@ -85,19 +87,19 @@ class Meter:
     period_s: float = 1.0
 
     def measure(self, run: Callable[[], GuestOutcome]) -> GuestOutcome:
-        """Carry a run out; its usage gets joules if they could be measured from start to end."""
+        """Call ``run``, and add its energy to the usage if the whole run could be measured."""
         source = self._source()
         if source is None:
             return run()
         joules, busy_before = 0.0, self._busy_s()
-        over = threading.Event()
+        finished = threading.Event()
 
         def watch() -> None:
             nonlocal joules
-            used, is_over = 0.0, False
+            used, is_finished = 0.0, False
             try:
-                while not is_over:
-                    is_over = over.wait(self.period_s)
+                while not is_finished:
+                    is_finished = finished.wait(self.period_s)
                     used += source.joules_since()
             except (OSError, ValueError):  # such as when the charger is plugged in
                 return
@@ -106,18 +108,21 @@ class Meter:
         watcher = threading.Thread(target=watch, name="energy", daemon=True)
         watcher.start()
         try:
-            ended = run()
+            outcome = run()
         finally:
-            over.set()
+            finished.set()
             watcher.join()
-        cpu_s, busy_s = ended.usage.cpu_s, self._busy_s() - busy_before
-        if not joules or not cpu_s:  # virtual machines have counters that stand still
-            return ended
-        told = {"joules": round(joules * cpu_s / max(cpu_s, busy_s), 4), "meter": source.kind}
-        return replace(ended, usage=ended.usage.model_copy(update=told))
+        cpu_s, busy_s = outcome.usage.cpu_s, self._busy_s() - busy_before
+        if not joules or not cpu_s:  # the counters do not advance in virtual machines
+            return outcome
+        energy_usage = {
+            "joules": round(joules * cpu_s / max(cpu_s, busy_s), 4),
+            "meter": source.kind,
+        }
+        return replace(outcome, usage=outcome.usage.model_copy(update=energy_usage))
 
     def _source(self) -> _Powercap | _Battery | None:
-        """Return what can be read now: a battery knows memory and GPU as well."""
+        """Return a readable meter, preferring the battery because it also covers memory and GPU."""
         for find in (lambda: _Battery(self.root, self.clock), lambda: _Powercap(self.root)):
             try:
                 return find()
@@ -126,7 +131,7 @@ class Meter:
         return None
 
     def _busy_s(self) -> float:
-        """Return the processor seconds of the whole device since its start."""
+        """Return the whole device's busy CPU time since boot, in seconds."""
         if sys.platform == "win32":
             return 0.0
         try:
@@ -142,7 +147,10 @@ def _text(file: Path) -> str:
 
 
 def _watts_of(battery: Path) -> float:
-    """Some drivers tell power, others current and voltage; and some with a minus."""
+    """Return a battery's power in watts.
+
+    Drivers report either power or current and voltage, and some use negative values.
+    """
     if (battery / "power_now").exists():
         return abs(int(_text(battery / "power_now"))) * _MICRO
     amperes, volts = (int(_text(battery / f"{n}_now")) * _MICRO for n in ("current", "voltage"))

@@ -1,4 +1,4 @@
-"""Carries out ``Execute`` and ``StopGuest``: everything between an order and its outcome."""
+"""Execution of the ``Execute`` and ``StopGuest`` effects, from task request to outcome."""
 
 import threading
 from collections import OrderedDict
@@ -55,7 +55,7 @@ from roost.protocol.task.runtimes import COMPILE_ONLY
 from roost.protocol.task.topics import REPORT
 
 PROGRESS_S: Final = 1.0
-# Time kept back of what is left, so that whoever waits hears what was not there.
+# Time reserved before the deadline for reporting which image or input was unavailable.
 _TO_TELL_S: Final = 2.0
 _TO_TELL_PART: Final = 0.2
 _STOPS_KEPT: Final = 1000
@@ -69,26 +69,26 @@ _Ended: TypeAlias = tuple[Outcome, Access | None]
 
 @dataclass(frozen=True)
 class Executor:
-    """Runs the tasks of this proplet, each on the thread that performs its effect.
+    """The task executor. Each task runs on the thread that performs its effect.
 
     Attributes:
-        folders: Where attempts lie.
-        runtimes: What runs them.
-        transport: Brings inputs.
-        mounts: The data folders that are there now, and who may read them.
-        clock: Seconds, as in the events.
-        post: Hands an event to the core at once.
-        timeout_s: How long to wait for an image or an input.
-        streams: Gives tasks the topics that they read as they come.
-        followers: Those who want to see what tasks print.
-        printed: Keeps that for later.
-        slots: How many programs run at once; the others wait, with all that they need.
-        pause: Holds tasks back right after the proplet's start.
+        folders: The directories of attempts.
+        runtimes: The runtimes that execute tasks.
+        transport: Fetches inputs.
+        mounts: The current data mounts and their access rules.
+        clock: Returns the event time in seconds.
+        post: Delivers an event to the core immediately.
+        timeout_s: The timeout for fetching an image or an input.
+        streams: Connects streaming tasks to their topics.
+        followers: Streams task output to clients that follow it.
+        printed: Stores task output for later retrieval.
+        slots: Limits concurrent runs. Other tasks wait, fully prepared.
+        pause: Delays tasks right after the proplet starts.
         unsettled: Outputs that the next commit makes durable.
-        note: Hears what is about to leave.
-        slowdown: Lets this device play a slower one.
+        note: Records data in the egress log before it leaves the device.
+        slowdown: Simulates a slower device.
         meter: Measures the energy of runs.
-        check_sums: Rejects outputs for a secure sum that was used up; gets the attempt's folder.
+        check_sums: Rejects outputs for an already used secure sum; gets the attempt's directory.
     """
 
     folders: TaskFolders
@@ -118,15 +118,15 @@ class Executor:
 
     @property
     def running(self) -> int:
-        """How many attempts are being carried out."""
+        """The number of attempts in progress."""
         return len(self._running)
 
     def is_busy(self) -> bool:
-        """Tell whether tasks are being carried out that end by themselves."""
+        """Return whether any task other than a long-running one is in progress."""
         return len(self._running) > len(self._services)
 
     def stop(self, effect: StopGuest) -> None:
-        """Kill a guest; if it has not begun yet, remember that it must not."""
+        """Kill a guest, or prevent it from starting if it has not started yet."""
         key = (effect.task_id, effect.attempt)
         with self._guard:
             stopper = self._running.get(key)
@@ -138,7 +138,7 @@ class Executor:
             stopper.stop()
 
     def put_off(self, effect: PutOff) -> None:
-        """End the preparation of an attempt; one that is over goes on to its guest."""
+        """Cancel an attempt's preparation. An attempt that is already prepared continues."""
         key = (effect.task_id, effect.attempt)
         with self._guard:
             if key in self._preparing:
@@ -146,7 +146,7 @@ class Executor:
                 self._running[key].stop()
 
     def execute(self, effect: Execute) -> Iterable[Any]:
-        """Run an attempt to its end. Whatever happens, it has an outcome, unless it was stopped."""
+        """Run an attempt to completion, and return its outcome event unless it was stopped."""
         key = (effect.task_id, effect.attempt)
         stopper = Stopper()
         with self._guard:
@@ -172,7 +172,7 @@ class Executor:
         return (GuestEnded(self.clock(), effect.task_id, effect.attempt, *outcome),)
 
     def _outcome(self, effect: Execute, stopper: Stopper) -> _Ended | None:
-        """Run an attempt, and again if it is killed and has saved how far it was."""
+        """Run an attempt, resuming it if it is killed after saving a checkpoint."""
         killed_after: list[float] = []
         while True:
             try:
@@ -182,7 +182,7 @@ class Executor:
                 killed_after.append(killed.ran_s)
                 continue
             if ended is not None:
-                with suppress(OSError):  # else they go with the task
+                with suppress(OSError):  # otherwise they are removed with the task
                     remove_checkpoints(self.folders.attempt(effect.task_id, effect.attempt))
             return ended
 
@@ -191,26 +191,26 @@ class Executor:
             self.pause.wait(stopper)
             ready = until_stopped(partial(self._prepare, effect, killed_after), stopper)
             self._end_preparation(effect, stopper)
-        except Exception as error:  # noqa: BLE001 - the task fails by name, the proplet goes on
+        except Exception as error:  # noqa: BLE001 - fail the task, not the proplet
             failed = self._failed(effect, error)
             return None if failed is None else (failed, None)
-        hush = ready.guard.hush
+        redact = ready.guard.hush
         try:
             with nullcontext() if effect.spec.stays_up else self._slot(stopper):
                 outcome = self._compile_and_go(effect, ready, stopper)
         except Killed:
             raise
         except NotCounted as error:
-            outcome, hush = Outcome(error.reason, str(error)), Guard().hush
+            outcome, redact = Outcome(error.reason, str(error)), Guard().hush
         except Exception as error:  # noqa: BLE001 - as above
             outcome = self._failed(effect, error, quiet=ready.guard.quiet)
         if not effect.spec.stays_up:  # a service may start again without a network
-            with suppress(OSError):  # else they go with the task
+            with suppress(OSError):  # otherwise they are removed with the task
                 remove(ready.folder.inputs)
-        # From here on it may have read something, whatever became of it.
+        # The task may have read private data by now, whatever its outcome.
         if outcome is None:
             return None
-        return self._reported(effect, ready, hush(outcome)), ready.access
+        return self._reported(effect, ready, redact(outcome)), ready.access
 
     def _report(self, effect: Execute) -> str:
         return REPORT.format(proplet_id=self.followers.proplet_id, task_id=effect.task_id)
@@ -222,20 +222,22 @@ class Executor:
         return Sent(what, effect.task_id, ready.runs.identity, topic, size)
 
     def _reported(self, effect: Execute, ready: "_Ready", outcome: Outcome) -> Outcome:
-        """Return what is reported of a run; what a program printed is noted, or else not told."""
-        printed = len((outcome.stdout_tail + outcome.stderr_tail).encode())
-        if printed:
+        """Record the output tails in the egress log; if that fails, omit them from the outcome."""
+        tail_bytes = len((outcome.stdout_tail + outcome.stderr_tail).encode())
+        if tail_bytes:
             try:
-                self.note(self._sent("printed text", effect, ready, self._report(effect), printed))
+                self.note(
+                    self._sent("printed text", effect, ready, self._report(effect), tail_bytes)
+                )
             except OSError:
                 return replace(outcome, stdout_tail="", stderr_tail="")
         return outcome
 
     def _end_preparation(self, effect: Execute, stopper: Stopper) -> None:
-        """Let nobody put the attempt off any more.
+        """Mark the attempt as prepared, so that it can no longer be deferred.
 
         Raises:
-            TaskStopped: somebody just has.
+            TaskStopped: If the attempt was just stopped or deferred.
         """
         with self._guard:
             self._preparing.discard((effect.task_id, effect.attempt))
@@ -244,10 +246,10 @@ class Executor:
 
     @contextmanager
     def _slot(self, stopper: Stopper) -> Iterator[None]:
-        """Wait for a run slot: tasks that were long in preparation may be ready all at once.
+        """Hold a run slot, waiting if needed: several tasks may finish preparing simultaneously.
 
         Raises:
-            TaskStopped: meanwhile.
+            TaskStopped: If the task is stopped while waiting.
         """
         while not self.slots.acquire(timeout=_LOOK_S):
             if stopper.stopped:
@@ -262,9 +264,9 @@ class Executor:
             return None
         if isinstance(error, PropletError):
             return Outcome(error.reason, str(error))
-        # What it says may be the program's words, and an update that fails reports this log's end.
-        more = {"why": type(error).__name__} if quiet else {"exc_info": error}
-        get_logger().error("task.broke", task=effect.task_id, attempt=effect.attempt, **more)
+        # The error may quote the program's output, and a failed update publishes this log's tail.
+        details = {"why": type(error).__name__} if quiet else {"exc_info": error}
+        get_logger().error("task.broke", task=effect.task_id, attempt=effect.attempt, **details)
         if is_temporary(error):
             return Outcome(FailureReason.INTERNAL, in_words(self.folders.root, error))
         return Outcome(FailureReason.INTERNAL, f"this proplet failed: {error!r:.300}")
@@ -272,27 +274,27 @@ class Executor:
     def _prepare(
         self, effect: Execute, killed_after: list[float], interrupt: Interrupt
     ) -> "_Ready":
-        """Bring together what a task needs, once it may have it.
+        """Check a task's permissions, then fetch its image and inputs.
 
         Args:
             effect: The attempt.
-            killed_after: The seconds of each of its runs that was killed.
-            interrupt: Ends the preparation.
+            killed_after: The duration in seconds of each earlier run that was killed.
+            interrupt: Cancels the preparation.
 
         Raises:
-            PropletError: something is not there, or not allowed.
+            PropletError: If something that the task needs is unavailable or not allowed.
         """
         spec = effect.spec
         folder = self.folders.attempt(effect.task_id, effect.attempt)
         folder.root.mkdir(parents=True, exist_ok=True)
-        self._enter(spec)  # what would be refused anyway is not fetched first
+        self._enter(spec)  # reject a forbidden task before fetching anything
         self.check_sums(spec.outputs, folder.root)
-        found = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
-        if interrupt.has_come:  # its folder may be gone, and is not made anew
+        runnable = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
+        if interrupt.has_come:  # its directory may have been removed; do not recreate it
             raise TaskStopped("stopped while its image was fetched")
         transport = self.transport.until(lambda: interrupt.has_come)
         fetch_inputs(spec, folder, transport, lambda: self._patience_s(effect.until))
-        mounts, guard, access = self._enter(spec, found)
+        mounts, guard, access = self._enter(spec, runnable)
         left_s = effect.until - self.clock()
         if left_s <= 0:
             raise OutOfTime("the deadline passed during preparation")
@@ -310,31 +312,31 @@ class Executor:
             wall_s=min(spec.limits.wall_s or inf, ran_s + left_s),
             ran_s=ran_s,
         )
-        # Each run on data with a budget is charged by itself, and takes nothing from another one.
+        # No checkpoints on budgeted data: each run is charged separately and must not share state.
         if not (spec.stays_up or spec.stream or guard.budgets):
-            run = replace(run, checkpoint=open_checkpoint(folder, found.identity, run))
-        return _Ready(found, run, guard, access, folder, left_s, len(killed_after))
+            run = replace(run, checkpoint=open_checkpoint(folder, runnable.identity, run))
+        return _Ready(runnable, run, guard, access, folder, left_s, len(killed_after))
 
     def _enter(
         self, spec: TaskSpec, found: Runnable | None = None
     ) -> tuple[dict[str, Path], Guard, Access]:
-        """Return the mounts that a task gets, what it must keep to, and what it can read."""
+        """Check a task's permissions, and return its mounts, restrictions and readable data."""
         known = self.mounts.find()
         mounts = choose(spec.mounts if found is None else found.mounts(spec.mounts), known)
         access = Access(tuple(mounts), "" if found is None else found.identity)
         if found is not None and not found.keeps_apart:
-            # An earlier task of it may have left something where this one finds it.
-            left = self.mounts.held_for(found.identity)
-            access = replace(access, mounts=tuple(sorted({*mounts, *left})))
+            # An earlier task of this program may have left data where this task can read it.
+            earlier_mounts = self.mounts.held_for(found.identity)
+            access = replace(access, mounts=tuple(sorted({*mounts, *earlier_mounts})))
         guard = self.mounts.guard(access.mounts, known)
         if found is not None:
             guard = guard.admit(found.identity).bind(spec)
-        written = [output.topic for output in spec.outputs]
-        guard.check(written if spec.stream is None else [*written, spec.stream.to])
+        output_topics = [output.topic for output in spec.outputs]
+        guard.check(output_topics if spec.stream is None else [*output_topics, spec.stream.to])
         return mounts, guard, replace(access, charged=tuple(guard.budgets))
 
     def _compile_and_go(self, effect: Execute, ready: "_Ready", stopper: Stopper) -> Outcome | None:
-        """Compile a guest before it counts as running; a task may ask for nothing else."""
+        """Compile a guest before it is reported as running, then run it unless compile-only."""
         if isinstance(ready.runs, Guest):
             spec, attempt = effect.spec, (effect.task_id, effect.attempt)
             ready.runs.compile(stopper, lambda: self.post(GuestCompiling(self.clock(), *attempt)))
@@ -344,36 +346,39 @@ class Executor:
 
     def _go(self, effect: Execute, ready: "_Ready", stopper: Stopper) -> Outcome | None:
         self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))
-        noted = cache(
+        record_egress = cache(
             lambda: self.note(self._sent("progress", effect, ready, self._report(effect)))
         )
 
         def say(found: dict[str, Any]) -> None:
-            noted()  # once for all that come
+            record_egress()  # cached: one entry covers all progress reports
             self._progress(effect, found)
 
-        news = _Throttle(self.clock, say)
-        heard = None if ready.guard.quiet else news.take
+        throttle = _Throttle(self.clock, say)
+        on_progress = None if ready.guard.quiet else throttle.take
         run, stream = ready.run, effect.spec.stream
         resumed = has_saved(run.checkpoint)
         with ExitStack() as stack:
             if not ready.guard.quiet:
-                told = stack.enter_context(self.followers.of(effect.task_id))
-                told = stack.enter_context(self.printed.of(effect.task_id, told))
-                run = replace(run, on_output=told)
+                on_output = stack.enter_context(self.followers.of(effect.task_id))
+                on_output = stack.enter_context(self.printed.of(effect.task_id, on_output))
+                run = replace(run, on_output=on_output)
             if stream is not None:
                 self.note(self._sent("printed lines", effect, ready, stream.to))
                 run = replace(
-                    run, piped=stack.enter_context(self.streams.open(effect.task_id, stream, heard))
+                    run,
+                    piped=stack.enter_context(
+                        self.streams.open(effect.task_id, stream, on_progress)
+                    ),
                 )
-                heard = None
-            elif effect.spec.stays_up:  # what a service prints in a year fits into no file
+                on_progress = None
+            elif effect.spec.stays_up:  # a service's unbounded output cannot go to a file
                 run = replace(run, piped=Piped())
             run, watch = self._watched(effect, run, stopper, stack)
             if budgets := ready.guard.budgets:
                 ended = Counted(ready.runs, budgets, self.mounts.ledgers).run(run, stopper)
             else:
-                ended = self.meter.measure(partial(ready.runs.run, run, stopper, heard))
+                ended = self.meter.measure(partial(ready.runs.run, run, stopper, on_progress))
             ended = self.slowdown.after(ended, stopper)
         if watch is not None and watch.failure is not None:
             return Outcome(_UNHEALTHY, watch.failure, None, ended.stderr_tail, ended.usage)
@@ -381,42 +386,42 @@ class Executor:
             return None
         ended = judge_run(ended, run, ready.kills, resumed=resumed)
         if ended.reason is None:
-            news.flush()
+            throttle.flush()
         return judge(effect.spec, ready.folder, ended, ready.left_s, self.unsettled)
 
     def _watched(
         self, effect: Execute, run: Run, stopper: Stopper, stack: ExitStack
     ) -> tuple[Run, HealthWatch | None]:
-        """Have a service checked while it runs, if it has a health check."""
+        """Monitor a long-running task while it runs, if it has a health check."""
         check = effect.spec.health
         if check is None or run.piped is None:
             return run, None
 
         def tell(health: Health, problem: str | None) -> None:
-            news = (effect.task_id, effect.attempt, health, problem)
-            self.post(HealthChecked(self.clock(), *news))
+            fields = (effect.task_id, effect.attempt, health, problem)
+            self.post(HealthChecked(self.clock(), *fields))
 
         def ask_program(asking: Stopper) -> str | None:
             return self._ask(check, run, asking)
 
-        asks = ask_program if check.program is not None else None
-        watch = stack.enter_context(HealthWatch(check, self.clock, tell, stopper.stop, asks))
-        prints = run.piped.printed
+        probe = ask_program if check.program is not None else None
+        watch = stack.enter_context(HealthWatch(check, self.clock, tell, stopper.stop, probe))
+        forward = run.piped.printed
 
         def printed(chunk: bytes) -> None:
             watch.printed(chunk)
-            prints(chunk)
+            forward(chunk)
 
         return replace(run, piped=replace(run.piped, printed=printed)), watch
 
     def _ask(self, check: HealthCheck, run: Run, asking: Stopper) -> str | None:
-        """Run the program of a health check, and return why the service is not well."""
+        """Run a health check program, and return the problem, or None if the task is healthy."""
         assert check.program is not None
         try:
-            found = self.runtimes.find(check.program, check.interval_s)
-            mounts, guard, _ = self._enter(TaskSpec(image=check.program), found)
+            runnable = self.runtimes.find(check.program, check.interval_s)
+            mounts, guard, _ = self._enter(TaskSpec(image=check.program), runnable)
             run = replace(run, mounts=mounts, wall_s=check.interval_s)
-            return ask(found, guard, run, asking)
+            return ask(runnable, guard, run, asking)
         except (PropletError, OSError) as error:
             return str(error)
 
@@ -434,16 +439,16 @@ class Executor:
 
 @dataclass(frozen=True, slots=True)
 class _Ready:
-    """A task that may begin.
+    """A prepared task that is ready to start.
 
     Attributes:
-        runs: What its image stands for; a guest's file stays on the disk while this object lives.
-        run: What it gets.
-        guard: What it must keep to.
-        access: What it can read.
-        folder: Where it writes.
-        left_s: Seconds until its deadline.
-        kills: How many runs of this attempt were killed.
+        runs: The resolved image. A guest's file stays on disk while this object is alive.
+        run: The run's parameters.
+        guard: The restrictions that apply to the task.
+        access: The data that the task can read.
+        folder: The attempt's directory.
+        left_s: The seconds until the deadline.
+        kills: The number of runs of this attempt that were killed.
     """
 
     runs: Runnable
@@ -457,7 +462,7 @@ class _Ready:
 
 @dataclass(slots=True)
 class _Throttle:
-    """Lets one progress through per second, and the last one of a guest that succeeded."""
+    """A limiter that forwards one progress report per second, plus the last one on success."""
 
     clock: Callable[[], float]
     say: Callable[[dict[str, Any]], None]

@@ -1,7 +1,6 @@
-"""Sends what a task prints to whoever follows it, and to nobody else.
+"""Live streaming of a task's output, only while a client is following it.
 
-Who follows a task says so again and again. So a device sends nothing that nobody reads, also when
-who followed has vanished.
+Followers renew their request periodically, so the device stops sending when a follower disappears.
 """
 
 import contextlib
@@ -25,13 +24,13 @@ _EXPIRY_S: Final = 60.0
 
 @dataclass(eq=False)
 class _Printing:
-    """What one running task prints.
+    """The streaming state of one running task.
 
     Attributes:
-        topic: Where it goes.
-        until: When nobody follows any more.
-        before: The last of what was printed, for whoever begins to follow.
-        room: For messages without the broker's answer.
+        topic: The topic that receives the output.
+        until: The time at which the latest follow request expires.
+        before: The most recent output, sent to a new follower.
+        room: Limits the number of messages that the broker has not acknowledged.
     """
 
     topic: str
@@ -43,13 +42,13 @@ class _Printing:
 
 @dataclass
 class Followers:
-    """Who follows which task of this proplet.
+    """The followers of this proplet's running tasks.
 
     Attributes:
-        session: The proplet's connection.
-        proplet_id: Whose tasks.
-        clock: Seconds.
-        note: Hears what is about to leave.
+        session: The proplet's broker connection.
+        proplet_id: This proplet's id.
+        clock: Returns the time in seconds.
+        note: Records data in the egress log before it leaves the device.
     """
 
     session: SessionPort
@@ -59,13 +58,13 @@ class Followers:
     _tasks: dict[str, _Printing] = field(default_factory=dict)
 
     def start(self) -> None:
-        """Hear who wants to follow."""
-        wanted = FOLLOW.filter.replace("+", self.proplet_id, 1)
-        self.session.subscribe(wanted, self._hear, retained=False)
+        """Subscribe to follow requests."""
+        topic_filter = FOLLOW.filter.replace("+", self.proplet_id, 1)
+        self.session.subscribe(topic_filter, self._hear, retained=False)
 
     @contextlib.contextmanager
     def of(self, task_id: str) -> Iterator[OnOutput]:
-        """Return what takes the output of a task while it runs."""
+        """Yield a callback that receives a task's output while it runs."""
         topic = PRINTED.format(proplet_id=self.proplet_id, task_id=task_id)
         self._tasks[task_id] = printing = _Printing(topic)
         try:
@@ -84,11 +83,11 @@ class Followers:
             if printing.until < now:
                 try:
                     self.note(Sent("followed lines", ids["task_id"], None, printing.topic))
-                except OSError as error:  # what its owner could not read of does not leave
+                except OSError as error:  # send nothing that is missing from the egress log
                     get_logger().warning("follower.refused", why=str(error))
                     return
-                if before := bytes(printing.before):
-                    self._send(printing, before)
+                if backlog := bytes(printing.before):
+                    self._send(printing, backlog)
             printing.until = now + FOLLOWED_S
 
     def _take(self, printing: _Printing, chunk: bytes) -> None:
@@ -98,7 +97,7 @@ class Followers:
                 self._send(printing, chunk)
 
     def _send(self, printing: _Printing, text: bytes) -> None:
-        """Publish some output; where the line is too slow for it, it is left out."""
+        """Publish a chunk of output, or drop it if the link cannot keep up."""
         if printing.room.acquire(blocking=False):
             message = Publish(printing.topic, text, expiry_s=_EXPIRY_S, durable=False)
             self.session.publish(message, lambda _problem: printing.room.release())

@@ -1,4 +1,4 @@
-"""Watches a service while its program runs: by the lines that it prints, or by another program."""
+"""Health checks for long-running tasks, based on their output or on a check program."""
 
 import threading
 from collections.abc import Callable
@@ -20,7 +20,7 @@ _FOLDER: Final = "health"
 
 
 class HealthWatch(AbstractContextManager["HealthWatch"]):
-    """Checks one run of a service, on a thread of its own, and ends it when it has failed."""
+    """A thread that checks one run of a long-running task and stops it if the check fails."""
 
     def __init__(
         self,
@@ -30,15 +30,15 @@ class HealthWatch(AbstractContextManager["HealthWatch"]):
         end: Callable[[], None],
         ask: Callable[[Stopper], str | None] | None = None,
     ) -> None:
-        """Begin with the program's start.
+        """Initialize the watch, taking the current time as the program's start.
 
         Args:
-            check: How to find out whether it is well.
-            clock: Seconds.
-            tell: Hears what was found, if that is news.
-            end: Ends the program, so that it is started again.
-            ask: Runs the program that checks it, and returns why it is not well; None: the
-                service prints lines.
+            check: The health check to apply.
+            clock: Returns the time in seconds.
+            tell: Called when the health status or the problem changes.
+            end: Stops the program so that it is restarted.
+            ask: Runs the check program and returns the problem, if any. If None, health is
+                judged by whether the task prints lines.
         """
         self._clock, self._tell, self._end, self._ask = clock, tell, end, ask
         self._checked = Checked.begin(check, clock())
@@ -47,7 +47,7 @@ class HealthWatch(AbstractContextManager["HealthWatch"]):
         self._wake = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="health", daemon=True)
         self.failure: str | None = None
-        """Why the program was ended; None: it was not, or not by this."""
+        """The reason this watch stopped the program, or None if it did not."""
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -60,7 +60,7 @@ class HealthWatch(AbstractContextManager["HealthWatch"]):
         self._thread.join()
 
     def printed(self, chunk: bytes) -> None:
-        """Note that the service prints."""
+        """Record a chunk of the task's output as a heartbeat if it ends a line."""
         if b"\n" in chunk:
             self._printed_at = self._clock()
             if self._checked.health is not Health.HEALTHY and self._ask is None:
@@ -84,7 +84,7 @@ class HealthWatch(AbstractContextManager["HealthWatch"]):
                 return
 
     def _look(self) -> Checked:
-        """Return what is known now."""
+        """Perform a check and return the updated health state."""
         if self._ask is not None:
             problem = self._ask(self._asking)
             return self._checked.found(problem, self._clock())
@@ -98,16 +98,16 @@ class HealthWatch(AbstractContextManager["HealthWatch"]):
 
 
 def ask(found: Runnable, guard: Guard, run: Run, stopper: Stopper) -> str | None:
-    """Run the program that checks a service.
+    """Run a long-running task's health check program.
 
     Args:
-        found: That program.
-        guard: What it must keep to.
-        run: The service's run, with what the program may read and how long it may take.
-        stopper: Ends it.
+        found: The check program.
+        guard: The restrictions that apply to the check program.
+        run: The task's run, with the check program's mounts and time limit.
+        stopper: Stops the check program.
 
     Returns:
-        Why the service is not well; None: it is.
+        A description of the problem, or None if the task is healthy.
     """
     folder = AttemptFolder(run.out.parent / _FOLDER)
     remove(folder.root)
@@ -119,5 +119,5 @@ def ask(found: Runnable, guard: Guard, run: Run, stopper: Stopper) -> str | None
     outcome = guard.hush(Outcome(ended.reason, ended.message, None, ended.stderr_tail))
     if outcome.reason is None:
         return None
-    said = complaint(outcome.stderr_tail)
-    return ": ".join(filter(None, [found.identity, outcome.message, said]))
+    error_line = complaint(outcome.stderr_tail)
+    return ": ".join(filter(None, [found.identity, outcome.message, error_line]))

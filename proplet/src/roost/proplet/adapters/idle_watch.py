@@ -1,4 +1,4 @@
-"""Gives the memory back of a proplet that had nothing to do for a while."""
+"""Idle detection, which frees the memory of a proplet that has had no work for a while."""
 
 import json
 import os
@@ -24,25 +24,25 @@ from roost.protocol.task.topics import TELEMETRY
 
 LOOK_S: Final = 5.0
 LONGEST_S: Final = 6 * 3600.0
-"""So often it wakes in any case: a newer authority is asked for, and the broker's addresses."""
+"""The longest idle period. Waking refreshes the CA certificate and the broker's addresses."""
 _SOON_S: Final = 60.0
 _THREADS: Final = Path("/proc/self/task")
 _PLACE: Final = "idle.json"
-#: A run stays there until it ends, and whether one goes on is known otherwise.
 _LEFT: Final = "SELECT count(*) FROM outbox WHERE kind != 'Execute'"
+"""Counts pending effects. ``Execute`` rows last a whole run, and runs are tracked separately."""
 
 
 @dataclass
 class IdleWatch:
-    """Finds out that there is nothing to do, and lets a smaller program wait for work.
+    """A watcher that replaces an idle proplet with a smaller process that waits for work.
 
     Attributes:
-        settings: The proplet's.
-        session: Its connection.
-        is_busy: Whether anything runs here but what keeps the version of Roost.
-        will: Returns its last will.
-        become: Ends this process' work and lets it go on as another program.
-        clock: Unix seconds, as timers have them.
+        settings: The proplet's settings.
+        session: The proplet's broker connection.
+        is_busy: Returns whether anything is running, apart from Roost's version maintenance.
+        will: Returns the proplet's last will.
+        become: Shuts down the proplet and replaces this process with the given command.
+        clock: Returns Unix time in seconds, as used by timers.
     """
 
     settings: PropletSettings
@@ -55,11 +55,11 @@ class IdleWatch:
 
     @property
     def every(self) -> Every:
-        """What looks again and again."""
+        """The periodic job that checks for idleness."""
         return Every(LOOK_S, "idle", self.look)
 
     def look(self) -> None:
-        """Become smaller if nothing was to do for long enough."""
+        """Switch to the idle process if there has been no work for long enough."""
         now, due_s = boot_time(), self._due_s()
         peer = self.session.peer
         if self.is_busy() or _children() or due_s is None or peer is None:
@@ -69,25 +69,25 @@ class IdleWatch:
             self.become(self._program(peer, now + due_s))
 
     def _due_s(self) -> float | None:
-        """Return the seconds until this proplet itself has to do something; None: now, or soon."""
+        """Return the seconds until the proplet has scheduled work, or None if it must stay up."""
         if time.time() < self.settings.least_time:
-            return None  # only the proplet can judge certificates without a clock
+            return None  # only the full proplet can validate certificates without a correct clock
         try:
             with reading(self.settings.state_dir / STORE_NAME) as state:
-                (left,) = state.execute(_LEFT).fetchone()
+                (pending,) = state.execute(_LEFT).fetchone()
                 (next_at,) = state.execute("SELECT min(at) FROM timers").fetchone()
         except sqlite3.Error:
             return None
         due_s = LONGEST_S if next_at is None else min(LONGEST_S, next_at - self.clock())
-        return None if left or due_s < _SOON_S else due_s
+        return None if pending or due_s < _SOON_S else due_s
 
     def _program(self, peer: tuple[str, int], until: float) -> list[str]:
-        """Write down what the smaller program needs, and return its command."""
+        """Write the idle process's configuration file and return its command line."""
         settings, will, prefix = self.settings, self.will(), self.settings.topic_prefix
         data = settings.data_dir
-        named = settings.programs or (() if data is None else (data / "programs.toml",))
-        files = [*named, *([] if data is None else [data, data / "mounts.toml"])]
-        place = {
+        program_files = settings.programs or (() if data is None else (data / "programs.toml",))
+        files = [*program_files, *([] if data is None else [data, data / "mounts.toml"])]
+        config = {
             "host": peer[0],
             "port": peer[1],
             "server_name": settings.server_name,
@@ -106,24 +106,24 @@ class IdleWatch:
             "until": until,
         }  # fmt: skip
         file = settings.state_dir.absolute() / _PLACE
-        write_whole(file, json.dumps(place).encode(), mode=0o600)
+        write_whole(file, json.dumps(config).encode(), mode=0o600)
         return [sys.executable, "-m", "roost.proplet.idle", str(file)]
 
 
 def _children() -> bool:
-    """Tell whether this process has others, such as one that waits for the next guest."""
-    found: list[str] = []
+    """Return whether this process has live children, such as a worker waiting for a guest."""
+    pids: list[str] = []
     for thread in _THREADS.iterdir():
         try:
-            found += (thread / "children").read_text().split()
+            pids += (thread / "children").read_text().split()
         except OSError:  # the thread has exited, and another one has its children
             if thread.name == str(os.getpid()):  # or the kernel lacks CONFIG_PROC_CHILDREN
-                found += map(str, below(os.getpid()))
-    return any(map(_lives, found))
+                pids += map(str, below(os.getpid()))
+    return any(map(_lives, pids))
 
 
 def _lives(pid: str) -> bool:
-    """Tell whether a process still does something: one that has ended has no command any more."""
+    """Return whether a process is alive. An exited process has an empty command line."""
     try:
         return bool(Path("/proc", pid, "cmdline").read_bytes())
     except OSError:

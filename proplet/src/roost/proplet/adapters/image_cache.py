@@ -1,7 +1,7 @@
-"""Images on this device's disk: found by digest, bounded, whole or absent at any instant.
+"""A size-limited disk cache of images, keyed by digest and updated atomically.
 
-Several proplets may share the folder. Whoever uses an image holds a lock on its file, which ends
-with the process; what is locked is never evicted.
+Several proplets may share the directory. Each user of an image holds a lock on its file, which is
+released when the process exits. Locked images are never evicted.
 """
 
 import contextlib
@@ -29,21 +29,21 @@ _MAX_PARTS: Final = 8
 
 
 class Lock:
-    """Keeps a file from being evicted while this object lives, or until it is released.
+    """A lock that protects a file from eviction until it is released or garbage-collected.
 
     Attributes:
-        handle: File descriptor of the file.
+        handle: The file descriptor.
     """
 
     def __init__(self, file: Path) -> None:
         """Open and lock a file.
 
         Raises:
-            FileNotFoundError: there is none.
+            FileNotFoundError: If the file does not exist.
         """
         self.handle = os.open(file, os.O_RDONLY)
         self.release = weakref.finalize(self, os.close, self.handle)
-        if sys.platform != "win32":  # where nobody can remove a file that is open
+        if sys.platform != "win32":  # on Windows, an open file cannot be removed anyway
             import fcntl  # noqa: PLC0415 - Windows has none
 
             fcntl.flock(self.handle, fcntl.LOCK_SH)
@@ -51,12 +51,12 @@ class Lock:
 
 @dataclass(frozen=True)
 class Image:
-    """A program on this device's disk, which stays there while this object lives.
+    """A cached image, which stays on disk while this object is alive.
 
     Attributes:
-        path: The file.
-        sha256: Its digest, verified.
-        lock: Keeps it there.
+        path: The image file.
+        sha256: The verified digest.
+        lock: Protects the file from eviction.
     """
 
     path: Path
@@ -66,11 +66,11 @@ class Image:
 
 @dataclass(frozen=True)
 class ImageCache:
-    """A folder of images.
+    """A directory of cached images.
 
     Attributes:
-        folder: Where they lie.
-        max_bytes: Above it the images that were used longest ago go.
+        folder: The cache directory.
+        max_bytes: The size above which the least recently used images are evicted.
     """
 
     folder: Path
@@ -78,7 +78,7 @@ class ImageCache:
     _verified: set[str] = field(default_factory=set)
 
     def get(self, sha256: str) -> Image | None:
-        """Return an image that is here, locked; its digest is checked once per process."""
+        """Return a cached image, locked, or None. Its digest is verified once per process."""
         path = self.folder / f"{sha256}{SUFFIX}"
         while True:
             try:
@@ -98,10 +98,10 @@ class ImageCache:
         return image
 
     def put(self, temporary: Path, sha256: str) -> Image:
-        """Take in a file whose digest is known, and return it locked.
+        """Move a file with a known digest into the cache, and return it locked.
 
         Raises:
-            ImageRefused: it alone is larger than all may be together.
+            ImageRefused: If the file is larger than the whole cache.
         """
         size = temporary.stat().st_size
         if size > self.max_bytes:
@@ -109,20 +109,20 @@ class ImageCache:
                 f"the image has {size} bytes, this proplet keeps {self.max_bytes} "
                 "(ROOST_IMAGES_MAX_MB)"
             )
-        place = self.folder / f"{sha256}{SUFFIX}"
+        path = self.folder / f"{sha256}{SUFFIX}"
         if sys.platform == "win32":
-            with contextlib.suppress(PermissionError):  # another task has fetched it, and runs it
-                temporary.replace(place)
-            image = Image(place, sha256, Lock(place))
+            with contextlib.suppress(PermissionError):  # another task fetched it and is running it
+                temporary.replace(path)
+            image = Image(path, sha256, Lock(path))
         else:
-            image = Image(place, sha256, Lock(temporary))
-            temporary.replace(place)
+            image = Image(path, sha256, Lock(temporary))
+            temporary.replace(path)
         self._verified.add(sha256)
         self._shrink()
         return image
 
     def note(self, name: str) -> bytes | None:
-        """Return a small file that was kept, such as a manifest; who reads it must verify it."""
+        """Return a cached metadata file, such as a manifest, or None. Callers must verify it."""
         path = self.folder / name
         try:
             os.utime(path)
@@ -131,7 +131,7 @@ class ImageCache:
             return None
 
     def keep_note(self, name: str, body: bytes) -> None:
-        """Keep a small file."""
+        """Cache a small metadata file."""
         with self.temporary() as path:
             path.write_bytes(body)
             path.replace(self.folder / name)
@@ -139,12 +139,12 @@ class ImageCache:
             self._keep_newest(suffix, _MAX_NOTES)
 
     def take_part(self, sha256: str, into: Path) -> None:
-        """Go on with what an earlier fetch got, if there is something; nobody else gets it."""
+        """Claim an earlier partial download, if there is one, by moving it to ``into``."""
         with contextlib.suppress(FileNotFoundError):
             (self.folder / f"{sha256}{PART}").replace(into)
 
     def keep_part(self, sha256: str, path: Path) -> None:
-        """Keep what a fetch got before it broke off."""
+        """Store a partial download so that it can be resumed."""
         with contextlib.suppress(FileNotFoundError):
             if path.stat().st_size:
                 os.utime(path)
@@ -154,7 +154,7 @@ class ImageCache:
 
     @contextlib.contextmanager
     def temporary(self) -> Iterator[Path]:
-        """Yield a path for a file that is not wanted afterwards, unless it was renamed."""
+        """Yield a temporary path. The file is deleted on exit unless it was renamed."""
         self.folder.mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix=_FETCHING, dir=self.folder))
         try:
@@ -163,30 +163,30 @@ class ImageCache:
             shutil.rmtree(folder)
 
     def sweep(self, *, shared: bool) -> None:
-        """Remove what fetches left that were killed; a shared folder's only after an hour."""
+        """Remove files left by killed downloads. In a shared cache they must be an hour old."""
         sweep(self.folder, _FETCHING, shared=shared)
 
     def _shrink(self) -> None:
-        """Remove what was used longest ago and is not in use, parts of images first."""
+        """Evict unused files, partial downloads and the oldest first, until the cache fits."""
         parts, images = (self._oldest_first(suffix) for suffix in (PART, SUFFIX))
-        left = sum(status.st_size for _, status in (*parts, *images)) - self.max_bytes
+        excess_bytes = sum(status.st_size for _, status in (*parts, *images)) - self.max_bytes
         for path, status in (*parts, *images):
-            if left <= 0:
+            if excess_bytes <= 0:
                 return
             if _evict(path):
-                left -= status.st_size
+                excess_bytes -= status.st_size
 
     def _keep_newest(self, suffix: str, most: int) -> None:
-        found = self._oldest_first(suffix)
-        for path, _ in found[: max(0, len(found) - most)]:
+        files = self._oldest_first(suffix)
+        for path, _ in files[: max(0, len(files) - most)]:
             path.unlink(missing_ok=True)
 
     def _oldest_first(self, suffix: str) -> list[tuple[Path, os.stat_result]]:
-        found = []
+        files = []
         for path in self.folder.glob(f"*{suffix}"):
             with contextlib.suppress(FileNotFoundError):  # evicted by another proplet
-                found.append((path, path.stat()))
-        return sorted(found, key=lambda item: item[1].st_mtime_ns)
+                files.append((path, path.stat()))
+        return sorted(files, key=lambda item: item[1].st_mtime_ns)
 
 
 def _same(path: Path, handle: int) -> bool:
@@ -194,7 +194,7 @@ def _same(path: Path, handle: int) -> bool:
 
 
 def _evict(path: Path) -> bool:
-    """Remove a file that nobody uses; return whether it is gone."""
+    """Remove a file unless it is in use, and return whether it is gone."""
     if sys.platform == "win32":
         with contextlib.suppress(PermissionError):
             path.unlink(missing_ok=True)
@@ -205,7 +205,7 @@ def _evict(path: Path) -> bool:
         return True
     try:
         if not try_lock(handle) or not _same(path, handle):
-            return False  # or replaced meanwhile: somebody may use the new one
+            return False  # locked, or replaced by a file that may be in use
         path.unlink()
     except FileNotFoundError:
         return True  # evicted by another proplet

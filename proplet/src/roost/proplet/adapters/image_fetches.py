@@ -1,4 +1,4 @@
-"""Lets those that want the same image wait for each other instead of fetching it twice."""
+"""Serialization of concurrent fetches of one image, so that it is downloaded only once."""
 
 import threading
 import time
@@ -14,11 +14,11 @@ from roost.proplet.errors import ImageUnavailable
 
 @dataclass(slots=True)
 class _Fetch:
-    """A fetch that is under way, or was.
+    """The state of one fetch.
 
     Attributes:
-        over: Whether it has ended.
-        problem: Why nobody can have the image now; None: that was not found.
+        over: Whether the fetch has finished.
+        problem: The reason the image is unavailable, or None if the fetch did not show that.
     """
 
     over: bool = False
@@ -26,7 +26,7 @@ class _Fetch:
 
 
 class Turns:
-    """Who fetches which image now."""
+    """A lock per image reference, held while that image is fetched."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -36,27 +36,27 @@ class Turns:
     def of(
         self, reference: str, left_s: float, interrupt: Interrupt | None = None
     ) -> Iterator[float]:
-        """Wait for the turn of a reference; yield how much time is left then.
+        """Wait for exclusive access to a reference, and yield the remaining seconds.
 
-        Whoever waited for a fetch that found the image unavailable hears so at once: else many
-        tasks would ask a registry that does not answer, one after the other.
+        If a fetch finds the image unavailable, its waiters fail immediately. Otherwise each of them
+        would query an unresponsive registry in turn.
 
         Raises:
-            ImageUnavailable: it is, or no time is left.
+            ImageUnavailable: If the image is unavailable or the time runs out.
         """
-        end = time.monotonic() + left_s
+        deadline = time.monotonic() + left_s
         interrupt = interrupt or Interrupt()
-        mine = self._begin(reference, end, interrupt)
+        fetch = self._begin(reference, deadline, interrupt)
         try:
-            yield end - time.monotonic()
+            yield deadline - time.monotonic()
         except (ImageUnavailable, found.ImageUnavailable) as error:
-            # What has run out of time, or was interrupted, has found nothing out for others.
-            if not interrupt.has_come and time.monotonic() < end:
-                mine.problem = str(error)
+            # A timeout or an interruption does not show that the image is unavailable to others.
+            if not interrupt.has_come and time.monotonic() < deadline:
+                fetch.problem = str(error)
             raise
         finally:
             with self._changed:
-                mine.over = True
+                fetch.over = True
                 del self._fetches[reference]
                 self._changed.notify_all()
 
@@ -72,8 +72,8 @@ class Turns:
                 interrupt.check(reference)
                 if other.problem is not None:
                     raise ImageUnavailable(other.problem)
-            mine = self._fetches[reference] = _Fetch()
-            return mine
+            fetch = self._fetches[reference] = _Fetch()
+            return fetch
 
     def _wake(self) -> None:
         with self._changed:

@@ -1,7 +1,7 @@
-"""Where the bytes of a registry's images come from: the registry, or the broker.
+"""Sources of OCI images: the registry itself, or the broker.
 
-A device that reaches only the broker gets an image from the manager, which offers manifest and
-program as blobs. The digests are the same, and so is all that is checked by them.
+A device that can reach only the broker gets images from the manager, which offers the manifest and
+the program as blobs. The digests, and all checks based on them, are the same either way.
 """
 
 from collections.abc import Iterator
@@ -26,48 +26,48 @@ SIGNATURES_WAIT_S: Final = 5.0
 
 
 class Visit(Protocol):
-    """Access to the image of one reference."""
+    """A session for reading one image."""
 
     def manifest(self) -> Manifest:
-        """Return what the reference stands for.
+        """Return the manifest that the reference resolves to.
 
         Raises:
-            ImageError: it cannot be had, or is not what it should be.
+            ImageError: If the manifest is unavailable or invalid.
         """
 
     def pull(self, layer: Layer, into: Path) -> None:
-        """Write a program to a file, verified; what the file holds may be its beginning.
+        """Download a layer to a file and verify it. The file may hold a partial download.
 
         Raises:
-            ImageError: it cannot be had, or is not what it should be.
+            ImageError: If the layer is unavailable or invalid.
         """
 
     def signatures(self, sha256: str) -> tuple[Signature, ...]:
-        """Return what claims to sign a manifest.
+        """Return the unverified signatures of a manifest.
 
         Raises:
-            ImageError: nothing could be learnt of it.
+            ImageError: If the signatures cannot be retrieved.
         """
 
 
 class Source(Protocol):
-    """Where images come from; real: ``roost.images.registry.Registry`` and ``BrokerImages``."""
+    """An image source, implemented by ``roost.images.registry.Registry`` and ``BrokerImages``."""
 
     def within(self, left_s: float, interrupt: Interrupt | None = None) -> "Source":
-        """Return the same, with no more patience than this from now on."""
+        """Return a copy of this source that times out within ``left_s`` seconds from now."""
 
     def visit(self, reference: Reference) -> AbstractContextManager[Visit]:
-        """Open the access to one image."""
+        """Open a session for reading one image."""
 
 
 @dataclass(frozen=True, slots=True)
 class BrokerImages:
-    """Registries' images by way of the manager.
+    """An image source that fetches registry images through the manager.
 
     Attributes:
-        transport: Brings blobs.
-        timeout_s: How long to wait for any one piece.
-        max_bytes: Larger programs are refused.
+        transport: Fetches blobs.
+        timeout_s: The timeout for each chunk.
+        max_bytes: The maximum program size.
     """
 
     transport: Transport
@@ -75,7 +75,7 @@ class BrokerImages:
     max_bytes: int
 
     def within(self, left_s: float, interrupt: Interrupt | None = None) -> "BrokerImages":
-        """Return the same, with no more patience than this."""
+        """Return a copy of this source with a timeout of at most ``left_s`` seconds."""
         transport = self.transport
         if interrupt is not None:
             transport = transport.until(lambda: interrupt.has_come)
@@ -83,19 +83,19 @@ class BrokerImages:
 
     @contextmanager
     def visit(self, reference: Reference) -> "Iterator[BrokerVisit]":
-        """Open the access to one image."""
+        """Open a session for reading one image."""
         yield BrokerVisit(self, reference)
 
 
 @dataclass(frozen=True, slots=True)
 class BrokerVisit:
-    """Access to one image that the manager offers."""
+    """A session for reading one image that the manager offers."""
 
     source: BrokerImages
     reference: Reference
 
     def manifest(self) -> Manifest:
-        """Return what the reference stands for."""
+        """Return the manifest that the reference resolves to."""
         if self.reference.digest is None:
             raise ImageRefused(
                 f"{self.reference}: a proplet that gets images from the broker needs their digest: "
@@ -107,11 +107,11 @@ class BrokerVisit:
             return read_manifest(file.read_bytes(), str(self.reference), self.source.max_bytes)
 
     def pull(self, layer: Layer, into: Path) -> None:
-        """Write a program to a file."""
+        """Download a layer to a file."""
         self._blob(layer.sha256, into, layer.size)
 
     def signatures(self, sha256: str) -> tuple[Signature, ...]:
-        """Return what the manager found beside the image."""
+        """Return the signatures that the manager found for the image."""
         return blob_signatures(self.source.transport, IMAGE_OWNER, sha256, self.source.timeout_s)
 
     def _blob(self, sha256: str, into: Path, max_bytes: int) -> None:
@@ -128,11 +128,11 @@ class BrokerVisit:
 def blob_signatures(
     transport: Transport, owner: str, sha256: str, timeout_s: float
 ) -> tuple[Signature, ...]:
-    """Return the signatures beside a blob; none where there is no such topic.
+    """Return a blob's signatures, or an empty tuple if its signature topic does not exist.
 
     Raises:
-        ImageRefused: what is there are none.
-        ImageUnavailable: it did not come whole.
+        ImageRefused: If the topic does not hold a valid signature bundle.
+        ImageUnavailable: If the bundle did not arrive intact.
     """
     topic = BLOB_SIGNATURES.format(owner=owner, sha256=sha256)
     with TemporaryDirectory(prefix="roost-") as folder:

@@ -1,4 +1,4 @@
-"""Images on disk, addressed by digest, whatever reference they came by."""
+"""The on-disk image store, keyed by digest regardless of how an image was referenced."""
 
 import shutil
 from collections.abc import Callable
@@ -38,16 +38,16 @@ from roost.wire.refusal import TOO_LARGE, Refused
 
 @dataclass(frozen=True)
 class ImageStore:
-    """Fetches images once and keeps them, the most recently used ones first.
+    """A store that fetches each image once and caches the most recently used ones.
 
     Attributes:
-        folder: Where they lie; other proplets of the same user may share it.
-        transport: Brings blobs.
-        registry: Brings what lies in OCI registries.
-        timeout_s: How long to wait for any one piece of a blob.
-        max_bytes: Above it the images that were used longest ago go.
-        file_folders: Folders whose files the operator allows as ``file:`` images.
-        keys: If there are any, every image must be signed by one of them.
+        folder: The cache directory, which other proplets of the same user may share.
+        transport: Fetches blobs.
+        registry: Fetches images from OCI registries.
+        timeout_s: The timeout for each chunk of a blob.
+        max_bytes: The size above which the least recently used images are evicted.
+        file_folders: The directories from which the operator allows ``file:`` images.
+        keys: Trusted keys. If there are any, every image must be signed by one of them.
     """
 
     folder: Path
@@ -67,19 +67,19 @@ class ImageStore:
     def fetch(
         self, reference: str, left_s: float = inf, interrupt: Interrupt | None = None
     ) -> Image:
-        """Return the image of a reference, fetching what is not here yet.
+        """Return the image for a reference, fetching it if it is not cached.
 
-        It stays on the disk while the result lives, or until its lock is released.
+        The file stays on disk until the result is garbage-collected or its lock is released.
 
         Args:
-            reference: What a task names.
-            left_s: A pull takes no longer, nor does the wait for a piece of a blob, however long
-                ``timeout_s`` is.
-            interrupt: Ends the fetch at once; what came of the image is kept for the next one.
+            reference: The task's image reference.
+            left_s: The time limit for a pull and for each chunk of a blob, even if ``timeout_s``
+                is longer.
+            interrupt: Cancels the fetch immediately. The partial download is kept for next time.
 
         Raises:
-            ImageUnavailable: it could not be had.
-            ImageRefused: it was had, and is not what it says it is or must not be used.
+            ImageUnavailable: If the image could not be fetched.
+            ImageRefused: If the image fails verification or is not allowed.
         """
         self.folder.mkdir(parents=True, exist_ok=True)
         try:
@@ -91,7 +91,7 @@ class ImageStore:
             raise ImageUnavailable(str(error)) from error
 
     def sweep(self, *, shared: bool) -> None:
-        """Remove what fetches left that were killed; a shared folder's only after an hour."""
+        """Remove files left by killed downloads. In a shared cache they must be an hour old."""
         self._cache.sweep(shared=shared)
 
     def _fetch(self, reference: str, left_s: float, interrupt: Interrupt | None) -> Image:
@@ -102,18 +102,18 @@ class ImageStore:
             return self._blob(reference, transport, min(self.timeout_s, left_s))
         if reference.startswith("file:"):
             return self._file(reference)
-        where = parse(reference)
-        with self.registry.within(left_s, interrupt).visit(where) as visit:
-            return self._oci(where, visit)
+        oci_reference = parse(reference)
+        with self.registry.within(left_s, interrupt).visit(oci_reference) as visit:
+            return self._oci(oci_reference, visit)
 
     def _blob(self, reference: str, transport: Transport, timeout_s: float) -> Image:
         owner, sha256 = blob_of(reference)
         self._demand(
             reference, Content(sha256), lambda: blob_signatures(transport, owner, sha256, timeout_s)
         )
-        here = self._cache.get(sha256)
-        if here is not None:
-            return here
+        cached = self._cache.get(sha256)
+        if cached is not None:
+            return cached
         with self._cache.temporary() as path:
             try:
                 transport.fetch_blob(owner, sha256, path, timeout_s, self.max_bytes)
@@ -133,9 +133,9 @@ class ImageStore:
         path = Path(name.removeprefix("//")).resolve()
         allowed = [folder.resolve() for folder in self.file_folders]
         if not any(path.is_relative_to(folder) for folder in allowed):
-            named = ", ".join(map(str, allowed)) or "no folder"
+            folder_list = ", ".join(map(str, allowed)) or "no folder"
             raise ImageRefused(
-                f"{reference}: this proplet allows files of {named} (ROOST_FILE_IMAGES)"
+                f"{reference}: this proplet allows files of {folder_list} (ROOST_FILE_IMAGES)"
             )
         with self._cache.temporary() as copy:
             try:
@@ -154,9 +154,9 @@ class ImageStore:
             Content(layer.sha256, manifest.sha256),
             lambda: visit.signatures(manifest.sha256),
         )
-        here = self._cache.get(layer.sha256)
-        if here is not None:
-            return here
+        cached = self._cache.get(layer.sha256)
+        if cached is not None:
+            return cached
         with self._cache.temporary() as path:
             self._cache.take_part(layer.sha256, path)
             try:
@@ -167,7 +167,7 @@ class ImageStore:
             return self._cache.put(path, layer.sha256)
 
     def _manifest(self, reference: Reference, visit: Visit) -> Manifest:
-        """Ask what a tag stands for each time; what a digest stands for never changes."""
+        """Return the manifest. Tags are resolved every time; manifests by digest are cached."""
         if reference.digest is None:
             return visit.manifest()
         name = f"{reference.digest}.manifest"
@@ -181,16 +181,16 @@ class ImageStore:
     def _demand(
         self, reference: str, content: Content, fetch: Callable[[], tuple[Signature, ...]]
     ) -> None:
-        """Let only that pass which a key signed, if this proplet has keys.
+        """Require a signature from a trusted key, if this proplet has any.
 
-        Signatures that were good are kept, so that an image which is here can be used without
-        its registry; they are verified each time, by the keys of today.
+        Accepted signatures are cached so that a cached image can be used without its registry.
+        They are verified against the current keys on every use.
         """
         if not self.keys:
             return
         name = f"{content.manifest or content.sha256}.signatures"
-        kept = self._cache.note(name)
-        if kept is not None and signer(self.keys, content, _readable(kept)) is not None:
+        cached = self._cache.note(name)
+        if cached is not None and signer(self.keys, content, _readable(cached)) is not None:
             return
         signatures = fetch()
         demand(self.keys, content, signatures, reference)
@@ -205,18 +205,18 @@ def _readable(bundle: bytes) -> tuple[Signature, ...]:
 
 
 class KeysUnusable(ChassisError):  # noqa: N818 - names an outcome
-    """The keys that images must be signed by cannot be used: nothing may run."""
+    """The image signing keys cannot be loaded, so nothing may run."""
 
 
 def image_store(settings: PropletSettings, transport: Transport) -> ImageStore:
-    """Return the store of a proplet.
+    """Create a proplet's image store.
 
     Args:
-        settings: The proplet's.
-        transport: Brings what lies at the broker.
+        settings: The proplet's settings.
+        transport: Fetches blobs from the broker.
 
     Raises:
-        KeysUnusable: a key cannot be used.
+        KeysUnusable: If a signing key cannot be loaded.
     """
     timeout_s, max_bytes = settings.fetch_timeout_s, settings.max_image_bytes
     try:

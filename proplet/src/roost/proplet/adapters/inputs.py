@@ -1,4 +1,4 @@
-"""Brings a task's inputs into its folder."""
+"""Fetching of a task's inputs into its directory."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -19,23 +19,23 @@ def fetch_inputs(
 
     Args:
         spec: The task.
-        folder: Where they go; what is there is removed first.
-        transport: Brings those that lie at the broker.
-        patience_s: How long to wait for one from now on.
+        folder: The attempt's directory. Existing inputs are removed first.
+        transport: Fetches inputs from the broker.
+        patience_s: Returns the timeout in seconds for the next input.
 
     Raises:
-        InputUnavailable: one did not come, or not whole.
+        InputUnavailable: If an input is missing or incomplete.
     """
     remove(folder.inputs)
     folder.inputs.mkdir()
-    for wanted in spec.inputs:
+    for task_input in spec.inputs:
         try:
-            _fetch(wanted, folder.inputs / wanted.name, patience_s(), transport)
+            _fetch(task_input, folder.inputs / task_input.name, patience_s(), transport)
         except (ChassisError, Refused, ValueError) as error:
-            # A broker takes a subscription without the right to it, and delivers nothing.
-            is_silent = wanted.topic is not None and isinstance(error, FetchTimeout)
-            look = ". Is it there as a retained message, and may this device read it?"
-            text = f"input '{wanted.name}': {error}{look if is_silent else ''}"
+            # The broker accepts a subscription without read permission, but delivers nothing.
+            is_silent = task_input.topic is not None and isinstance(error, FetchTimeout)
+            hint = ". Is it there as a retained message, and may this device read it?"
+            text = f"input '{task_input.name}': {error}{hint if is_silent else ''}"
             raise InputUnavailable(text) from error
 
 

@@ -1,4 +1,4 @@
-"""Work that may hang, such as asking a registry that never answers."""
+"""Cancellation of work that may hang, such as a request to an unresponsive registry."""
 
 import threading
 from collections.abc import Callable
@@ -15,28 +15,27 @@ Result = TypeVar("Result")
 
 
 def until_stopped(work: Callable[[Interrupt], Result], stopper: Stopper) -> Result:
-    """Do some work on a thread of its own, which is interrupted when the task is stopped.
+    """Run ``work`` on a separate thread, and interrupt it if the task is stopped.
 
-    Whoever called is free at once then, though a look-up of a host's name, say, can only be left
-    behind. Else the threads that carry effects out would all wait for what nobody wants any more,
-    and other tasks for them.
+    The caller is then released immediately, even if the work (a DNS lookup, for example) can only
+    be abandoned. Otherwise cancelled work could occupy all effect threads and block other tasks.
 
     Raises:
-        TaskStopped: the task was stopped first.
-        Exception: what the work raised.
+        TaskStopped: If the task is stopped before the work finishes.
+        Exception: Any exception raised by ``work``.
     """
-    coming: Future[Result] = Future()
+    future: Future[Result] = Future()
     interrupt = Interrupt()
 
     def do() -> None:
         try:
-            coming.set_result(work(interrupt))
-        except BaseException as error:  # noqa: BLE001 - raised again where it is waited for
-            coming.set_exception(error)
+            future.set_result(work(interrupt))
+        except BaseException as error:  # noqa: BLE001 - re-raised in the waiting thread
+            future.set_exception(error)
 
     threading.Thread(target=do, name="preparation", daemon=True).start()
-    while not wait([coming], _LOOK_S).done:
+    while not wait([future], _LOOK_S).done:
         if stopper.stopped:
             interrupt.come()
             raise TaskStopped("stopped while it was prepared")
-    return coming.result()
+    return future.result()

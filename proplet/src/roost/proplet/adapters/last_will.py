@@ -1,4 +1,4 @@
-"""What the broker tells of this proplet while it is away."""
+"""The MQTT last will and other messages that describe this proplet when it goes offline."""
 
 import threading
 from collections.abc import Callable
@@ -12,28 +12,28 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 
 
 def goodbye(online: Presence) -> Publish:
-    """Return the presence that says offline: the last will."""
+    """Return the offline presence message, which is used as the last will."""
     offline = online.model_copy(update={"status": PresenceStatus.OFFLINE})
     topic = topics.PRESENCE.format(proplet_id=online.proplet_id)
     return Publish(topic, offline.encode(), retain=True, durable=False)
 
 
 def last_word(will: Publish) -> Publish:
-    """Return what a proplet says at a clean end: nobody needs to look for a fault."""
+    """Return the presence message for a clean shutdown, marked as stopped rather than failed."""
     stopped = Presence.decode(will.payload).model_copy(update={"stopped": True})
     return replace(will, payload=stopped.encode())
 
 
 def last_trouble(proplet_id: str, why: str) -> Publish:
-    """Return what a proplet says that cannot begin: nobody else could tell why it is away."""
+    """Return the telemetry message that explains why a proplet cannot start."""
     topic = topics.TELEMETRY.format(proplet_id=proplet_id)
     return Publish(topic, Telemetry(trouble=why, ended=True).encode(), durable=False)
 
 
 class LastWill:
-    """Tells the core what this device has, and keeps the last will true to that.
+    """A relay that posts device changes to the core and keeps the last will up to date.
 
-    Who launches a task for all devices counts on what those have that are switched off.
+    Launching a task on all devices relies on knowing the mounts and programs of offline ones.
     """
 
     def __init__(
@@ -42,12 +42,12 @@ class LastWill:
         leave: Callable[[Publish], None],
         post: Callable[[MountsFound | ProgramsFound], None],
     ) -> None:
-        """Put the parts together.
+        """Initialize the relay.
 
         Args:
-            card: The presence as far as it never changes.
-            leave: Changes the last will.
-            post: Hands an event to the core.
+            card: The static part of the presence.
+            leave: Replaces the last will.
+            post: Delivers an event to the core.
         """
         self._card, self._leave, self._post = card, leave, post
         self._link, self._left = Link(), goodbye(card)
@@ -55,11 +55,11 @@ class LastWill:
 
     @property
     def left(self) -> Publish:
-        """What the broker would tell now."""
+        """The current last will."""
         return self._left
 
     def post(self, event: MountsFound | ProgramsFound) -> None:
-        """Take news of the device."""
+        """Post a change of mounts or programs to the core, and update the last will."""
         self._post(event)
         with self._lock:
             self._link = self._link.learn(event)

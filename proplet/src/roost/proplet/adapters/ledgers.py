@@ -1,10 +1,10 @@
-"""The ledgers of the mounts that have a budget, on this device's disk (rules BUDGET-020 ff.).
+"""On-disk ledgers for mounts that have a privacy budget (rules BUDGET-020 ff.).
 
-    budgets/MOUNT/ledger   only ever appended to, but by its owner
-    budgets/MOUNT/lock     held by who reads or writes it
+    budgets/MOUNT/ledger   append-only, unless the device owner rewrites it
+    budgets/MOUNT/lock     held while the ledger is read or written
 
-An update of Roost and its way back leave both alone. Backups have no file that is named ``lock``,
-and it is made first: so a ledger without one is known to be a copy.
+Roost updates and rollbacks touch neither file. The lock file is created first and is excluded from
+backups, so a ledger without one is known to be a copy.
 """
 
 import errno
@@ -34,11 +34,11 @@ _Stamp = tuple[int, int, int]
 
 @dataclass(slots=True)
 class Ledgers:
-    """All ledgers of one proplet; several threads and processes may use them at once.
+    """All ledgers of one proplet, safe for concurrent use by threads and processes.
 
     Attributes:
-        state: The proplet's state folder.
-        changed: Called when something was counted.
+        state: The proplet's state directory.
+        changed: Called after a charge or a correction.
     """
 
     state: Path
@@ -46,30 +46,30 @@ class Ledgers:
     _known: dict[str, tuple[_Stamp, Ledger]] = field(default_factory=dict)
 
     def file(self, mount: str) -> Path:
-        """Return where a mount's ledger lies."""
+        """Return the path of a mount's ledger."""
         return self.state / FOLDER / mount / LEDGER
 
     def budget(self, mount: str, limit: Limit) -> Budget:
-        """Return what is spent. A ledger is begun, so that each backup from now on has one."""
+        """Return a mount's budget and spending. Create its ledger so that backups include one."""
         try:
             with self._held(mount) as ledger:
                 return ledger.budget(limit)
         except OSError as error:
-            why = f"its ledger cannot be read: {error.strerror}"
-            return Budget(epsilon=limit.epsilon, delta=limit.delta, problem=why)
+            problem = f"its ledger cannot be read: {error.strerror}"
+            return Budget(epsilon=limit.epsilon, delta=limit.delta, problem=problem)
 
     def charge(self, limits: Mapping[str, Limit], entry: Entry) -> None:
-        """Count a run for all of these mounts or none. It is on the disk before this returns.
+        """Charge a run to all of the mounts or to none, and sync the entries to disk.
 
         Raises:
-            NotCounted: one has not so much left, or the disk does not keep it.
+            NotCounted: If a mount has too little budget left, or the write fails.
         """
         try:
             with ExitStack() as stack:
-                held = {name: stack.enter_context(self._held(name)) for name in sorted(limits)}
-                for name, ledger in held.items():
+                ledgers = {name: stack.enter_context(self._held(name)) for name in sorted(limits)}
+                for name, ledger in ledgers.items():
                     demand_room(name, ledger.budget(limits[name]), entry.cost)
-                for name, ledger in held.items() if entry.cost.gaussian else ():
+                for name, ledger in ledgers.items() if entry.cost.gaussian else ():
                     self._append(name, ledger, entry)
         except OSError as error:
             raise NotCounted(
@@ -79,10 +79,10 @@ class Ledgers:
         self.changed()
 
     def correct(self, mounts: Iterable[str], entry: Entry) -> None:
-        """Count less for a run that was charged.
+        """Lower the cost of a run that was already charged.
 
         Raises:
-            OSError: the disk does not keep it, and the larger cost stands.
+            OSError: If the write fails. The higher cost then still applies.
         """
         for name in mounts:
             with self._held(name) as ledger:
@@ -91,10 +91,10 @@ class Ledgers:
         self.changed()
 
     def look(self, mount: str) -> Ledger:
-        """Return a ledger without changing anything; an empty one if there is none.
+        """Read a ledger without locking or creating it. A missing ledger is returned as empty.
 
         Raises:
-            OSError: it cannot be read.
+            OSError: If the ledger cannot be read.
         """
         file = self.file(mount)
         try:
@@ -105,20 +105,20 @@ class Ledgers:
         return ledger
 
     def go_on(self, mount: str, more: Iterable[Entry]) -> None:
-        """Let a ledger count as whole from now on, with these runs: its owner says so.
+        """Add entries to a ledger and mark it as complete, at the device owner's request.
 
         Raises:
-            OSError: it cannot be written.
+            OSError: If the ledger cannot be written.
         """
         with self._held(mount) as ledger:
             ledger.take_over(more)
-            self._replace(mount, b"".join(each.line() for each in ledger.entries.values()))
+            self._replace(mount, b"".join(entry.line() for entry in ledger.entries.values()))
 
     def reset(self, mount: str) -> None:
-        """Forget all that was spent: its owner says so.
+        """Erase all recorded spending, at the device owner's request.
 
         Raises:
-            OSError: it cannot be written.
+            OSError: If the ledger cannot be written.
         """
         with self._held(mount):
             self._replace(mount, b"")
@@ -129,15 +129,15 @@ class Ledgers:
         lock = file.with_name(_LOCK)
         if not file.exists():
             self._make(file.parent.parent, file.parent, lock, file)
-        if not lock.exists():  # nothing is charged to a copy, so nobody has to wait
+        if not lock.exists():  # a copy is never charged, so it needs no lock
             yield self.look(mount)
             return
-        with lock.open("rb") as held:
-            _wait_for(held.fileno(), lock)
-            stamp, known = _stamp(file), self._known.get(mount)
-            if known is None or known[0] != stamp:
-                known = self._known[mount] = (stamp, Ledger.read(file.read_bytes()))
-            yield known[1]
+        with lock.open("rb") as lock_file:
+            _wait_for(lock_file.fileno(), lock)
+            stamp, cached = _stamp(file), self._known.get(mount)
+            if cached is None or cached[0] != stamp:
+                cached = self._known[mount] = (stamp, Ledger.read(file.read_bytes()))
+            yield cached[1]
 
     def _append(self, mount: str, ledger: Ledger, entry: Entry) -> None:
         file = self.file(mount)
@@ -145,11 +145,11 @@ class Ledgers:
         with file.open("r+b") as out:
             end = out.seek(0, os.SEEK_END)
             out.seek(max(0, end - 1))
-            if out.read(1) not in (b"", b"\n"):  # power was lost in the midst of a line
+            if out.read(1) not in (b"", b"\n"):  # a power loss interrupted the last line
                 out.seek(0)
-                rest = out.read().rpartition(b"\n")[2]
-                if Entry.of(rest) is None:
-                    out.truncate(out.seek(end - len(rest)))
+                last_line = out.read().rpartition(b"\n")[2]
+                if Entry.of(last_line) is None:
+                    out.truncate(out.seek(end - len(last_line)))
                 else:
                     out.write(b"\n")
             out.write(entry.line())
@@ -165,7 +165,7 @@ class Ledgers:
         self._make(file, file.with_name(_LOCK))
 
     def _make(self, *paths: Path) -> None:
-        """Make what is not there, one after the other and durably, for the proplet's own user."""
+        """Create any missing paths durably and in order, owned by the proplet's user."""
         self.state.mkdir(parents=True, exist_ok=True)
         owner = self.state.stat()
         for path in paths:
@@ -180,13 +180,13 @@ class Ledgers:
 
 
 def _wait_for(handle: int, lock: Path) -> None:
-    until = time.monotonic() + _PATIENCE_S
+    deadline = time.monotonic() + _PATIENCE_S
     while not try_lock(handle):
-        if time.monotonic() > until:
+        if time.monotonic() > deadline:
             raise OSError(errno.EBUSY, "another process holds the ledger", str(lock))
         time.sleep(_LOOK_S)
 
 
 def _stamp(file: Path) -> _Stamp:
-    found = file.stat()
-    return found.st_ino, found.st_size, found.st_mtime_ns
+    status = file.stat()
+    return status.st_ino, status.st_size, status.st_mtime_ns

@@ -1,4 +1,4 @@
-"""Answers those who want to read what this device's programs printed earlier."""
+"""Handling of requests to read the stored output of this device's programs."""
 
 import queue
 import threading
@@ -25,14 +25,14 @@ _EXPIRY_S: Final = 60.0
 
 @dataclass
 class LogRequests(Background):
-    """Reads the log for operators, one page at a time.
+    """A background service that sends the output log to operators, one page at a time.
 
     Attributes:
-        session: The proplet's connection.
-        proplet_id: Whose log.
-        log: The log.
-        clock: Seconds, as in the log.
-        note: Hears what is about to leave.
+        session: The proplet's broker connection.
+        proplet_id: This proplet's id.
+        log: The output log.
+        clock: Returns the time in seconds, on the same clock as the log.
+        note: Records data in the egress log before it leaves the device.
     """
 
     session: SessionPort
@@ -43,12 +43,12 @@ class LogRequests(Background):
     _wishes: "queue.SimpleQueue[ReadLog | None]" = field(default_factory=queue.SimpleQueue)
 
     def start(self) -> None:
-        """Hear who wants to read."""
+        """Subscribe to log requests and start answering them."""
         threading.Thread(target=self._answer, name="log-requests", daemon=True).start()
         self.session.subscribe(LOG.format(proplet_id=self.proplet_id), self._hear, retained=False)
 
     def stop(self) -> None:
-        """End, and keep what was gathered."""
+        """Stop answering requests and flush the log's buffered lines."""
         self._wishes.put(None)
         self.log.close()
 
@@ -61,12 +61,12 @@ class LogRequests(Background):
 
     def _answer(self) -> None:
         topic = LOGGED.format(proplet_id=self.proplet_id)
-        while (wish := self._wishes.get()) is not None:
-            page = page_of(self.log, wish, self.clock())
+        while (request := self._wishes.get()) is not None:
+            page = page_of(self.log, request, self.clock())
             answer = Publish(topic, page.encode(), expiry_s=_EXPIRY_S, durable=False)
             if page.lines:
                 try:
-                    self.note(Sent("kept log", wish.task_id, None, topic, len(answer.payload)))
+                    self.note(Sent("kept log", request.task_id, None, topic, len(answer.payload)))
                 except OSError as error:
                     get_logger().warning("log.unsent", why=str(error))
                     continue
@@ -74,14 +74,14 @@ class LogRequests(Background):
 
 
 def page_of(log: OutputLog, wish: ReadLog, now: float) -> LogPage:
-    """Return what is wanted, as much as fits into a page."""
+    """Return as many of the requested lines as fit in one page."""
     since = 0.0 if wish.since_s is None else now - wish.since_s
     lines: list[LogLine] = []
-    size, place = 0, wish.after
-    for at, entry in log.read(since, wish.after):
+    size, cursor = 0, wish.after
+    for position, entry in log.read(since, wish.after):
         if size >= PAGE_BYTES or len(lines) >= PAGE_LINES:
-            return LogPage(request_id=wish.request_id, lines=tuple(lines), next=place)
-        place = at
+            return LogPage(request_id=wish.request_id, lines=tuple(lines), next=cursor)
+        cursor = position
         if _is_wanted(entry, wish.task_id):
             lines.append(_line(entry, now))
             size += len(entry[3])
@@ -89,11 +89,11 @@ def page_of(log: OutputLog, wish: ReadLog, now: float) -> LogPage:
 
 
 def _is_wanted(entry: Entry, task_id: str | None) -> bool:
-    """Tell whether a line is of a task or of its group; gaps concern all."""
-    found = entry[1]
-    if found is None or task_id is None:
+    """Return whether an entry belongs to a task or task group. Gap markers always match."""
+    entry_task = entry[1]
+    if entry_task is None or task_id is None:
         return True
-    return found == task_id or found.startswith(task_id + DERIVED_SEPARATOR)
+    return entry_task == task_id or entry_task.startswith(task_id + DERIVED_SEPARATOR)
 
 
 def _line(entry: Entry, now: float) -> LogLine:

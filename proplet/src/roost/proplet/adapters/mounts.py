@@ -1,4 +1,4 @@
-"""The device's private data: each folder below the data folder is a mount of its name."""
+"""The device's private data. Each subdirectory of the data directory is a mount of that name."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -20,12 +20,12 @@ OPTIONAL: Final = "?"
 
 @dataclass(frozen=True, slots=True)
 class Mounts:
-    """What data there is, and who may read it.
+    """The device's data mounts and their access rules.
 
     Attributes:
-        data_dir: Holds the folders; None: there is no data.
-        rules: What the owner says of them.
-        ledgers: What is spent of their budgets; None: nobody reads a mount that has one.
+        data_dir: The directory that contains the mounts, or None if there is no data.
+        rules: The owner's access rules.
+        ledgers: The record of spending. If None, mounts with a budget cannot be read.
     """
 
     data_dir: Path | None
@@ -33,48 +33,48 @@ class Mounts:
     ledgers: Ledgers | None = None
 
     def find(self) -> dict[str, Path]:
-        """Return the mounts that are there now; a new folder is one without a restart."""
+        """Return the current mounts. A new directory is picked up without a restart."""
         return find(self.data_dir)
 
     def guarded(self) -> tuple[str, ...]:
-        """Return the names of the mounts that are not for everybody."""
+        """Return the names of the mounts with restricted access."""
         return tuple(sorted(self.rules.now().guarded))
 
     def budgets(self) -> dict[str, Budget]:
-        """Return the budgets that mounts have, with what is spent of them."""
+        """Return the budget and spending of each mount that has a budget."""
         if self.ledgers is None:
             return {}
         limits = limits_of(self.rules.now().grants)
         return {name: self.ledgers.budget(name, limits[name]) for name in sorted(limits)}
 
     def held_for(self, image: str) -> frozenset[str]:
-        """Return the mounts of which a program may let out only sums, or what is counted."""
+        """Return the mounts from which a program may release only sums or budgeted results."""
         return self.rules.now().held_for(image)
 
     def guard(self, names: Iterable[str], known: Mapping[str, Path]) -> Guard:
-        """Return what a task that reads these mounts has to be allowed.
+        """Return the restrictions for a task that reads the given mounts.
 
         Args:
-            names: Of the mounts.
-            known: All mounts that are there.
+            names: The names of the mounts that the task reads.
+            known: All existing mounts.
         """
         rules = self.rules.now()
         names = set(names)
-        same = {each for each in rules.guarded if _is_among(each, names, known)}
-        return rules.guard(names | same)
+        overlapping = {name for name in rules.guarded if _is_among(name, names, known)}
+        return rules.guard(names | overlapping)
 
 
 def _is_among(guarded: str, names: Iterable[str], known: Mapping[str, Path]) -> bool:
-    """Tell whether one of the mounts holds files of a guarded one, whatever it is called."""
-    place = known.get(guarded)
+    """Return whether any named mount overlaps the guarded mount's directory."""
+    path = known.get(guarded)
     others = [known[name] for name in names if name in known]
-    return place is not None and any(
-        place.is_relative_to(other) or other.is_relative_to(place) for other in others
+    return path is not None and any(
+        path.is_relative_to(other) or other.is_relative_to(path) for other in others
     )
 
 
 def find(data_dir: Path | None) -> dict[str, Path]:
-    """Return the mounts of a data folder, symbolic links resolved."""
+    """Return the mounts in a data directory, with symbolic links resolved."""
     if data_dir is None or not data_dir.is_dir():
         return {}
     return {
@@ -85,22 +85,22 @@ def find(data_dir: Path | None) -> dict[str, Path]:
 
 
 def names_of(wanted: Iterable[str]) -> set[str]:
-    """Return the names of the mounts that a task asks for, optional ones included."""
-    return {mark.removesuffix(OPTIONAL) for mark in wanted}
+    """Return the names of the requested mounts, including optional ones."""
+    return {requested.removesuffix(OPTIONAL) for requested in wanted}
 
 
 def choose(wanted: Iterable[str], known: Mapping[str, Path]) -> dict[str, Path]:
-    """Return the mounts that a task gets; ``name?`` is left out where there is none.
+    """Return the mounts for a task. An optional mount (``name?``) is skipped if it is missing.
 
     Raises:
-        MountUnknown: a mount without the question mark is not there.
+        MountUnknown: If a required mount is missing.
     """
     chosen = {}
-    for mark in wanted:
-        name = mark.removesuffix(OPTIONAL)
+    for requested in wanted:
+        name = requested.removesuffix(OPTIONAL)
         if name in known:
             chosen[name] = known[name]
-        elif not mark.endswith(OPTIONAL):
-            has = ", ".join(known) or "none at all"
-            raise MountUnknown(f"this proplet has no data mount '{name}'; it has: {has}")
+        elif not requested.endswith(OPTIONAL):
+            available = ", ".join(known) or "none at all"
+            raise MountUnknown(f"this proplet has no data mount '{name}'; it has: {available}")
     return chosen

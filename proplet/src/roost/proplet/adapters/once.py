@@ -1,7 +1,7 @@
-"""What may be done once only, remembered for ever: 64 bytes each, only ever appended.
+"""A replay guard: a permanent, append-only record of one-time actions, 64 bytes each.
 
-An update of Roost, its way back and a restored state leave this file alone. So a device that was
-set back hides no numbers a second time with keys that it has used up.
+Roost updates, rollbacks and state restores do not touch this file, so a device that is rolled back
+never masks new values with keys that it has already used.
 """
 
 import mmap
@@ -19,31 +19,31 @@ _HALF: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class Once:
-    """A file of pairs: what was done, and how."""
+    """A file of SHA-256 digest pairs, each identifying an action and its content."""
 
     file: Path
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def only(self, what: str, how: bytes, *, durable: bool = True) -> bool:
-        """Tell whether something may be done so: for the first time, or exactly as before.
+        """Record an action, and return whether it is new or has the same content as before.
 
-        It is on the disk before this returns, with all before it; unless it need not be `durable`,
-        because nothing follows from it until something else is.
+        The record and all earlier ones are synced to disk before this returns. Pass
+        ``durable=False`` only if nothing depends on the record until a later one is synced.
 
         Raises:
-            OSError: the disk does not keep it, so it must not be done.
+            OSError: If the record cannot be stored. The action must not be performed.
         """
         key, value = sha256(what.encode()).digest(), sha256(how).digest()
         with self._lock:
-            before = self._find(key)
-            if before is None:
+            previous = self._find(key)
+            if previous is None:
                 self._append(key + value)
-            if durable:  # also what was there: its process may have been killed before this
+            if durable:  # sync old records too: their writer may have been killed before syncing
                 sync(self.file)
-            return before in (None, value)
+            return previous in (None, value)
 
     def recorded(self, what: str) -> bytes | None:
-        """Return the SHA-256 digest of how something was done, or None if it was not done."""
+        """Return the SHA-256 digest of an action's content, or None if it is not recorded."""
         with self._lock:
             return self._find(sha256(what.encode()).digest())
 
@@ -54,16 +54,16 @@ class Once:
             self.file.open("rb") as file,
             mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content,
         ):
-            at = content.find(key)
-            while at >= 0 and at % (2 * _HALF):
-                at = content.find(key, at + 1)
-            return None if at < 0 else content[at + _HALF : at + 2 * _HALF]
+            offset = content.find(key)
+            while offset >= 0 and offset % (2 * _HALF):
+                offset = content.find(key, offset + 1)
+            return None if offset < 0 else content[offset + _HALF : offset + 2 * _HALF]
 
     def _append(self, record: bytes) -> None:
         is_new = not self.file.exists()
         handle = os.open(self.file, READ_WRITE | os.O_CREAT, 0o600)
         with os.fdopen(handle, "r+b") as file:
-            # A loss of power may have left half a record, which nobody relied on.
+            # Overwrite any partial record left by a power loss. Nothing has relied on it.
             file.seek(os.fstat(handle).st_size // len(record) * len(record))
             file.write(record)
         if is_new:

@@ -1,8 +1,8 @@
-"""Keeps what programs print on this device's disk, within a bound, also over restarts.
+"""A size-limited on-disk log of program output that survives restarts.
 
-Lines are gathered in memory and written compressed, some dozen kilobytes at a time: SD cards wear
-out by writes. What the power's loss took, or what came faster than a disk should have to bear, is a
-gap that the log names. Files are named by the time of their first line, and the oldest ones go.
+To limit SD card wear, lines are buffered in memory and written compressed, tens of kilobytes at a
+time. Lines lost to a power failure or dropped by the rate limit are marked as gaps. Each file is
+named after the time of its first line, and the oldest files are deleted first.
 """
 
 import gzip
@@ -21,26 +21,26 @@ from roost.proplet.guest.output import OnOutput
 
 FLUSH_S: Final = 60.0
 FLUSH_BYTES: Final = 262_144
-"""So much is gathered before it is written sooner."""
+"""The buffer size that triggers an early flush."""
 FILE_BYTES: Final = 1_048_576
 MINUTE_BYTES: Final = 2_097_152
-"""So much of what programs print in a minute is kept, all of them together."""
+"""The maximum output stored per minute, across all programs."""
 LONGEST_LINE: Final = 4_096
 _GATHERING: Final = "gathering"
 _NAME: Final = "{:012d}.gz"
 
 Entry: TypeAlias = tuple[float, str | None, str, str]
-"""When, which task (None: a gap), ``stdout`` or ``stderr``, and the line."""
+"""The time, the task id (None for a gap marker), ``stdout`` or ``stderr``, and the line."""
 
 
 @dataclass
 class OutputLog:
-    """What programs printed.
+    """The log of program output.
 
     Attributes:
-        folder: Where it lies.
-        clock: Unix seconds that never jump.
-        most_bytes: So much stays on the disk.
+        folder: The log directory.
+        clock: Returns Unix time in seconds, without jumps.
+        most_bytes: The maximum size on disk.
     """
 
     folder: Path
@@ -60,25 +60,25 @@ class OutputLog:
 
     @property
     def every(self) -> Every:
-        """What writes the lines that were gathered."""
+        """The periodic job that flushes buffered lines."""
         return Every(FLUSH_S, "output-log", self.flush)
 
     @contextmanager
     def of(self, task_id: str, follower: OnOutput) -> Iterator[OnOutput]:
-        """Return what takes the output of a task while it runs, and hands it to its followers."""
-        begun = {"stdout": b"", "stderr": b""}
+        """Yield a callback that logs a running task's output and forwards it to ``follower``."""
+        partial_lines = {"stdout": b"", "stderr": b""}
 
         def take(stream: str, chunk: bytes) -> None:
             follower(stream, chunk)
             if self.most_bytes:
-                *lines, rest = (begun[stream] + chunk).split(b"\n")
-                begun[stream] = rest[:LONGEST_LINE]
+                *lines, rest = (partial_lines[stream] + chunk).split(b"\n")
+                partial_lines[stream] = rest[:LONGEST_LINE]
                 self._take(task_id, stream, lines)
 
         try:
             yield take
         finally:
-            for stream, rest in begun.items():
+            for stream, rest in partial_lines.items():
                 self._take(task_id, stream, [rest] if rest else [])
 
     def _take(self, task_id: str, stream: str, lines: list[bytes]) -> None:
@@ -92,7 +92,7 @@ class OutputLog:
             self.flush()
 
     def _has_room(self, size: int) -> bool:
-        """Tell whether a line may still be kept in this minute; if not, count what is left out."""
+        """Return whether a line fits within this minute's limit, and count it as dropped if not."""
         now = self.clock()
         if now >= self._minute + 60:
             self._minute, self._spent = now, 0
@@ -116,7 +116,7 @@ class OutputLog:
         self._size += len(text)
 
     def flush(self) -> None:
-        """Write what was gathered; where that fails it is gone, and the log says so later."""
+        """Write the buffered lines. If that fails, drop them and record a gap at the next flush."""
         with self._lock:
             self._tell_dropped()
             lines, self._lines, self._size = self._lines, [], 0
@@ -133,7 +133,7 @@ class OutputLog:
                 self._unwritten = 0
 
     def close(self) -> None:
-        """Write the rest: nothing will be missing."""
+        """Flush the remaining lines and mark the log as cleanly closed."""
         self.flush()
         (self.folder / _GATHERING).unlink(missing_ok=True)
 
@@ -149,42 +149,42 @@ class OutputLog:
             files.append(file)
         with file.open("ab") as out:
             out.write(gzip.compress(body.encode(errors="replace")))
-        left = sum(each.stat().st_size for each in files)
-        for each in files[:-1]:
-            if left <= self.most_bytes:
+        total_bytes = sum(path.stat().st_size for path in files)
+        for path in files[:-1]:
+            if total_bytes <= self.most_bytes:
                 break
-            left -= each.stat().st_size
-            each.unlink()
+            total_bytes -= path.stat().st_size
+            path.unlink()
 
     def _files(self) -> list[Path]:
         return sorted(self.folder.glob("*.gz"))
 
     def read(self, since: float = 0.0, after: str | None = None) -> Iterator[tuple[str, Entry]]:
-        """Yield lines with their places, the oldest first.
+        """Yield each entry with its cursor, oldest first.
 
         Args:
-            since: The time of the first one.
-            after: The place of the last one that is known.
+            since: The earliest time to include.
+            after: The cursor of the last entry that the caller already has.
         """
         self.flush()
         name, _, number = (after or "").partition(":")
-        known = int(number) if number.isdigit() else -1
+        last_line = int(number) if number.isdigit() else -1
         files = self._files()
         for n, file in enumerate(files):
-            ends = int(files[n + 1].stem) if n + 1 < len(files) else None
-            if file.name < name or (ends is not None and ends < since):
+            end_time = int(files[n + 1].stem) if n + 1 < len(files) else None
+            if file.name < name or (end_time is not None and end_time < since):
                 continue
             for line, entry in enumerate(_entries(file)):
-                if entry[0] >= since and (file.name != name or line > known):
+                if entry[0] >= since and (file.name != name or line > last_line):
                     yield f"{file.name}:{line}", entry
 
 
 def _entries(file: Path) -> Iterator[Entry]:
-    """Yield the lines of a file as far as it is whole; a loss of power may have cut its end."""
+    """Yield a file's entries up to the first damage, such as truncation by a power loss."""
     try:
         with gzip.open(file, "rt", encoding="utf-8") as lines:
             for line in lines:
-                found: list[Any] = json.loads(line)
-                yield (float(found[0]), found[1], str(found[2]), str(found[3]))
+                row: list[Any] = json.loads(line)
+                yield (float(row[0]), row[1], str(row[2]), str(row[3]))
     except (OSError, EOFError, ValueError, zlib.error):
         return

@@ -1,4 +1,4 @@
-"""Carries out ``SendOutputs`` and ``Discard``: what a guest made, to where the task wants it."""
+"""Execution of the ``SendOutputs`` and ``Discard`` effects: publishing and removing outputs."""
 
 import os
 import sys
@@ -29,7 +29,7 @@ from roost.protocol.task.request import TaskOutput, TaskSpec
 from roost.wire.blob import INLINE_LIMIT
 
 _TELLABLE: Final = (FailureReason.DATA_REFUSED, FailureReason.OUTPUT_REFUSED)
-"""What is said of them holds nothing of the data."""
+"""Failure reasons whose messages reveal nothing about the data."""
 _NOT_WHERE: Final = (
     "its output cannot be added: let it be numbers alone, within the sum's limit. At which place "
     "is not told, because the program chose it"
@@ -38,16 +38,16 @@ _NOT_WHERE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Outputs:
-    """Publishes outputs, and withdraws the blobs that carried large ones.
+    """The publisher of task outputs, which also withdraws the blobs used for large ones.
 
     Attributes:
-        proplet_id: Owner of the blobs.
-        folders: Where attempts lie.
-        mounts: Who may read the device's data, and write what of it.
+        proplet_id: The publisher of the blobs.
+        folders: The directories of attempts.
+        mounts: The rules for reading the device's data and publishing results from it.
         offers: Sends files.
-        clock: Seconds, as in the events.
-        sums: Hides what leaves only inside a sum.
-        note: Hears what is about to leave.
+        clock: Returns the event time in seconds.
+        sums: Masks outputs that may leave only as part of a secure sum.
+        note: Records data in the egress log before it leaves the device.
     """
 
     proplet_id: str
@@ -60,9 +60,9 @@ class Outputs:
 
     def send(self, effect: SendOutputs) -> Iterable[Any]:
         """Publish every output of an attempt: inline, or as a blob above ``INLINE_LIMIT``."""
-        who = (effect.task_id, effect.attempt)
+        key = (effect.task_id, effect.attempt)
         access = effect.access or Access(tuple(names_of(effect.spec.mounts)), image="")
-        # As it is now, whatever it was when the guest began.
+        # Apply the current rules, which may have changed since the guest started.
         guard = self.mounts.guard(access.mounts, self.mounts.find())
         guard = replace(guard, summed=effect.spec.is_summed)
         try:
@@ -70,25 +70,25 @@ class Outputs:
             guard.check_charged(access.charged)
             self._send_all(effect, guard, access.image)
         except (DataRefused, NotSummed) as error:
-            told = _NOT_WHERE if isinstance(error, NotAddable) and guard.sum_of else str(error)
-            refused = Outcome(error.reason, told)
+            message = _NOT_WHERE if isinstance(error, NotAddable) and guard.sum_of else str(error)
+            refused = Outcome(error.reason, message)
         except PacketTooLarge as error:
             refused = Outcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
         except BrokerRefused as error:
-            cure = f"write below outputs/{self.proplet_id}/, or to a topic that a workload names"
-            refused = Outcome(FailureReason.INTERNAL, f"{error}: {cure}")
+            hint = f"write below outputs/{self.proplet_id}/, or to a topic that a workload names"
+            refused = Outcome(FailureReason.INTERNAL, f"{error}: {hint}")
         except FileNotFoundError as error:
             refused = Outcome(FailureReason.INTERNAL, f"{error.filename} is gone from this device")
         except (ChassisError, OSError) as error:
             get_logger().warning("outputs.delayed", task=effect.task_id, why=str(error))
-            return (OutputsDelayed(self.clock(), *who),)
+            return (OutputsDelayed(self.clock(), *key),)
         else:
-            return (OutputsSent(self.clock(), *who),)
+            return (OutputsSent(self.clock(), *key),)
         if refused.reason not in _TELLABLE:
             refused = guard.hush(refused)
-        # After that: an update of Roost that fails reports the last reason in this log.
+        # Log only after redacting: a failed Roost update publishes this log's last reason.
         get_logger().warning("outputs.refused", task=effect.task_id, why=refused.message)
-        return (OutputsSent(self.clock(), *who, refused=refused),)
+        return (OutputsSent(self.clock(), *key, refused=refused),)
 
     def _send_all(self, effect: SendOutputs, guard: Guard, program: str) -> None:
         guard.check(output.topic for output in effect.spec.outputs)
@@ -103,7 +103,7 @@ class Outputs:
                     source = _opened(folder, output, stack)
                 if output.sum is not None:
                     source = self.sums.part(output, output.sum, source, folder.root, guard.counts)
-                    # Anybody may read a part, of which only its sum tells something.
+                    # A masked input may go to any topic, since only the total reveals anything.
                     check, keep_s = _anywhere, None
                     sent = replace(
                         sent,
@@ -113,11 +113,13 @@ class Outputs:
                         devices=self.sums.planned(output.sum),
                     )
                     _forget(folder, effect.spec)
-                leaves = partial(self._leave, source, sent, check)
-                if source.stat().st_size <= INLINE_LIMIT:  # else it is asked with the blob's topics
-                    leaves(())
-                owner, listed = self.proplet_id, folder.offered
-                self.offers.send(source, sent.topic, owner, listed, left_s, leaves, keep_s=keep_s)
+                before_send = partial(self._leave, source, sent, check)
+                if source.stat().st_size <= INLINE_LIMIT:  # for a blob, `offers.send` calls it
+                    before_send(())
+                owner, offer_list = self.proplet_id, folder.offered
+                self.offers.send(
+                    source, sent.topic, owner, offer_list, left_s, before_send, keep_s=keep_s
+                )
 
     def _leave(
         self,
@@ -126,7 +128,7 @@ class Outputs:
         check: Callable[[Iterable[str]], None],
         topics: Iterable[str],
     ) -> None:
-        """Note that a file is about to leave, if it may."""
+        """Check that a file may be sent to ``topics``, then record it in the egress log."""
         check(topics)
         self.note(replace(sent, bytes=source.stat().st_size))
 
@@ -139,35 +141,34 @@ class Outputs:
         )
 
     def sweep(self, effect: Sweep, found: Iterable[AttemptFolder]) -> None:
-        """Remove what attempts left that nobody here knows any more.
+        """Remove the files of attempts that this proplet no longer tracks.
 
         Args:
-            effect: Names those that are known.
-            found: What lay there before anything ran.
+            effect: Lists the attempts to keep.
+            found: The attempt directories that existed at startup.
         """
         kept = {self.folders.attempt(task_id, number).root for task_id, number in effect.keep}
         self._remove(attempt for attempt in found if attempt.root not in kept)
 
     def _remove(self, attempts: Iterable[AttemptFolder]) -> None:
-        going = [attempt for attempt in attempts if attempt.root.is_dir()]
-        self.offers.withdraw([attempt.offered for attempt in going])
-        for attempt in going:
+        existing = [attempt for attempt in attempts if attempt.root.is_dir()]
+        self.offers.withdraw([attempt.offered for attempt in existing])
+        for attempt in existing:
             try:
                 self.folders.remove(attempt)
             except OSError as error:
-                # The next start sweeps it.
-                # Without the names of files, which a guest chose.
+                # The next start removes them. Do not log file names, which the guest chose.
                 get_logger().error("files.left", folder=str(attempt.root), why=error.strerror)
 
 
 def _opened(folder: AttemptFolder, output: TaskOutput, stack: ExitStack) -> Path:
-    """Open an output until the stack is left; not by its name, where a guest could leave a link.
+    """Open an output until ``stack`` exits, and return a path that a guest cannot redirect.
 
     Raises:
-        FileNotFoundError: it is gone.
+        FileNotFoundError: If the output no longer exists.
     """
     handle = read_regular(folder.out, output.file)
-    if sys.platform != "linux":  # nothing stays loaded there that could still put a link
+    if sys.platform != "linux":  # only Linux has warm processes that could still create a link
         if handle is None:
             return folder.stdout.resolve(strict=True)
         os.close(handle)
@@ -179,11 +180,11 @@ def _opened(folder: AttemptFolder, output: TaskOutput, stack: ExitStack) -> Path
 
 
 def _anywhere(_topics: Iterable[str]) -> None:
-    """Let something go to any topic."""
+    """Allow any topic."""
 
 
 def _forget(folder: AttemptFolder, spec: TaskSpec) -> None:
-    """Delete what a task found, once its part of the sum is on the disk: that is sent again."""
+    """Delete unmasked outputs once the masked input is on disk. Retries send the masked input."""
     if all(output.sum is not None for output in spec.outputs):
         remove(folder.out)
         folder.stdout.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""Hides an output in a private sum: from here on no server can read it alone."""
+"""Masking of outputs for a secure sum, so that no server can read an individual output."""
 
 import os
 from collections.abc import Callable, Collection, Iterable
@@ -24,13 +24,13 @@ _PART: Final = Path("sum", "part")
 
 @dataclass(frozen=True, slots=True)
 class PrivateSums:
-    """Masks what leaves this device only inside a sum.
+    """The masker for outputs that may leave this device only as part of a secure sum.
 
     Attributes:
-        proplet_id: Of this device.
-        keys: Its keys.
-        once: What it has used up.
-        plans: What others add.
+        proplet_id: This proplet's id.
+        keys: This device's secure sum keys.
+        once: The replay guard, which records the sums already contributed to.
+        plans: Fetches and verifies sum plans.
         chance: The system's source of random bytes.
     """
 
@@ -41,16 +41,16 @@ class PrivateSums:
     chance: Callable[[int], bytes] = os.urandom
 
     def topic(self, wanted: PrivateSum) -> str:
-        """Return where this device hands in."""
+        """Return the topic on which this device submits its masked input."""
         return SUM_PART.format(sum_id=wanted.id or "", proplet_id=self.proplet_id)
 
     def planned(self, wanted: PrivateSum) -> int:
-        """Return with how many devices a sum was planned that this device hands in to."""
+        """Return the number of devices in a sum's plan."""
         return len(self._plan(wanted).says.devices)
 
     @staticmethod
     def has_part(folder: Path) -> bool:
-        """Tell whether the part of an attempt is there already, so that its output need not be."""
+        """Return whether an attempt's masked input exists, so its raw output is not needed."""
         return (folder / _PART).exists()
 
     def check_unused(self, outputs: Iterable[TaskOutput], folder: Path) -> None:
@@ -58,7 +58,7 @@ class PrivateSums:
 
         Args:
             outputs: The task's outputs.
-            folder: The attempt's folder; a part that is still there would be sent again.
+            folder: The attempt's directory. A masked input that is still there is sent again.
 
         Raises:
             DataRefused: If the sum's id was used before.
@@ -81,49 +81,49 @@ class PrivateSums:
         folder: Path,
         counts: Collection[int] = (),
     ) -> Path:
-        """Return the file that hands in an output; it is made once, and then stays the same.
+        """Return the file with an output's masked input, creating it on the first call only.
 
         Args:
-            output: Which output.
-            wanted: What the task says of the sum.
-            source: The output's file.
-            folder: Of the attempt, for what is made here.
-            counts: How many numbers the device's owner wants it to have, as others see that.
+            output: The task output.
+            wanted: The task's secure sum settings.
+            source: The output file.
+            folder: The attempt's directory, where the masked input is stored.
+            counts: The lengths that the device owner requires, since others can see the length.
 
         Raises:
-            PropletError: it cannot be added, or must not be.
-            roost.chassis.errors.ChassisError: the plan is not there yet.
-            OSError: the disk has no room.
+            PropletError: If the output cannot or must not be added to the sum.
+            roost.chassis.errors.ChassisError: If the plan is not available yet.
+            OSError: If the disk is full.
         """
         plan = self._plan(wanted)
-        made = folder / _PART
-        made.parent.mkdir(exist_ok=True)
-        if not made.exists():
+        masked_file = folder / _PART
+        masked_file.parent.mkdir(exist_ok=True)
+        if not masked_file.exists():
             try:
-                self._make(plan, output, source, made.parent, counts)
+                self._make(plan, output, source, masked_file.parent, counts)
             finally:
-                (made.parent / "numbers").unlink(missing_ok=True)
-        # What was begun and never promised to the disk may be made anew; what has left may not.
-        with made.open("rb") as part:
+                (masked_file.parent / "numbers").unlink(missing_ok=True)
+        # A masked input may be recreated until it is recorded, but never after it may have left.
+        with masked_file.open("rb") as part:
             if not self.once.only(f"part {plan.digest.hex()}", part.readline()):
                 raise DataRefused(
                     "this device has handed in other numbers for this sum already", cure=""
                 )
-        return made
+        return masked_file
 
     def _plan(self, wanted: PrivateSum) -> Plan:
-        """Return the plan, if this output may follow it."""
+        """Return the sum's plan, after checking it against the task and any earlier plan."""
         if wanted.id is None:
             raise NotSummed("its task does not say which sum it is for: update the manager's Roost")
         try:
             plan = self.plans.get(wanted.id)
-        except Untrue as why:
-            raise DataRefused(str(why), cure="") from None
+        except Untrue as error:
+            raise DataRefused(str(error), cure="") from None
         if plan.says.at_least < wanted.at_least or plan.says.limit != wanted.limit:
             raise DataRefused(
                 "the plan of this sum is for fewer devices, or other numbers", cure=""
             )
-        # No part leaves before its own record is durable.
+        # No need to sync yet: the masked input's record is synced before anything is sent.
         if not self.once.only(f"sum {wanted.id}", plan.text, durable=False):
             raise DataRefused(
                 "this sum had another plan before: two totals tell more than one", cure=""
@@ -140,31 +140,31 @@ class PrivateSums:
             numbers = Words(folder / "numbers")
             try:
                 numbers.path.write_bytes(read_text(source.read_bytes()))
-            except NotNumbers as why:
-                raise NotAddable(f"'{output.file}' cannot be added: {why}") from None
+            except NotNumbers as error:
+                raise NotAddable(f"'{output.file}' cannot be added: {error}") from None
         else:
             numbers = Floats(source, limit, steps(limit, len(plan.says.devices)))
-        count, rest = divmod(numbers.path.stat().st_size, NUMBER_BYTES)
-        if rest or not count:
+        count, remainder = divmod(numbers.path.stat().st_size, NUMBER_BYTES)
+        if remainder or not count:
             raise NotAddable(f"'{output.file}' cannot be added: it has no whole float32 numbers")
-        found = count if limit is not None else count // WORDS
+        length = count if limit is not None else count // WORDS
         is_extensible = limit is not None and output.sum and output.sum.extension_factor
         # Drop an extension that the owner's count does not allow for. The threshold is fixed:
         # with the task's own factor, a requester could search for the output's length.
-        if is_extensible and counts and found >= 2 * min(counts):
-            count = found = min(counts)
-        if any(found != each for each in counts):
-            must = " and ".join(map(str, sorted(counts)))
+        if is_extensible and counts and length >= 2 * min(counts):
+            count = length = min(counts)
+        if any(length != required for required in counts):
+            sizes = " and ".join(map(str, sorted(counts)))
             raise NotSummed(
-                f"how many numbers it hands in can be seen, so this device's owner wants {must}: "
+                f"how many numbers it hands in can be seen, so this device's owner wants {sizes}: "
                 "let it make so many, or ask the owner for another `numbers`"
             )
-        place = plan.places[self.proplet_id]
-        own = self.keys.private(plan.says.devices[place].agree)
-        cover = masks.cover(plan, place, own, self.chance)
+        index = plan.places[self.proplet_id]
+        private_key = self.keys.private(plan.says.devices[index].agree)
+        cover = masks.cover(plan, index, private_key, self.chance)
         with replacing(folder / _PART.name) as part:
             part.write(cover.head(plan, count).encode() + b"\n")
             try:
                 add(part, count, [numbers], cover.masks)
-            except NotAdded as why:
-                raise NotAddable(f"'{output.file}' cannot be added: {why}") from None
+            except NotAdded as error:
+                raise NotAddable(f"'{output.file}' cannot be added: {error}") from None

@@ -1,4 +1,4 @@
-"""What programs warn of, in this proplet's log: each text once, not with each task."""
+"""Logging of program warnings, once per distinct message rather than once per task."""
 
 import threading
 from collections import OrderedDict
@@ -12,15 +12,15 @@ _REMEMBERED: Final = 1000
 
 
 class Warned:
-    """Remembers what was logged, the last texts of it."""
+    """A warning logger that suppresses recently seen messages."""
 
     def __init__(self) -> None:
-        """Begin with nothing."""
+        """Start with no messages seen."""
         self._lock = threading.Lock()
         self._told: OrderedDict[str, None] = OrderedDict()
 
     def log(self, task_id: str, progress: Mapping[str, Any]) -> None:
-        """Log what is new in a task's progress."""
+        """Log any new warnings in a task's progress report."""
         for text in warnings_in(progress):
             with self._lock:
                 is_new = text not in self._told

@@ -1,4 +1,4 @@
-"""Beside the core: follows what the device's owner allows beside guests."""
+"""Background monitoring of the programs that the device owner has approved."""
 
 from collections.abc import Callable
 from typing import Any
@@ -10,39 +10,39 @@ from roost.proplet.runtimes.program.runtime import Programs
 
 
 class ProgramWatch(Every):
-    """Tells the core of the programs, and ends processes that wait in vain.
+    """A watcher that reports approved programs to the core and stops unused warm processes.
 
-    It looks often, since a person who allows a program uses it next; and it reads the files only if
-    they have changed.
+    It polls often, because a newly approved program is usually run right away, but it rereads the
+    files only when they change.
     """
 
     def __init__(
         self, programs: Programs, clock: Callable[[], float], post: Callable[[Any], None]
     ) -> None:
-        """Put the parts together.
+        """Initialize the watcher.
 
         Args:
-            programs: What the owner allows.
-            clock: Seconds, as in the events.
-            post: Hands an event to the core.
+            programs: The owner-approved programs.
+            clock: Returns the event time in seconds.
+            post: Delivers an event to the core.
         """
         super().__init__(LOOK_S, "programs", self.look)
         self._programs, self._clock, self._post = programs, clock, post
         self._stamp: object = None
-        self._known: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())  # who is told nothing
+        self._known: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())  # the core's default
 
     def start(self) -> None:
-        """Begin: the core has to know of them before the first presence."""
+        """Report the programs before the first presence is published, then start polling."""
         self.look()
         super().start()
 
     def look(self) -> None:
-        """Tell the core what changed."""
+        """Report any changes to the core, and stop unused warm processes."""
         stamp = self._programs.files.stamp()
         if stamp != self._stamp:
             self._stamp = stamp
-            found = self._programs.presence()
-            if found != self._known:
-                self._known = found
-                self._post(ProgramsFound(self._clock(), *found))
+            advertised = self._programs.presence()
+            if advertised != self._known:
+                self._known = advertised
+                self._post(ProgramsFound(self._clock(), *advertised))
         self._programs.tidy()

@@ -1,8 +1,8 @@
-"""Holds tasks back after a start until the broker had time to say which were cancelled meanwhile.
+"""A startup delay that gives the broker time to deliver pending cancellations.
 
-A device that was switched off goes on with the tasks that it had accepted. Some may have been
-cancelled while it was away; the order for that comes right after the connection.
-A device that rests holds them back as well: the manager may not know yet.
+After a restart, a device resumes the tasks it had accepted. Some may have been cancelled while it
+was offline, and those requests arrive right after it connects. A paused device also holds tasks
+back, because the manager may not know about the pause yet.
 """
 
 import time
@@ -14,21 +14,21 @@ from roost.proplet.errors import TaskStopped
 from roost.proplet.guest import Stopper
 
 HEAR_S: Final = 0.5
-"""After the first connection."""
+"""The delay after the first connection."""
 LONGEST_S: Final = 10.0
-"""Without one a task begins all the same: a device can work without its broker."""
+"""The maximum delay. Tasks then start even without a connection, since devices can work offline."""
 _LOOK_S: Final = 0.05
 
 
 @dataclass
 class RestartPause:
-    """The first moments of a proplet's process.
+    """The delay before tasks may start in a new proplet process.
 
     Attributes:
-        connected: Whether the broker is there.
-        clock: Seconds that never go back.
-        sleep: Waits for so many of them.
-        rests: Whether the device begins nothing now.
+        connected: Returns whether the broker is connected.
+        clock: Returns monotonic time in seconds.
+        sleep: Sleeps for the given number of seconds.
+        rests: Returns whether new tasks are paused.
     """
 
     connected: Callable[[], bool]
@@ -42,10 +42,10 @@ class RestartPause:
         self._over_at = self.clock() + LONGEST_S
 
     def wait(self, stopper: Stopper) -> None:
-        """Return when tasks may begin.
+        """Block until tasks may start.
 
         Raises:
-            TaskStopped: this one was cancelled.
+            TaskStopped: If the task is cancelled while waiting.
         """
         while not stopper.stopped:
             now = self.clock()

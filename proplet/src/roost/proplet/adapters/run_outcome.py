@@ -1,4 +1,4 @@
-"""What became of a run, by the task's own terms: its outcome, and the outputs that it owes."""
+"""Evaluation of a finished run against its task's deadline and required outputs."""
 
 import os
 import sys
@@ -17,31 +17,31 @@ from roost.protocol.task.request import TaskSpec
 
 @dataclass(frozen=True, slots=True)
 class Unsettled:
-    """Outputs that must survive the loss of power once it is committed that their run ended."""
+    """Outputs that must be synced to disk before the end of their run is committed."""
 
     _handles: list[int] = field(default_factory=list)
 
     def add(self, spec: TaskSpec, folder: AttemptFolder) -> None:
-        """Take note of the wanted outputs and their names; a guest may have linked to others'."""
+        """Queue the requested outputs and their directories for syncing, ignoring symlinks."""
         if not spec.outputs:
             return
-        found = [read_regular(folder.out, output.file) for output in spec.outputs]
-        if sys.platform == "win32":  # at once: a file that is open cannot be removed there
-            for output, handle in zip(spec.outputs, found, strict=True):
+        handles = [read_regular(folder.out, output.file) for output in spec.outputs]
+        if sys.platform == "win32":  # sync now, because Windows cannot remove open files
+            for output, handle in zip(spec.outputs, handles, strict=True):
                 if handle is not None:
                     os.close(handle)
                     sync(folder.out / output.file)
             sync(folder.stdout)
             return
-        self._handles.extend(handle for handle in found if handle is not None)
+        self._handles.extend(handle for handle in handles if handle is not None)
         for path in (folder.stdout, folder.out, folder.root):
             self._handles.append(os.open(path, os.O_RDONLY))
 
     def settle(self) -> None:
-        """Wait for the disk.
+        """Sync the queued outputs to disk.
 
         Raises:
-            NotDurable: it did not keep one; a second try would not tell.
+            NotDurable: If a sync fails. A retry would not show whether the data was stored.
         """
         while self._handles:
             handle = self._handles.pop(0)
@@ -56,7 +56,7 @@ class Unsettled:
 def judge(
     spec: TaskSpec, folder: AttemptFolder, ended: GuestOutcome, left_s: float, unsettled: Unsettled
 ) -> Outcome:
-    """Return the outcome of a run, with what only the task's own terms can tell."""
+    """Return a run's outcome, taking the task's required outputs and deadline into account."""
     reason, message = ended.reason, ended.message
     if reason is None:
         missing = missing_output(spec, folder)
@@ -66,27 +66,27 @@ def judge(
             unsettled.add(spec, folder)
     elif reason is FailureReason.TIME_LIMIT and (ended.usage.wall_s or 0.0) >= left_s:
         message = f"the task's deadline came when it had run for {left_s:.1f} s: allow it more time"
-    # Where a task has outputs, what it prints may be one, and go to nobody else.
-    secret = spec.outputs or spec.stream or not folder.stdout.exists()
-    printed = "" if secret else tail_of(folder.stdout)
-    return Outcome(reason, message, ended.exit_code, ended.stderr_tail, ended.usage, printed)
+    # If the task has outputs, stdout may be one of them and must not be reported elsewhere.
+    omit_stdout = spec.outputs or spec.stream or not folder.stdout.exists()
+    stdout_tail = "" if omit_stdout else tail_of(folder.stdout)
+    return Outcome(reason, message, ended.exit_code, ended.stderr_tail, ended.usage, stdout_tail)
 
 
 def tail_of(file: Path) -> str:
-    """Return the end of a text, whatever its bytes are."""
-    with file.open("rb") as printed:
-        printed.seek(max(0, file.stat().st_size - TEXT_CHARS))
-        return printed.read(TEXT_CHARS).decode(errors="replace").strip()
+    """Return the end of a file as text, replacing undecodable bytes."""
+    with file.open("rb") as stream:
+        stream.seek(max(0, file.stat().st_size - TEXT_CHARS))
+        return stream.read(TEXT_CHARS).decode(errors="replace").strip()
 
 
 def missing_output(spec: TaskSpec, folder: AttemptFolder) -> str | None:
-    """Say which wanted output the guest has not made, or None."""
-    printed = folder.stdout.stat().st_size > 0
+    """Return a message naming the first missing output, or None if all are present."""
+    has_stdout = folder.stdout.stat().st_size > 0
     for output in spec.outputs:
         handle = read_regular(folder.out, output.file)
         if handle is not None:
             os.close(handle)
-        elif not printed:
+        elif not has_stdout:
             return (
                 f"it ended well, but wrote neither /out/{output.file} nor anything to stdout: "
                 "write one of them"

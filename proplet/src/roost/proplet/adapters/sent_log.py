@@ -1,8 +1,8 @@
-"""Lists what programs let out of this device, on its disk, for its owner.
+"""The egress log: an on-disk record, for the device owner, of the data that programs sent.
 
-A line is written before something leaves, and nobody waits for the disk: SD cards wear out by that.
-So a loss of power may take the last lines, which the list then names as a gap. Two files of a
-megabyte are kept, some ten thousand lines.
+Each entry is written before the data leaves, but is not synced, to limit SD card wear. A power loss
+may therefore lose the last entries, which is reported as a gap. Two files of one megabyte each are
+kept, or about ten thousand entries.
 """
 
 import json
@@ -27,16 +27,16 @@ _ENDED: Final = "ended"
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """Something that left.
+    """A record of data that left the device.
 
     Attributes:
-        what: An output, a part of a sum, printed lines and so on.
-        task: The task that made it; None: several.
-        program: What it ran: a guest's SHA-256, or ``program:NAME``; None: see its other lines.
-        topic: Where it went.
-        bytes: How much it was; None: lines, as they come.
-        sum: The private sum that it is hidden in; None: whoever may read the topic can read it.
-        devices: With how many devices that sum was planned.
+        what: The kind of data, such as an output, a part of a sum or printed lines.
+        task: The task that produced it, or None if there were several.
+        program: A guest's SHA-256 or ``program:NAME``. If None, see the task's other entries.
+        topic: The destination topic.
+        bytes: The size, or None for streamed lines.
+        sum: The secure sum that masks it. If None, any reader of the topic can read it.
+        devices: The number of devices in that sum's plan.
     """
 
     what: str
@@ -48,29 +48,29 @@ class Sent:
     devices: int | None = None
 
 
-_FIELDS: Final = tuple(each.name for each in fields(Sent))
+_FIELDS: Final = tuple(column.name for column in fields(Sent))
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Something that the list does not have any more."""
+    """A range of entries that is missing from the log."""
 
     why: str
 
 
 def nobody(_sent: Sent) -> None:
-    """Keep no list."""
+    """Discard an egress record. This is the default when no log is kept."""
 
 
 @dataclass
 class SentLog(Background):
-    """The list.
+    """The egress log's writer.
 
     Attributes:
-        folder: Where it lies.
-        clock: Unix seconds that never jump.
-        boot: Tells one run of the device from another.
-        most_bytes: After so many a file is put aside, and the one before goes.
+        folder: The directory that contains the log.
+        clock: Returns Unix time in seconds, without jumps.
+        boot: Returns the id of the device's current boot.
+        most_bytes: The size at which the file is rotated, replacing the previous one.
     """
 
     folder: Path
@@ -81,30 +81,30 @@ class SentLog(Background):
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def add(self, sent: Sent) -> None:
-        """Note that something is about to leave.
+        """Record data that is about to leave the device.
 
         Raises:
-            OSError: the disk does not take it, so it must not leave.
+            OSError: If the entry cannot be written. The data must not be sent.
         """
         with self._lock:
             number = self._begin()
-            told = {name: value for name, value in asdict(sent).items() if value is not None}
-            self._write({"n": number, "at": round(self.clock(), 3), **told})
+            values = {name: value for name, value in asdict(sent).items() if value is not None}
+            self._write({"n": number, "at": round(self.clock(), 3), **values})
             self._number = number + 1
 
     def stop(self) -> None:
-        """End: nothing is missing so far."""
+        """Mark the log as cleanly closed, with no entries missing."""
         with self._lock:
             if self._number is not None:
                 self._write({_ENDED: True}, sync=True)
                 self._number = None
 
     def _begin(self) -> int:
-        """Return the number of the next line; with the first one of a process, say so."""
+        """Return the next entry number, writing a start marker on the first call."""
         if self._number is None:
-            known = (entry["n"] for entry in _entries(self.folder, _TAIL_BYTES) if "n" in entry)
-            self._number = max(known, default=0) + 1
-            # On a line of its own, whatever a loss of power left.
+            numbers = (entry["n"] for entry in _entries(self.folder, _TAIL_BYTES) if "n" in entry)
+            self._number = max(numbers, default=0) + 1
+            # Start a new line in case a power loss left a partial one.
             self._write({_BEGUN: self.boot()}, before=b"\n", sync=True)
         return self._number
 
@@ -122,26 +122,26 @@ class SentLog(Background):
 
 
 def _entries(folder: Path, most: int | None = None) -> Iterator[dict[str, Any]]:
-    """Yield what the files hold, the oldest first; what is torn is left out."""
+    """Yield the entries of both files, oldest first, skipping damaged lines."""
     content = b""
     for name in (_BEFORE, NAME):
         with suppress(FileNotFoundError):  # Any other error must not look like an empty log.
             content += (folder / name).read_bytes()
     for line in content[0 if most is None else -most :].splitlines():
         try:
-            found = json.loads(line)
+            entry = json.loads(line)
         except ValueError:
             continue
-        if isinstance(found, dict):
-            yield found
+        if isinstance(entry, dict):
+            yield entry
 
 
 def read(folder: Path, boot: Callable[[], str] = boot_id) -> Iterator[tuple[float, Sent] | Gap]:
-    """Yield the list of a proplet, with the time of each line, and with its gaps.
+    """Yield a proplet's egress records with their times, and any gaps between them.
 
     Args:
-        folder: The proplet's state folder.
-        boot: Tells this run of the device from another.
+        folder: The proplet's state directory.
+        boot: Returns the id of the device's current boot.
     """
     expected, last_boot, is_open = 1, "", False
     for entry in (*_entries(folder), {_BEGUN: boot()}):
@@ -156,6 +156,6 @@ def read(folder: Path, boot: Callable[[], str] = boot_id) -> Iterator[tuple[floa
             if number > expected:
                 yield Gap(f"{number - expected} older lines are not kept any more")
             expected = number + 1
-            # A later version of Roost may have written more.
-            told: dict[str, Any] = {name: entry.get(name) for name in _FIELDS}
-            yield at, Sent(**told)
+            # Ignore fields added by a later version of Roost.
+            values: dict[str, Any] = {name: entry.get(name) for name in _FIELDS}
+            yield at, Sent(**values)

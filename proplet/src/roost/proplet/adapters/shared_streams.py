@@ -1,8 +1,8 @@
-"""Messages of which each goes to one of the devices that run a task.
+"""Shared streams, in which each message is handled by one of the devices that run a task.
 
-A broker could share them out itself, but with rights in a file it lets everybody join (BROKER-005).
-So all devices get each message, and each knows by the same rule whose it is. Who takes part is in
-the presences, which everyone may read.
+With file-based ACLs, the broker lets any client join a shared subscription (BROKER-005). Instead,
+every device receives every message, and all apply the same rule to decide which one handles it.
+Membership comes from the presence messages, which every client may read.
 """
 
 import threading
@@ -19,14 +19,14 @@ PRESENCES = PRESENCE.filter
 
 
 class Sharing:
-    """Knows which devices share the messages of a task."""
+    """A tracker of which devices share each task's messages."""
 
     def __init__(self, name: str, tell: Callable[[tuple[str, ...]], None]) -> None:
-        """Begin with none.
+        """Start with no shared tasks.
 
         Args:
             name: This proplet's id.
-            tell: Gets the ids of the tasks here that share messages, whenever that changes.
+            tell: Called with the ids of the local tasks that share messages whenever they change.
         """
         self._name, self._tell = name, tell
         self._tasks: tuple[str, ...] = ()
@@ -34,42 +34,46 @@ class Sharing:
         self._lock = threading.RLock()
 
     def begin(self, task_id: str) -> None:
-        """Take part from now on."""
+        """Start sharing a task's messages."""
         with self._lock:
             self._tasks = (*self._tasks, task_id)
             self._tell(self._tasks)
 
     def end(self, task_id: str) -> None:
-        """Leave the messages to the others."""
+        """Stop sharing a task's messages, leaving them to the other devices."""
         with self._lock:
-            self._tasks = tuple(each for each in self._tasks if each != task_id)
+            self._tasks = tuple(task for task in self._tasks if task != task_id)
             self._tell(self._tasks)
 
     def forget(self) -> None:
-        """Begin anew: all presences come again."""
+        """Forget the other devices, before all presence messages are received again."""
         with self._lock:
             self._others.clear()
 
     def learn(self, received: Received) -> None:
-        """Note what a device says of itself, or a last will of it."""
+        """Update a device's shared tasks from its presence message or last will."""
         name = (PRESENCE.match(received.topic) or {}).get("proplet_id", "")
         try:
-            card = Presence.decode(received.payload) if received.payload else None
+            presence = Presence.decode(received.payload) if received.payload else None
         except Refused:
-            card = None
-        here = card is not None and card.status is PresenceStatus.ONLINE
-        tasks = {each.task_id for each in card.running if each.shares} if card and here else set()
+            presence = None
+        online = presence is not None and presence.status is PresenceStatus.ONLINE
+        tasks = (
+            {task.task_id for task in presence.running if task.shares}
+            if presence and online
+            else set()
+        )
         with self._lock:
             self._others.pop(name, None)
             if tasks and name != self._name:
                 self._others[name] = frozenset(tasks)
 
     def is_mine(self, task_id: str, message: Received) -> bool:
-        """Tell whether this device works on a message."""
-        ending = DERIVED_SEPARATOR + self._name
-        if not task_id.endswith(ending):
-            return True  # it runs here alone
-        group = task_id.removesuffix(ending)
+        """Return whether this device should handle a message."""
+        suffix = DERIVED_SEPARATOR + self._name
+        if not task_id.endswith(suffix):
+            return True  # the task runs only on this device
+        group = task_id.removesuffix(suffix)
         with self._lock:
             others = [
                 name
@@ -80,9 +84,9 @@ class Sharing:
 
 
 def choose(message: Received, names: Iterable[str]) -> str:
-    """Return whose message this is.
+    """Return the device that should handle a message, using rendezvous hashing.
 
-    When somebody comes or goes, only those messages change hands that are his.
+    When a device joins or leaves, only the messages assigned to that device move.
     """
-    about = blake2b(message.topic.encode() + b"\0" + message.payload).digest()
-    return max(names, key=lambda name: blake2b(name.encode(), key=about).digest())
+    digest = blake2b(message.topic.encode() + b"\0" + message.payload).digest()
+    return max(names, key=lambda name: blake2b(name.encode(), key=digest).digest())

@@ -1,4 +1,4 @@
-"""Playing a slower device, to try an uneven fleet on one machine."""
+"""Simulation of a slower device, for testing a heterogeneous fleet on one machine."""
 
 import time
 from collections.abc import Callable
@@ -14,13 +14,13 @@ _LOOK_S: Final = 0.05
 
 @dataclass(frozen=True, slots=True)
 class Slowdown:
-    """Holds back what a task made, until it has taken `factor` times as long as it ran."""
+    """A delay that stretches each successful run to `factor` times its real duration."""
 
     factor: float = 1.0
     sleep: Callable[[float], None] = time.sleep
 
     def after(self, ended: GuestOutcome, stopper: Stopper) -> GuestOutcome:
-        """Wait after a run that succeeded, unless the task is stopped meanwhile."""
+        """Wait after a successful run, ending early if the task is stopped."""
         ran_s = ended.usage.wall_s
         if self.factor == 1 or not ran_s or ended.reason is not None:
             return ended

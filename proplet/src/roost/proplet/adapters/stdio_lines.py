@@ -1,8 +1,8 @@
-"""Messages as lines on a program's standard input, and its lines as messages; memory is bounded.
+"""Conversion between MQTT messages and lines on a program's stdin and stdout, in bounded memory.
 
-A program that is slower than its topics loses the oldest lines, never the newest. One that prints
-more than the broker takes at the moment is held up, and so its input waits. What it prints while
-the broker is away waits, up to a number of lines; then it is dropped. All losses are counted.
+A program that reads too slowly loses the oldest lines, never the newest. A program that prints
+faster than the broker accepts is blocked, which also delays its input. While the broker is offline,
+printed lines are queued up to a limit and then dropped. Every dropped line is counted.
 """
 
 import contextlib
@@ -24,19 +24,19 @@ MAX_WAITING_BYTES: Final = 4 * 1024 * 1024
 MAX_UNSENT: Final = 1000
 MAX_LINE_BYTES: Final = 262_144
 MAX_HOLD_S: Final = 2.0
-"""Whoever hands over what was printed also ends the program, and must not be held up for longer."""
+"""The longest wait for the broker. The waiting thread is also the one that stops the program."""
 
 
 @dataclass(slots=True)
 class Counts:
-    """What a stream has done so far; any thread adds to it.
+    """Thread-safe statistics for one stream.
 
     Attributes:
-        read: Lines that the program has got.
-        printed: Its lines that were published.
-        dropped: Lines that were lost on either way.
-        trouble: Why the last one was.
-        clock: Seconds that run evenly.
+        read: The number of lines delivered to the program.
+        printed: The number of its lines that were published.
+        dropped: The number of lines lost in either direction.
+        trouble: The reason for the most recent drop.
+        clock: Returns monotonic time in seconds.
     """
 
     read: int = 0
@@ -54,25 +54,25 @@ class Counts:
         self._looked = (self.clock(), 0)
 
     def told(self) -> dict[str, Any]:
-        """Return it as the task's progress, with the pace since the last time."""
+        """Return the statistics as a progress report, with the rate since the previous call."""
         with self._lock:
-            found: dict[str, Any] = {"read": self.read, "printed": self.printed}
+            progress: dict[str, Any] = {"read": self.read, "printed": self.printed}
             at, (before, read) = self.clock(), self._looked
             self._looked = (at, self.read)
             if self.read > read and at > before:
-                found["per_s"] = round((self.read - read) / (at - before), 1)
-            # Only of a program that answers each line with one is known which belongs to which.
+                progress["per_s"] = round((self.read - read) / (at - before), 1)
+            # Latency can be measured only if the program prints one line per input line.
             if self.read == self.printed > self._answered:
                 self._answer_ms = round(1000 * self._waited_s / (self.read - self._answered), 1)
                 self._waited_s, self._answered = 0.0, self.read
             if self.read == self.printed and self._answer_ms is not None:
-                found["answer_ms"] = self._answer_ms
+                progress["answer_ms"] = self._answer_ms
             if self.dropped:
-                found |= {"dropped": self.dropped, "trouble": self.trouble}
-            return found
+                progress |= {"dropped": self.dropped, "trouble": self.trouble}
+            return progress
 
     def count_read(self) -> None:
-        """Count a line that the program gets."""
+        """Count a line delivered to the program."""
         with self._lock:
             self.read += 1
             self._waited_s -= self.clock()
@@ -84,17 +84,17 @@ class Counts:
             self._waited_s += self.clock()
 
     def drop(self, why: str) -> None:
-        """Count a line that got lost."""
+        """Count a dropped line and record the reason."""
         with self._lock:
             self.dropped += 1
             self.trouble = why
 
 
 class Feed:
-    """Writes lines to a pipe from a thread of its own, for a program may read slowly, or never."""
+    """A writer that feeds lines to a pipe on its own thread, since the program may never read."""
 
     def __init__(self, pipe: int, counts: Counts) -> None:
-        """Write to the pipe's end, which stays the caller's."""
+        """Start writing to ``pipe``, which the caller remains responsible for closing."""
         self._pipe, self._counts = pipe, counts
         self._lines: deque[bytes] = deque()
         self._size = 0
@@ -104,7 +104,7 @@ class Feed:
         self._thread.start()
 
     def put(self, line: bytes) -> None:
-        """Have a line written; where too much waits, the oldest goes."""
+        """Queue a line, dropping the oldest lines if the queue is full."""
         with self._changed:
             self._lines.append(line)
             self._size += len(line)
@@ -114,14 +114,14 @@ class Feed:
             self._changed.notify()
 
     def end(self) -> None:
-        """End the thread; the pipe's other end must be closed by now."""
+        """Stop the thread. The pipe's read end must already be closed."""
         with self._changed:
             self._ended = True
             self._changed.notify()
         self._thread.join()
 
     def _write(self) -> None:
-        with contextlib.suppress(BrokenPipeError):  # the program has ended, or closed it
+        with contextlib.suppress(BrokenPipeError):  # the program exited or closed stdin
             while (line := self._next()) is not None:
                 self._counts.count_read()
                 rest = memoryview(line)
@@ -139,25 +139,25 @@ class Feed:
 
 
 class Printer:
-    """Publishes what a program prints, a message for each line."""
+    """A publisher that sends each line of a program's output as one message."""
 
     def __init__(self, topic: str, session: SessionPort, counts: Counts) -> None:
-        """Publish to this topic."""
+        """Initialize a publisher for ``topic``."""
         self._topic, self._session, self._counts = topic, session, counts
         self._rest = b""
         self._unsent = 0
         self._changed = threading.Condition()
 
     def take(self, chunk: bytes) -> None:
-        """Take what was printed, as it comes; return when there is room for all of it."""
-        until = time.monotonic() + MAX_HOLD_S
+        """Publish the complete lines in a chunk, blocking briefly if the queue is full."""
+        deadline = time.monotonic() + MAX_HOLD_S
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         for line in lines:
-            self._send(line.removesuffix(b"\r"), until)
+            self._send(line.removesuffix(b"\r"), deadline)
         self._rest = self._rest[: MAX_LINE_BYTES + 1]
 
     def flush(self) -> None:
-        """Publish a last line that lacks its end."""
+        """Publish the final line if it has no trailing newline."""
         if self._rest:
             self.take(b"\n")
 
@@ -173,9 +173,9 @@ class Printer:
         self._session.publish(Publish(self._topic, line, durable=False), self._sent)
 
     def _has_room(self, until: float) -> bool:
-        """Wait for room while the broker is there to make some."""
-        patience_s = until - time.monotonic() if self._session.connected else 0.0
-        return self._changed.wait_for(lambda: self._unsent < MAX_UNSENT, patience_s)
+        """Return whether the queue has room, waiting for it only if the broker is connected."""
+        timeout_s = until - time.monotonic() if self._session.connected else 0.0
+        return self._changed.wait_for(lambda: self._unsent < MAX_UNSENT, timeout_s)
 
     def _sent(self, problem: str | None) -> None:
         with self._changed:
@@ -188,18 +188,18 @@ class Printer:
 
 
 def line_of(message: Received, form: LineFormat) -> bytes:
-    """Return a message as a line.
+    """Format a message as one line of input.
 
     Raises:
-        ValueError: it is none.
+        ValueError: If the payload is not UTF-8 (JSON format) or has several lines (otherwise).
     """
     if form is LineFormat.JSON:
         try:
             payload = message.payload.decode()
         except UnicodeDecodeError:
             raise ValueError(f"a message on {message.topic} is not UTF-8 text") from None
-        found = {"topic": message.topic, "payload": payload}
-        return json.dumps(found, ensure_ascii=False).encode() + b"\n"
+        envelope = {"topic": message.topic, "payload": payload}
+        return json.dumps(envelope, ensure_ascii=False).encode() + b"\n"
     line = message.payload.removesuffix(b"\n").removesuffix(b"\r")
     if b"\n" in line:
         text = f"a message on {message.topic} has several lines"

@@ -1,4 +1,4 @@
-"""Which tasks of this proplet read which topics, over its one connection."""
+"""Topic subscriptions for streaming tasks, multiplexed over the proplet's one connection."""
 
 import contextlib
 import os
@@ -23,7 +23,7 @@ TELL_EVERY_S: Final = 10.0
 
 @dataclass(frozen=True, eq=False)
 class _Reader:
-    """A task that reads topics."""
+    """A task that is subscribed to topics."""
 
     task_id: str
     stream: TaskStream
@@ -35,7 +35,7 @@ class _Reader:
         return self.stream.readers is Readers.ONE
 
     def take(self, message: Received, sharing: Sharing) -> None:
-        if not any(matches(each, message.topic) for each in self.stream.topics):
+        if not any(matches(topic_filter, message.topic) for topic_filter in self.stream.topics):
             return
         if self.shares and not sharing.is_mine(self.task_id, message):
             return
@@ -47,16 +47,16 @@ class _Reader:
 
 @dataclass
 class Streams:
-    """Lets tasks read topics and publish what they print.
+    """The streams that connect tasks' stdin and stdout to MQTT topics.
 
-    A broker sends a copy of a message for each filter that covers its topic, so of filters of which
-    one covers the other only the wider one is subscribed to.
+    The broker sends one copy of a message per matching filter, so when one filter covers another,
+    only the wider one is subscribed to.
 
     Attributes:
-        session: The proplet's connection.
-        memory: File with the present filters: the broker's session outlives a killed proplet, and
-            would send it their messages for ever.
-        sharing: Knows which messages are for other devices.
+        session: The proplet's broker connection.
+        memory: A file that lists the current filters. The broker session outlives a killed proplet
+            and would otherwise keep these subscriptions forever.
+        sharing: Decides which messages other devices handle.
     """
 
     session: SessionPort
@@ -67,65 +67,65 @@ class Streams:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def sweep(self) -> None:
-        """End the subscriptions of an earlier process, once there is a connection."""
+        """Remove the subscriptions left by an earlier process, once connected."""
         with contextlib.suppress(FileNotFoundError):
-            left = self.memory.read_text(encoding="utf-8").splitlines()
-            if left:
-                self.session.unsubscribe(left)
+            stale_filters = self.memory.read_text(encoding="utf-8").splitlines()
+            if stale_filters:
+                self.session.unsubscribe(stale_filters)
 
     @contextlib.contextmanager
     def open(self, task_id: str, stream: TaskStream, tell: OnProgress | None) -> Iterator[Piped]:
-        """Give a task its topics as standard input until it has ended.
+        """Connect a task's stdin and stdout to its topics for the duration of the context.
 
         Args:
-            task_id: The task.
-            stream: What it reads, and where its lines go.
-            tell: Hears every ten seconds how much it has read and printed, if anything changed.
+            task_id: The task's id.
+            stream: The topics to read and the topic to publish to.
+            tell: Called every ten seconds with the stream's statistics, if they changed.
 
         Raises:
-            InputUnavailable: its topics overlap those of another task here.
+            InputUnavailable: If its topics partially overlap those of another task on this device.
         """
         counts = Counts()
         printer = Printer(stream.to, self.session, counts)
-        reads, writes = os.pipe()
-        feed = Feed(writes, counts)
+        read_fd, write_fd = os.pipe()
+        feed = Feed(write_fd, counts)
         reader = _Reader(task_id, stream, feed, counts)
         try:
             self._change(add=reader)
             if reader.shares:
                 self.sharing.begin(task_id)
             with _telling(counts, tell):
-                yield Piped(reads, printer.take)
+                yield Piped(read_fd, printer.take)
                 printer.flush()
         finally:
             if reader.shares:
                 self.sharing.end(task_id)
             self._change(remove=reader)
-            os.close(reads)  # whoever still writes hears that nobody reads
+            os.close(read_fd)  # unblocks a pending write with a broken pipe
             feed.end()
-            os.close(writes)
+            os.close(write_fd)
 
     def _change(self, *, add: _Reader | None = None, remove: _Reader | None = None) -> None:
         with self._lock:
-            readers = [each for each in self._readers if each is not remove]
+            readers = [reader for reader in self._readers if reader is not remove]
             if add is not None:
                 readers.append(add)
-            wanted = widest({each for reader in readers for each in reader.stream.topics})
+            wanted = widest({topic for reader in readers for topic in reader.stream.topics})
             if any(reader.shares for reader in readers):
                 wanted |= {PRESENCES}
             self._readers = readers
-            new, gone = wanted - self._filters, self._filters - wanted
+            added, removed = wanted - self._filters, self._filters - wanted
             self._filters = wanted
-            if new or gone:
-                self.memory.write_text("\n".join(sorted(wanted | gone)), encoding="utf-8")
-            if PRESENCES in new:
-                self.sharing.forget()  # nobody told of devices that were removed meanwhile
+            if added or removed:
+                self.memory.write_text("\n".join(sorted(wanted | removed)), encoding="utf-8")
+            if PRESENCES in added:
+                self.sharing.forget()  # devices may have been removed while unsubscribed
                 self.session.subscribe(PRESENCES, self._learn, queued=False)
-            if topics := sorted(new - {PRESENCES}):
-                # Hours of them would come before a task's cancellation, and be stale.
+            if topics := sorted(added - {PRESENCES}):
+                # No offline queue: hours of stale messages would delay a task's cancellation.
                 self.session.subscribe(topics, self._take, retained=False, queued=False)
-            if gone:
-                self.session.unsubscribe(sorted(gone))
+            if removed:
+                self.session.unsubscribe(sorted(removed))
 
     def _take(self, message: Received, token: Token) -> None:
         self.session.ack(token)
@@ -138,22 +138,22 @@ class Streams:
 
 
 def widest(filters: Iterable[str]) -> frozenset[str]:
-    """Return the filters that no other one covers.
+    """Return the filters that are not covered by another filter.
 
     Raises:
-        InputUnavailable: two cover some topics in common, and each others that the other does not.
+        InputUnavailable: If two filters overlap and neither covers the other.
     """
-    found: list[str] = []
-    for each in sorted(filters, key=lambda name: (name.count("/"), name)):
-        if any(covers(other, each) for other in found):
+    result: list[str] = []
+    for candidate in sorted(filters, key=lambda name: (name.count("/"), name)):
+        if any(covers(other, candidate) for other in result):
             continue
-        found = [other for other in found if not covers(each, other)]
-        clash = next((other for other in found if overlaps(other, each)), None)
+        result = [other for other in result if not covers(candidate, other)]
+        clash = next((other for other in result if overlaps(other, candidate)), None)
         if clash is not None:
-            text = f"tasks on this device read '{clash}' and '{each}', which overlap"
+            text = f"tasks on this device read '{clash}' and '{candidate}', which overlap"
             raise InputUnavailable(f"{text}: let one of them read what covers both")
-        found.append(each)
-    return frozenset(found)
+        result.append(candidate)
+    return frozenset(result)
 
 
 @contextlib.contextmanager
@@ -161,13 +161,13 @@ def _telling(counts: Counts, tell: OnProgress | None) -> Iterator[None]:
     if tell is None:
         yield
         return
-    told: list[dict[str, Any]] = [Counts().told()]
+    last_report: list[dict[str, Any]] = [Counts().told()]
 
     def look() -> None:
-        found = counts.told()
-        if found != told[0]:
-            told[0] = found
-            tell(found)
+        report = counts.told()
+        if report != last_report[0]:
+            last_report[0] = report
+            tell(report)
 
     every = Every(TELL_EVERY_S, "stream-counts", look)
     every.start()

@@ -1,7 +1,7 @@
-"""The device's own keys for private sums, made when there are none, and who vouches for them.
+"""The device's secure sum keys, generated on demand, and their key certificate.
 
-``python -m roost.proplet.adapters.sum_keys FOLDER`` makes the first keys, or another one for
-secrets: a process of its own, because a proplet would never give back the memory that this takes.
+``python -m roost.proplet.adapters.sum_keys FOLDER`` generates the first keys or rotates the key
+agreement key. It runs as a separate process because a proplet would never free the memory it needs.
 """
 
 import subprocess
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 RENEWED_S: Final = 7 * 86_400 + 3_600
-"""By then the last sum has ended that knows the key before: tasks have a week."""
+"""The key rotation interval. Tasks last at most a week, so no sum still needs the previous key."""
 _LIBRARY: Final = "cryptography.hazmat.primitives.asymmetric.ec"
 _PRIVATE: Final = 0o600
 _MADE_WITHIN_S: Final = 60.0
@@ -30,119 +30,121 @@ _MADE_WITHIN_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class SumKeys:
-    """A folder of the proplet's state that nobody else may read.
+    """The key store, in a private subdirectory of the proplet's state.
 
     Attributes:
-        folder: Where.
-        ca_file: The authorities that this device trusts since it joined; None: those that the
-            broker's machine wrote into the folder, for proplets of its own.
+        folder: The key directory.
+        ca_file: The CA certificates that this device has trusted since enrollment. If None, use the
+            ones that the broker's machine writes into the directory for its local proplets.
     """
 
     folder: Path
     ca_file: Path | None = None
 
     def begin(self) -> None:
-        """Have the first keys made, where there are none."""
+        """Generate the initial keys if there are none."""
         if self._told("public") is not None:
             return
-        with suppress(OSError):  # then whoever needs them makes them, with the memory it takes
-            if _LIBRARY in sys.modules:  # in a copy of `roost up`, which shares that memory
+        with suppress(OSError):  # on failure, they are generated in-process on first use
+            if _LIBRARY in sys.modules:  # in a fork of `roost up`, which has already loaded it
                 self._make()
             else:
                 self.renew()
 
     @property
     def public(self) -> DeviceKeys:
-        """What others get; it has a file of its own, since private keys take memory to read."""
-        found = self._told("public") or self._make()
-        return found.model_copy(update={"card": self.card})
+        """The public keys, stored separately because loading private keys takes much memory."""
+        public_keys = self._told("public") or self._make()
+        return public_keys.model_copy(update={"card": self.card})
 
     @property
     def card(self) -> Card | None:
-        """What proves to others that these keys are this device's; None: nobody vouches."""
+        """The certificate that binds these keys to this device, or None if there is none."""
         try:
             return Card.model_validate_json((self.folder / "card.json").read_bytes())
         except (OSError, ValueError):
             return None
 
     def keep(self, card: Card) -> None:
-        """Show this card from now on."""
+        """Store a key certificate, replacing the current one."""
         write_whole(self.folder / "card.json", card.model_dump_json().encode(), mode=_PRIVATE)
 
     def drop(self) -> None:
-        """Have no card any more, and ask for none."""
+        """Delete the key certificate, so that this device no longer requires one from others."""
         (self.folder / "card.json").unlink(missing_ok=True)
 
     @property
     def is_card_older_than_authority(self) -> bool:
-        """Whether this device has learned of another authority since it got its card."""
+        """Whether this device's CA file has changed since it received its key certificate."""
         card = self.folder / "card.json"
         if self.ca_file is None or not card.exists():
             return False
         return card.stat().st_mtime < self.ca_file.stat().st_mtime
 
     def trust(self, now: float) -> Trust | None:
-        """Return by what others' cards are judged; None: this device has none, and asks for none.
+        """Return the CAs for verifying other devices' key certificates.
+
+        Return None if this device has no certificate, in which case it requires none from others.
 
         Raises:
-            TrustUnusable: it has one, and the authorities cannot be read.
+            TrustUnusable: If the device has a certificate but the CA file cannot be read.
         """
         if self.card is None:
             return None
         file = self.ca_file or self.folder / "ca.pem"
         try:
             return Trust(authorities_in(file.read_bytes()), now)
-        except (OSError, ValueError) as problem:
-            raise TrustUnusable(f"{file}, by which cards are judged: {problem}") from problem
+        except (OSError, ValueError) as error:
+            raise TrustUnusable(f"{file}, by which cards are judged: {error}") from error
 
     def told(self, agree: str | None) -> DeviceKeys:
-        """Return what others got with this key for secrets; what they get now if it is neither."""
-        before = self._told("before")
-        return before if before is not None and before.agree == agree else self.public
+        """Return the previous public keys if ``agree`` matches them, otherwise the current ones."""
+        previous = self._told("before")
+        return previous if previous is not None and previous.agree == agree else self.public
 
     @property
     def signing(self) -> "EllipticCurvePrivateKey":
-        """What signs for this device."""
+        """The device's private signing key."""
         return keys.load(self._sign.read_bytes())
 
     def private(self, agree: str) -> keys.PrivateKeys:
-        """Return what only this device has, with the key for secrets that others were told.
+        """Return the private keys that match the public key agreement key ``agree``.
 
         Raises:
-            StateDamaged: that one is gone.
+            StateDamaged: If that key no longer exists.
         """
         for name in ("agree", "before"):
             if (file := self.folder / f"{name}.pem").exists():
-                found = keys.load(file.read_bytes())
-                if keys.public(found).hex() == agree:
-                    return keys.PrivateKeys(self.signing, found)
+                key = keys.load(file.read_bytes())
+                if keys.public(key).hex() == agree:
+                    return keys.PrivateKeys(self.signing, key)
         raise StateDamaged(f"{self.folder} has lost the key that others know for this sum")
 
     def is_old(self, now: float) -> bool:
-        """Tell whether the key for secrets is a week old."""
+        """Return whether the key agreement key is a week old and due for rotation."""
         file = self.folder / "agree.pem"
         return file.exists() and now >= file.stat().st_mtime + RENEWED_S
 
     def renew(self) -> None:
-        """Have another key for secrets made.
+        """Rotate the key agreement key, or generate the first keys, in a subprocess.
 
         Raises:
-            OSError: it could not be made.
+            OSError: If the subprocess fails.
         """
         argv = (sys.executable, "-m", __name__, str(self.folder))
         try:
-            subprocess.run(argv, check=True, timeout=_MADE_WITHIN_S)  # noqa: S603 - its own
-        except subprocess.SubprocessError as problem:
-            raise OSError(f"no other key could be made: {problem}") from problem
+            subprocess.run(argv, check=True, timeout=_MADE_WITHIN_S)  # noqa: S603 - this module
+        except subprocess.SubprocessError as error:
+            raise OSError(f"no other key could be made: {error}") from error
 
     def make_another(self) -> None:
-        """Make another key for secrets; the one before stays for sums that have begun with it."""
+        """Generate a new key agreement key, keeping the previous one for sums in progress."""
         if self._told("public") is None:
             self._make()
             return
-        own = keys.PrivateKeys(self.signing, keys.generate().agree)
-        before = {self.folder / f"before.{kind}": file.read_bytes() for kind, file in self._last}
-        self._write(own, before)
+        private_keys = keys.PrivateKeys(self.signing, keys.generate().agree)
+        previous = {self.folder / f"before.{kind}": file.read_bytes() for kind, file in self._last}
+        self._write(private_keys, previous)
 
     @property
     def _sign(self) -> Path:
@@ -159,16 +161,16 @@ class SumKeys:
             return None
 
     def _make(self) -> DeviceKeys:
-        own = keys.generate()
+        private_keys = keys.generate()
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return self._write(own, {self._sign: keys.dump(own.sign)})
+        return self._write(private_keys, {self._sign: keys.dump(private_keys.sign)})
 
     def _write(self, own: keys.PrivateKeys, beside: dict[Path, bytes]) -> DeviceKeys:
         public = keys.told(own)
         texts = keys.dump(own.agree), public.encode()
-        present = {file: text for (_, file), text in zip(self._last, texts, strict=True)}
-        # In this order: killed in between, the key that others know is still there.
-        write_together({**beside, **present}, mode=_PRIVATE)
+        current = {file: text for (_, file), text in zip(self._last, texts, strict=True)}
+        # Write in this order, so that the published key survives a kill between the writes.
+        write_together({**beside, **current}, mode=_PRIVATE)
         return public
 
 

@@ -1,4 +1,4 @@
-"""Plans of private sums, as this device can trust them."""
+"""Fetching and verification of secure sum plans."""
 
 import tempfile
 import time
@@ -17,20 +17,20 @@ _WITHIN_S: Final = 30.0
 _KEPT: Final = 8
 
 
-class Untrue(Exception):  # noqa: N818 - names what was found
-    """A plan is not what it should be; the message says why."""
+class Untrue(Exception):  # noqa: N818 - names a verdict
+    """A plan failed verification. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class SumPlans:
-    """Fetches each plan once.
+    """A cache of verified plans.
 
     Attributes:
-        proplet_id: Of this device.
-        keys: Its keys.
-        transport: Brings plans.
-        folder: For those on their way.
-        now: Unix seconds, by which cards end.
+        proplet_id: This proplet's id.
+        keys: This device's secure sum keys.
+        transport: Fetches plans.
+        folder: The directory for downloads in progress.
+        now: Returns Unix time in seconds, for checking certificate expiry.
     """
 
     proplet_id: str
@@ -41,24 +41,24 @@ class SumPlans:
     _known: OrderedDict[str, Plan] = field(default_factory=OrderedDict)
 
     def get(self, sum_id: str) -> Plan:
-        """Return the plan of a sum in which this device takes part.
+        """Return the verified plan of a sum that includes this device.
 
         Raises:
-            Untrue: it would tell more than a sum should, or not what was made of it.
-            roost.chassis.errors.ChassisError: it is not there.
-            roost.wire.refusal.Refused: it cannot be read.
+            Untrue: If the plan would reveal more than a sum should, or fails verification.
+            roost.chassis.errors.ChassisError: If the plan is not available.
+            roost.wire.refusal.Refused: If the plan is malformed.
         """
-        known = self._known.get(sum_id)
-        if known is not None:
-            return known
+        cached = self._known.get(sum_id)
+        if cached is not None:
+            return cached
         with tempfile.TemporaryDirectory(dir=self.folder) as folder:
-            into = Path(folder) / "plan"
-            self.transport.fetch_topic(SUM_PLAN.format(sum_id=sum_id), into, _WITHIN_S)
-            plan = Plan(into.read_bytes())
-        place = plan.places.get(self.proplet_id)
-        agree = None if place is None else plan.says.devices[place].agree
-        own, trust = self.keys.told(agree), self.keys.trust(self.now())
-        problem = why_untrue(plan, sum_id, self.proplet_id, own, trust)
+            path = Path(folder) / "plan"
+            self.transport.fetch_topic(SUM_PLAN.format(sum_id=sum_id), path, _WITHIN_S)
+            plan = Plan(path.read_bytes())
+        index = plan.places.get(self.proplet_id)
+        agree = None if index is None else plan.says.devices[index].agree
+        own_keys, trust = self.keys.told(agree), self.keys.trust(self.now())
+        problem = why_untrue(plan, sum_id, self.proplet_id, own_keys, trust)
         if problem is not None:
             raise Untrue(f"the plan of this sum cannot be trusted: {problem}")
         self._known[sum_id] = plan

@@ -1,6 +1,6 @@
-"""Helps to open private sums: signs which devices are in one, and then tells its shares.
+"""A committee member's role in unmasking a secure sum: sign the device list, then reveal shares.
 
-The server asks again until it has its answer, so nothing is stored but what was done once.
+The server retries until it gets a response, so only the replay guard's records are stored.
 """
 
 import queue
@@ -25,14 +25,14 @@ from roost.wire.refusal import Refused
 
 @dataclass
 class SumRequests(Background):
-    """Answers the sum server.
+    """A background service that responds to the sum server's requests.
 
     Attributes:
-        session: The proplet's connection.
-        proplet_id: Of this device.
-        keys: Its keys.
-        once: What it has signed and opened.
-        plans: Of the sums in which it takes part.
+        session: The proplet's broker connection.
+        proplet_id: This proplet's id.
+        keys: This device's secure sum keys.
+        once: The replay guard, which records what was signed and revealed.
+        plans: The plans of the sums that include this device.
     """
 
     session: SessionPort
@@ -43,14 +43,14 @@ class SumRequests(Background):
     _asked: "queue.SimpleQueue[Received | None]" = field(default_factory=queue.SimpleQueue)
 
     def start(self) -> None:
-        """Hear what is asked."""
+        """Subscribe to requests and start answering them."""
         threading.Thread(target=self._answer, name="sum-requests", daemon=True).start()
         for row in (SUM_AGREE, SUM_OPEN):
-            wanted = row.template.format(sum_id="+", proplet_id=self.proplet_id)
-            self.session.subscribe(wanted, self._hear, retained=False)
+            topic_filter = row.template.format(sum_id="+", proplet_id=self.proplet_id)
+            self.session.subscribe(topic_filter, self._hear, retained=False)
 
     def stop(self) -> None:
-        """End."""
+        """Stop answering requests."""
         self._asked.put(None)
 
     def _hear(self, received: Received, token: Token) -> None:
@@ -58,13 +58,13 @@ class SumRequests(Background):
         self._asked.put(received)
 
     def _answer(self) -> None:
-        while (asked := self._asked.get()) is not None:
+        while (request := self._asked.get()) is not None:
             try:
-                answer = self._answer_to(asked)
+                answer = self._answer_to(request)
             except Refused as refused:
-                get_logger().warning("message.refused", topic=asked.topic, why=str(refused))
-            except (ChassisError, OSError) as error:  # it will be asked again
-                get_logger().warning("sum.unanswered", topic=asked.topic, why=str(error))
+                get_logger().warning("message.refused", topic=request.topic, why=str(refused))
+            except (ChassisError, OSError) as error:  # the server will retry
+                get_logger().warning("sum.unanswered", topic=request.topic, why=str(error))
             else:
                 self.session.publish(answer, lambda _problem: None)
 
@@ -78,30 +78,30 @@ class SumRequests(Background):
         return Publish(SUM_OPENED.format(**ids), shares.encode(), durable=False)
 
     def _agree(self, sum_id: str, wish: AgreeOnSum) -> SumAgreed:
-        """Sign which devices are in a sum, and never others for the same plan."""
+        """Sign the list of devices in a sum. Never sign a different list for the same plan."""
         try:
             plan = self._plan(sum_id, wish.plan)
             problem = plan.why_unsafe(wish.present)
-        except Untrue as why:
-            return SumAgreed(refused=str(why))
+        except Untrue as error:
+            return SumAgreed(refused=str(error))
         if problem is not None:
             return SumAgreed(refused=problem)
-        text = plan.statement(wish.present)
-        if not self.once.only(f"agree {wish.plan}", text):
+        statement = plan.statement(wish.present)
+        if not self.once.only(f"agree {wish.plan}", statement):
             return SumAgreed(refused="it has signed other devices for this sum")
-        return SumAgreed(signature=keys.sign(self.keys.signing, text).hex())
+        return SumAgreed(signature=keys.sign(self.keys.signing, statement).hex())
 
     def _open(self, sum_id: str, wish: OpenSum) -> SumOpened:
-        """Tell shares of the seeds that open a total, and never of others for the same plan."""
+        """Reveal the seed shares that unmask a total. Never reveal others for the same plan."""
         try:
             plan = self._plan(sum_id, wish.plan)
-            boxes = [bytes.fromhex(each) for each in wish.boxes]
-            signatures = {int(n): bytes.fromhex(each) for n, each in wish.signatures.items()}
-            place = plan.places[self.proplet_id]
-            own = self.keys.private(plan.says.devices[place].agree)
-            shares = masks.answer(plan, place, own, wish.present, signatures, boxes)
-        except (Untrue, ValueError) as why:
-            return SumOpened(refused=str(why))
+            boxes = [bytes.fromhex(box) for box in wish.boxes]
+            signatures = {int(n): bytes.fromhex(sig) for n, sig in wish.signatures.items()}
+            index = plan.places[self.proplet_id]
+            private_keys = self.keys.private(plan.says.devices[index].agree)
+            shares = masks.answer(plan, index, private_keys, wish.present, signatures, boxes)
+        except (Untrue, ValueError) as error:
+            return SumOpened(refused=str(error))
         if not self.once.only(f"open {wish.plan}", plan.statement(wish.present) + b"".join(boxes)):
             return SumOpened(refused="it has opened other boxes for this sum")
         return SumOpened(shares=shares.hex())

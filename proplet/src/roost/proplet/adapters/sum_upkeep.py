@@ -1,4 +1,4 @@
-"""Renews what others know this device by in private sums: weekly, while it goes on."""
+"""Periodic renewal of the device's secure sum key (weekly) and key certificate."""
 
 import http.client
 import json
@@ -18,21 +18,21 @@ from roost.sums.cards import is_due, mark
 
 LOOK_S: Final = 30.0
 AGAIN_S: Final = 600.0
-"""So long it waits before it tries again what did not do."""
+"""The delay before a failed renewal is retried."""
 REFUSED_S: Final = 6 * 3600.0
 
 
 @dataclass
 class SumUpkeep:
-    """Looks whether a key or the card is due.
+    """A periodic job that renews the key agreement key and the key certificate when due.
 
     Attributes:
-        settings: The proplet's: whom it joined, and how it proves who it is.
-        keys: Its keys.
-        peer: Address and port of the broker while it is connected.
-        tell: Gets the public keys when they have changed.
-        now: Unix seconds.
-        told: The public keys that others have.
+        settings: The proplet's settings, including its enrollment server and credentials.
+        keys: This device's secure sum keys.
+        peer: Returns the broker's address and port, or None while disconnected.
+        tell: Called with the public keys when they change.
+        now: Returns Unix time in seconds.
+        told: The most recently announced public keys.
     """
 
     settings: PropletSettings
@@ -48,20 +48,20 @@ class SumUpkeep:
 
     @property
     def every(self) -> Every:
-        """What looks again and again."""
+        """The periodic job that checks for due renewals."""
         return Every(LOOK_S, "sum-keys", self.look)
 
     def look(self) -> None:
-        """Renew what is due, and say so."""
+        """Renew whatever is due, and announce the public keys if they changed."""
         now = self.now()
         is_old, is_card_due = self.keys.is_old(now), self._may_ask(now)
         if (is_old or is_card_due) and now >= self._not_before:
             self._not_before = now + AGAIN_S
             self._renew(is_old=is_old, is_card_due=is_card_due)
-        present = self.keys.public  # a proplet of the broker's machine gets its card written here
-        if present != self.told:
-            self.told = present
-            self.tell(present)
+        current = self.keys.public  # the broker's machine writes local proplets' cards directly
+        if current != self.told:
+            self.told = current
+            self.tell(current)
 
     def _renew(self, *, is_old: bool, is_card_due: bool) -> None:
         try:
@@ -69,15 +69,15 @@ class SumUpkeep:
                 self.keys.renew()
             if is_card_due:
                 self._renew_card()
-        except (OSError, http.client.HTTPException, ChassisError) as problem:
-            get_logger().warning("keys.not_renewed", why=str(problem))
-        except (AuthorityRefused, ValueError) as problem:  # such as an older Roost there
+        except (OSError, http.client.HTTPException, ChassisError) as error:
+            get_logger().warning("keys.not_renewed", why=str(error))
+        except (AuthorityRefused, ValueError) as error:  # the server may run an older Roost
             self._not_before += REFUSED_S
-            get_logger().info("card.refused", why=str(problem))
+            get_logger().info("card.refused", why=str(error))
 
     def _may_ask(self, now: float) -> bool:
-        joined = self.settings.join_port and self.settings.ca_file and self.settings.tls
-        if not joined or self.peer() is None:
+        enrolled = self.settings.join_port and self.settings.ca_file and self.settings.tls
+        if not enrolled or self.peer() is None:
             return False
         return is_due(self.keys.card, now) or self.keys.is_card_older_than_authority
 
@@ -85,15 +85,15 @@ class SumUpkeep:
         peer, password = self.peer(), self.settings.password
         if peer is None or password is None:
             return
-        wish = {
+        request = {
             "name": self.settings.proplet_id,
             "password": password.get_secret_value(),
             "key": self.keys.public.sign,
         }
-        answer = ask(self.settings, peer[0], CARD_PATH, json.dumps(wish))
-        card = CardAnswer.model_validate_json(answer).card
+        response = ask(self.settings, peer[0], CARD_PATH, json.dumps(request))
+        card = CardAnswer.model_validate_json(response).card
         if card is not None:
             self.keys.keep(card)
         elif self.keys.card is None:
-            cure = f"`roost proplet vouch {self.settings.proplet_id}` on the broker's machine"
-            get_logger().info("card.awaited", key=mark(self.keys.public.sign), cure=cure)
+            hint = f"`roost proplet vouch {self.settings.proplet_id}` on the broker's machine"
+            get_logger().info("card.awaited", key=mark(self.keys.public.sign), cure=hint)

@@ -1,4 +1,4 @@
-"""Where the files of one attempt lie."""
+"""The on-disk layout of task attempts."""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -11,34 +11,34 @@ from roost.proplet.guest.folders import REMAINS, remove
 
 @dataclass(frozen=True, slots=True)
 class AttemptFolder:
-    """``tasks/{task_id}/{attempt}/``: inputs, outputs, standard output."""
+    """The directory ``tasks/{task_id}/{attempt}/``, with inputs, outputs and stdout."""
 
     root: Path
 
     @property
     def inputs(self) -> Path:
-        """What the guest sees as ``/in``."""
+        """The directory that the guest sees as ``/in``."""
         return self.root / "in"
 
     @property
     def out(self) -> Path:
-        """What the guest sees as ``/out``."""
+        """The directory that the guest sees as ``/out``."""
         return self.root / "out"
 
     @property
     def stdout(self) -> Path:
-        """What the guest printed."""
+        """The file that captures the guest's standard output."""
         return self.root / "stdout"
 
     @property
     def offered(self) -> Path:
-        """The manifests of the blobs that carry its outputs, a JSON line each."""
+        """The file that lists the manifests of the output blobs, one JSON line each."""
         return self.root / "offered"
 
 
 @dataclass(frozen=True, slots=True)
 class TaskFolders:
-    """All attempts on disk."""
+    """The directories of all attempts."""
 
     root: Path
 
@@ -60,11 +60,11 @@ class TaskFolders:
                 yield attempt
 
     def lists(self) -> Iterator[Path]:
-        """Yield the lists of all attempts on disk, whether or not they exist."""
+        """Yield the path of each attempt's blob list, whether or not the file exists."""
         return (attempt.offered for attempt in self.all())
 
     def finish_removals(self) -> None:
-        """Remove what is left of attempts in whose removal an earlier process was killed."""
+        """Finish any removals that were interrupted when an earlier process was killed."""
         for task in list(self.root.iterdir()) if self.root.is_dir() else []:
             with suppress(OSError):  # the next start tries again
                 for path in list(task.glob(REMAINS)):

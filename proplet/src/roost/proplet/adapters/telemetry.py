@@ -1,4 +1,4 @@
-"""Beside the core: telemetry every few seconds, and new data mounts."""
+"""Background publishing of telemetry, and detection of changed data mounts."""
 
 import threading
 import time
@@ -17,13 +17,13 @@ from roost.protocol.task import topics
 from roost.protocol.task.presence import KEPT_PERIODS
 
 RULES_S: Final = 0.5
-"""Seconds between two checks whether the owner has changed the data rules."""
+"""The interval between checks for changed data rules, in seconds."""
 
 
 class Sampler(Every):
-    """Publishes telemetry, and tells the core of its mounts."""
+    """A periodic job that publishes telemetry and reports mount changes to the core."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - each tells one thing of the device
+    def __init__(  # noqa: PLR0913, PLR0917 - one argument per source of telemetry
         self,
         session: SessionPort,
         proplet_id: str,
@@ -37,19 +37,19 @@ class Sampler(Every):
         rests: Callable[[], bool] = bool,
         packet_loss: Callable[[], float | None] = lambda: None,
     ) -> None:
-        """Put the parts together.
+        """Initialize the sampler.
 
         Args:
-            session: The connection.
-            proplet_id: Whose telemetry.
-            period_s: Seconds between samples.
-            running: How many tasks run now.
+            session: The proplet's broker connection.
+            proplet_id: This proplet's id.
+            period_s: The sampling interval in seconds.
+            running: Returns the number of running tasks.
             mounts: The data mounts.
-            programs: Where the device's owner allows programs.
-            trouble: Says what keeps this proplet from writing its state now.
-            clock: Seconds, as in the events.
-            post: Hands an event to the core.
-            rests: Whether the device begins nothing now.
+            programs: The files in which the device owner approves programs.
+            trouble: Returns the fault that prevents this proplet from writing its state, if any.
+            clock: Returns the event time in seconds.
+            post: Delivers an event to the core.
+            rests: Returns whether new tasks are paused.
             packet_loss: Samples the fraction of packets that the connection loses.
         """
         super().__init__(period_s, "sampler", self._turn)
@@ -66,12 +66,12 @@ class Sampler(Every):
         self._mount_names: tuple[str, ...] | None = None
 
     def start(self) -> None:
-        """Begin: the core has to know the mounts before the first presence."""
+        """Report the mounts before the first presence is published, then start sampling."""
         self.look()
         super().start()
 
     def look(self) -> None:
-        """Tell the core of the mounts if they changed."""
+        """Report the mounts to the core if they changed."""
         with self._looking:
             self._look()
 
@@ -84,31 +84,34 @@ class Sampler(Every):
         self._rules_stamp = self._mounts.rules.stamp()
         rules = self._mounts.rules.now()
         guarded, sums_of = tuple(sorted(rules.guarded)), tuple(rules.sums_of.items())
-        found = (tuple(self._mounts.find()), guarded, sums_of, rules.readers)
-        if found[0] != self._mount_names:  # `roost doctor` detects lost data from these lines.
-            before, self._mount_names = ",".join(self._mount_names or ()), found[0]
-            get_logger().info("mounts.found", mounts=",".join(found[0]), before=before)
-        if found != self._known:
-            self._known = found
-            self._post(MountsFound(self._clock(), *found))
+        state = (tuple(self._mounts.find()), guarded, sums_of, rules.readers)
+        if state[0] != self._mount_names:  # `roost doctor` detects lost data from these lines.
+            before, self._mount_names = ",".join(self._mount_names or ()), state[0]
+            get_logger().info("mounts.found", mounts=",".join(state[0]), before=before)
+        if state != self._known:
+            self._known = state
+            self._post(MountsFound(self._clock(), *state))
 
     def sample(self) -> None:
-        """Publish one sample, if the broker is there."""
+        """Publish one sample if the broker is connected."""
         if self._session.connected:
-            # Said here, because what waits for the disk can say nothing of itself.
+            # Report faults here, because messages that wait for the disk cannot report its failure.
             trouble = self._trouble() or self._mounts.rules.now().broken
             trouble = trouble or self._programs.now().broken
-            self._said_rests = rests = self._rests()
-            felt = telemetry(self._running(), trouble=trouble, rests=rests)
-            felt = felt.model_copy(update={"packet_loss": self._packet_loss()})
-            when = {"clock": round(time.time(), 0), "period_s": self._period_s}
-            payload, expiry_s = felt.model_copy(update=when).encode(), self._period_s * KEPT_PERIODS
+            self._said_rests = paused = self._rests()
+            sample = telemetry(self._running(), trouble=trouble, rests=paused)
+            sample = sample.model_copy(update={"packet_loss": self._packet_loss()})
+            timing = {"clock": round(time.time(), 0), "period_s": self._period_s}
+            payload, expiry_s = (
+                sample.model_copy(update=timing).encode(),
+                self._period_s * KEPT_PERIODS,
+            )
             self._session.publish(
                 Publish(self._topic, payload, retain=True, expiry_s=expiry_s, durable=False)
             )
 
     def tell_rest(self) -> None:
-        """Publish a sample before its time, if the device has begun or ceased to rest."""
+        """Publish a sample immediately if the device has just paused or resumed."""
         if self._rests() != self._said_rests:
             self.sample()
 

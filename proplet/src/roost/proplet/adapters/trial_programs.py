@@ -28,11 +28,11 @@ _PROBE_S: Final = 20.0
 
 @dataclass(frozen=True)
 class ProgramCheck:
-    """Probes the allowed programs before and after an update.
+    """A check that probes the approved programs before and after an update.
 
     Attributes:
-        programs: The runtime of programs.
-        baseline: File in which the previous release lists the programs that it could start.
+        programs: The program runtime.
+        baseline: The file in which the previous release lists the programs that it could start.
     """
 
     programs: Programs

@@ -72,11 +72,11 @@ def read_services(state: Path) -> dict[str, Service]:
 
 @dataclass
 class ServiceCheck:
-    """Compares the services under the new release with those before the update.
+    """A comparison of the services under the new release with those before the update.
 
     Attributes:
         before: The services when the previous release exited.
-        failure: Why the release has failed; None while it has not.
+        failure: The reason the release has failed, or None if it has not.
         waiting_for: The services that have not passed yet.
     """
 

@@ -33,17 +33,17 @@ _TEST_TASK: Final = bytes.fromhex(
 
 @dataclass
 class UpdateTrial(Background):
-    """Watches a version on trial from within.
+    """The health check that a newly installed release runs on itself before it is committed.
 
     Attributes:
-        updates: This board's versions.
-        is_connected: Whether the broker lets this proplet in.
-        modules: For the test task; None: this device runs no guests.
-        restart: Ends this process.
-        joined_s: So long the connection must have stood.
-        programs: Probes the allowed programs; None skips that check.
-        poll_s: Seconds between two looks at the services.
-        clock: Monotonic seconds.
+        updates: The releases installed on this device.
+        is_connected: Returns whether the broker has accepted this proplet's connection.
+        modules: The module cache for the test task, or None if this device runs no guests.
+        restart: Stops this process so that it is restarted.
+        joined_s: How long the connection must stay up, in seconds.
+        programs: Probes the approved programs; None skips that check.
+        poll_s: The interval between checks of the services, in seconds.
+        clock: Returns monotonic time in seconds.
     """
 
     updates: Updates
@@ -58,13 +58,13 @@ class UpdateTrial(Background):
     _over: threading.Event = field(default_factory=threading.Event)
 
     def start(self) -> None:
-        """Begin, if the version that runs is on trial."""
+        """Start the check if the running release is on trial."""
         if self.updates.read().trial is not None:
             self.thread = threading.Thread(target=self._watch, name="update-trial", daemon=True)
             self.thread.start()
 
     def stop(self) -> None:
-        """End."""
+        """Stop the check."""
         self._over.set()
 
     def _watch(self) -> None:
@@ -86,7 +86,7 @@ class UpdateTrial(Background):
         while not self._over.is_set():
             try:
                 record = settle(self.updates)
-            except OSError as error:  # the disk is full: there may be room soon
+            except OSError as error:  # the disk may be full only temporarily
                 get_logger().warning("update.unsettled", why=str(error))
                 self._over.wait(_AGAIN_S)
             else:
@@ -105,14 +105,14 @@ class UpdateTrial(Background):
             return None
         logged: list[str] = []
         while check.before and not self._over.wait(self.poll_s):
-            with suppress(sqlite3.Error):  # The next look may succeed.
+            with suppress(sqlite3.Error):  # The next poll may succeed.
                 check.observe(read_services(self.updates.state), self.clock())
                 if check.failure is not None or not check.waiting_for:
                     break
             if logged != check.waiting_for:  # If the trial times out, this is its reason.
                 logged = check.waiting_for
-                why = f"services that ran before do not run yet: {', '.join(logged)}"
-                get_logger().info("update.waiting", why=why)
+                message = f"services that ran before do not run yet: {', '.join(logged)}"
+                get_logger().info("update.waiting", why=message)
         return check.failure
 
     def _reject(self, problem: str) -> None:
@@ -123,13 +123,13 @@ class UpdateTrial(Background):
             self.restart()
 
     def _has_joined(self) -> bool:
-        before = self.is_connected()
+        was_connected = self.is_connected()
         self._over.wait(self.joined_s)
-        return before and self.is_connected()
+        return was_connected and self.is_connected()
 
 
 def run_test_task(modules: ModuleCache) -> str | None:
-    """Run a guest that does nothing, and return why it failed."""
+    """Run a no-op guest, and return the failure message, or None on success."""
     with tempfile.TemporaryDirectory(prefix="roost-") as folder:
         image = Path(folder, "test.wasm")
         image.write_bytes(_TEST_TASK)

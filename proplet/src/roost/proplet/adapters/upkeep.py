@@ -1,4 +1,4 @@
-"""What a board does for itself: it changes its version of Roost, and gives memory back."""
+"""Device self-maintenance: updating Roost, and freeing memory while idle."""
 
 import platform
 import sys
@@ -26,27 +26,29 @@ from roost.updater.launch import updates_of
 
 
 def site_keys(settings: PropletSettings) -> tuple[TrustedKey, ...] | None:
-    """Return whose signature counts as the site's; None: this site has no authority."""
+    """Return the keys that may sign on behalf of the site, or None if none are configured."""
     if settings.site_keys is None and settings.ca_file is None:
         return None
     return trusted_keys(settings.site_keys, settings.ca_file)
 
 
 def versions_here(settings: PropletSettings) -> Updates | None:
-    """Return this board's versions of Roost; None: they are changed by hand alone."""
+    """Return this device's installed releases, or None if it can only be updated manually."""
     if settings.personal or sys.platform != "linux":
         return None
-    trusts = settings.ca_file is not None if settings.site_keys is None else settings.site_keys
-    return updates_of(settings.state_dir) if trusts else None
+    has_trusted_keys = (
+        settings.ca_file is not None if settings.site_keys is None else settings.site_keys
+    )
+    return updates_of(settings.state_dir) if has_trusted_keys else None
 
 
 @dataclass(frozen=True)
 class Upkeep:
-    """What a proplet gets for that.
+    """The maintenance components of a proplet.
 
     Attributes:
-        programs: Those that come with Roost, by name.
-        background: What runs beside the core.
+        programs: Roost's built-in programs, by name.
+        background: The background services.
     """
 
     programs: dict[str, Runnable]
@@ -61,14 +63,14 @@ class Upkeep:
         executor: Executor,
         will: Callable[[], Publish],
     ) -> "Upkeep":
-        """Put the parts together, as far as this board takes versions and may sleep."""
+        """Create the components for self-updates and idling, where this device supports them."""
         updates, programs = versions_here(settings), dict[str, Runnable]()
         background, settled = list[Background](), set[str]()
         if updates is not None:
             runtime = executor.runtimes.program
             assert isinstance(runtime, Programs)
             check = ProgramCheck(runtime, updates.root / "programs.json")
-            own = OwnUpdate(
+            self_update = OwnUpdate(
                 updates,
                 f"{own_python()} {platform.machine()}",
                 lambda: site_keys(settings) or (),
@@ -78,7 +80,7 @@ class Upkeep:
                 settings.fetch_timeout_s,
                 before_switch=check.record_baseline,
             )
-            programs, settled = {UPDATE: own}, own.settled
+            programs, settled = {UPDATE: self_update}, self_update.settled
             guests = ModuleCache(settings.images, settings.max_image_bytes)
             trial = UpdateTrial(
                 updates,
@@ -88,7 +90,7 @@ class Upkeep:
                 programs=check,
             )
             background.append(trial)
-        # Whoever asks for metrics needs it awake.
+        # A proplet that serves metrics over HTTP must stay awake.
         if (
             settings.idle_s
             and not (settings.http_port or settings.personal)

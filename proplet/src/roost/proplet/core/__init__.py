@@ -1,16 +1,17 @@
-"""All decisions of a proplet, without clock or I/O; what any agent decides is in ``roost.agent``.
+"""The proplet's decision logic, free of clocks and I/O. Shared agent logic is in ``roost.agent``.
 
 =================  ===========================================================
-``handle``         many tasks: run slots, presence, the connection
-``events``         what can happen beside its tasks
-``effects``        what can be wanted
-``states``         what is remembered beside its tasks
-``changes``        what is gathered while one event is decided
-``lifecycle``      the table of one task's transitions
-``service``        programs that stay up
-``health_checks``  what the checks of such a program add up to
-``data_grants``    the owner's file about private data
-``data_guard``     who may read that data, and what may come of it
-``migrations``     what makes older stored states those of today
+``handle``         event handling across tasks: slots, presence, connection
+``events``         events that are not specific to one task
+``effects``        effects that the core can request
+``states``         state other than tasks
+``changes``        changes collected while handling one event
+``lifecycle``      the transition table for one task
+``service``        long-running tasks
+``health_checks``  health status derived from check results
+``ledger``         privacy budget accounting
+``data_grants``    parsing of the owner's mount rules file
+``data_guard``     who may read private data, and what may leave the device
+``migrations``     upgrades of older stored state
 =================  ===========================================================
 """

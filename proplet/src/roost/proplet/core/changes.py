@@ -1,4 +1,4 @@
-"""The changes that a proplet gathers while it decides about one event."""
+"""The state changes that a proplet collects while it handles one event."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -11,14 +11,14 @@ from roost.proplet.core.states import Draining, Link
 
 LINK: Final = "link"
 OPEN: Final = "open"
-"""The tasks that the manager waits for; found again at each start."""
+"""An index of the tasks that the manager is waiting for, rebuilt at each start."""
 DRAINING: Final = "draining"
 _BROKER: Final = "broker"
 _THIS: Final = "this"
 
 
 class Changes(changes.Changes):
-    """New states and effects of one event."""
+    """The state changes and effects produced by one event."""
 
     @property
     def is_empty(self) -> bool:
@@ -26,38 +26,38 @@ class Changes(changes.Changes):
         return not self._puts
 
     def open(self) -> Mapping[str, HeldTask]:
-        """Return the tasks that are not over, without the thousands that may be."""
+        """Return the unfinished tasks, without scanning the possibly thousands of finished ones."""
         return self.all(OPEN)
 
     def task(self, task_id: str) -> HeldTask | None:
-        """Return one task."""
-        found: HeldTask | None = self.get(TASK, task_id)
-        return found
+        """Return a task by id, or None if it is unknown."""
+        task: HeldTask | None = self.get(TASK, task_id)
+        return task
 
     def keep(self, task_id: str, held: HeldTask | None) -> None:
-        """Set one task; None: it is forgotten."""
+        """Store a task, or delete it if ``held`` is None."""
         self.put(TASK, task_id, held)
         self.put(OPEN, task_id, held if held is not None and held.phase.present else None)
 
     def preparing(self) -> int:
-        """Count the tasks that are long in preparation; a service has never had a slot."""
-        held = self.open().values()
-        return sum(each.phase is Phase.PREPARING and not is_service(each) for each in held)
+        """Count the tasks in prolonged preparation, excluding services, which never hold a slot."""
+        tasks = self.open().values()
+        return sum(task.phase is Phase.PREPARING and not is_service(task) for task in tasks)
 
     @property
     def draining(self) -> bool:
-        """Whether no new attempt is taken."""
+        """Whether new attempts are being rejected."""
         return self.get(DRAINING, _THIS) is not None
 
     def drain(self, draining: Draining | None) -> None:
-        """Take no new attempts; None: take them again."""
+        """Start rejecting new attempts, or accept them again if ``draining`` is None."""
         self.put(DRAINING, _THIS, draining)
 
     @property
     def link(self) -> Link:
-        """The connection and what was last said on it."""
-        found: Link | None = self.get(LINK, _BROKER)
-        return found or Link()
+        """The connection state and the most recently published presence."""
+        link: Link | None = self.get(LINK, _BROKER)
+        return link or Link()
 
     @link.setter
     def link(self, link: Link) -> None:

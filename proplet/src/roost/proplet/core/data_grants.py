@@ -1,6 +1,6 @@
-"""The owner's file about private data, read: TOML to frozen entries, each problem with its line.
+"""Parsing of the owner's mount rules from TOML into frozen entries, with line numbers in errors.
 
-The rules are GUEST-040 ff.; ``data_guard`` says what the entries mean to a task.
+See rules GUEST-040 ff. ``data_guard`` applies the entries to a task.
 """
 
 import re
@@ -25,12 +25,12 @@ MOST_DELTA: Final = 0.01
 
 
 class RulesInvalid(ValueError):  # noqa: N818 - names what cannot be read
-    """The file has errors; the message has file and line of each."""
+    """The rules file is invalid. The message gives the file and line of each error."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limit:
-    """One ``[[budget]]``: how much all tasks that read a mount may tell of one of its rows."""
+    """A ``[[budget]]`` entry: the total privacy loss per row allowed across a mount's tasks."""
 
     epsilon: float
     delta: float
@@ -38,16 +38,17 @@ class Limit:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """One ``[[allow]]``: these programs may read the mount, and then write to these topics.
+    """An ``[[allow]]`` entry: the programs that may read a mount, and where they may publish.
 
     Attributes:
-        mount: Name of the mount.
-        images: SHA-256 of the guests, 64 hexadecimal digits each; ``program:NAME``; or ``ANY``.
-        topics: MQTT filters.
-        reports: Whether what they say of themselves may go out, too.
-        sum_of: What they make of it leaves the device only inside a sum of so many; None: as it is.
-        numbers: How many numbers they hand in to it; None: as many as they make.
-        budget: The mount's, which holds for all its entries; None: nothing is counted.
+        mount: The mount's name.
+        images: Guest SHA-256 digests (64 hexadecimal digits), ``program:NAME`` or ``ANY``.
+        topics: MQTT filters for the allowed output topics.
+        reports: Whether the programs' logs, progress and error details may also be sent.
+        sum_of: The minimum number of devices in the secure sum that results must go into, or None
+            if they may be sent unmasked.
+        numbers: The required number of values in the contribution, or None for any number.
+        budget: The mount's budget, shared by all its entries, or None if it has none.
     """
 
     mount: str
@@ -59,41 +60,41 @@ class Grant:
     budget: Limit | None = None
 
     def within(self, budget: Limit) -> "Grant":
-        """Return what is left of it under a budget: nobody unknown, and nothing uncounted."""
+        """Return this grant restricted for a budget: no wildcard image and no reports."""
         return replace(self, images=self.images - {ANY}, reports=False, budget=budget)
 
     def admits(self, image: str) -> bool:
-        """Tell whether a guest of this SHA-256, or ``program:NAME``, may read the mount."""
+        """Return whether a guest SHA-256 or ``program:NAME`` may read the mount."""
         return ANY in self.images or image in self.images
 
 
 def sums_by_program(grants: Iterable[Grant], mount: str) -> dict[str, int]:
-    """Return who may read a mount, each with the devices that its sums need; 0: it needs none.
+    """Map each program that may read a mount to its minimum sum size, or 0 if it has none.
 
-    Of several entries for a program the strictest counts.
+    If a program has several entries, the strictest applies.
     """
-    found = dict[str, int]()
+    sizes = dict[str, int]()
     for grant in grants:
         if grant.mount == mount:
             for image in sorted(grant.images):
-                found[image] = max(found.get(image, 0), grant.sum_of or 0)
-    return found
+                sizes[image] = max(sizes.get(image, 0), grant.sum_of or 0)
+    return sizes
 
 
 def limits_of(grants: Iterable[Grant]) -> dict[str, Limit]:
-    """Return the budgets of the mounts that these entries are about."""
+    """Return the budget of each mount in ``grants`` that has one."""
     return {grant.mount: grant.budget for grant in grants if grant.budget is not None}
 
 
 def read_grants(file: str, content: bytes) -> tuple[Grant, ...]:
-    """Read the whole file.
+    """Parse a rules file.
 
     Args:
-        file: Its name, for messages.
-        content: Its bytes.
+        file: The file's name, for error messages.
+        content: The file's content.
 
     Raises:
-        RulesInvalid: with every problem there is.
+        RulesInvalid: If the file has errors. The message lists all of them.
     """
     try:
         document, lines = read_toml(content)
@@ -101,15 +102,15 @@ def read_grants(file: str, content: bytes) -> tuple[Grant, ...]:
         raise RulesInvalid(f"{file}:{error.line}: {error.text}") from None
     reader = _Reader(file, lines)
     reader.unknown_keys(document, ("allow", "budget"), ())
-    grants = tuple(reader.grant(*each) for each in reader.tables(document, "allow"))
+    grants = tuple(reader.grant(*entry) for entry in reader.tables(document, "allow"))
     reader.any_beside_sums(grants)
     limits = reader.limits(document)
     if reader.problems:
         raise RulesInvalid("; ".join(reader.problems))
-    unread = sorted(limits.keys() - {grant.mount for grant in grants})
-    grants += tuple(Grant(mount, frozenset(), ()) for mount in unread)
+    ungranted = sorted(limits.keys() - {grant.mount for grant in grants})
+    grants += tuple(Grant(mount, frozenset(), ()) for mount in ungranted)
     return tuple(
-        each.within(limits[each.mount]) if each.mount in limits else each for each in grants
+        grant.within(limits[grant.mount]) if grant.mount in limits else grant for grant in grants
     )
 
 
@@ -128,29 +129,29 @@ class _Reader:
                 self.complain((*path, key), f"unknown key '{key}'; known: {', '.join(known)}")
 
     def tables(self, document: Mapping[str, Any], name: str) -> list[tuple[dict[str, Any], Path]]:
-        found = document.get(name, [])
-        if not isinstance(found, list) or not all(isinstance(each, dict) for each in found):
+        tables = document.get(name, [])
+        if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
             self.complain((name,), f"write it as [[{name}]]")
             return []
-        return [(each, (name, index)) for index, each in enumerate(found)]
+        return [(table, (name, index)) for index, table in enumerate(tables)]
 
     def limits(self, document: Mapping[str, Any]) -> dict[str, Limit]:
-        found = dict[str, Limit]()
+        limits = dict[str, Limit]()
         for table, path in self.tables(document, "budget"):
             self.unknown_keys(table, ("mount", "epsilon", "delta"), path)
             mount = self._mount(table, path)
-            if mount and mount in found:
+            if mount and mount in limits:
                 self.complain(path, f"mount '{mount}' has a budget already: leave one of them out")
-            found[mount] = Limit(
+            limits[mount] = Limit(
                 self._number(table, (*path, "epsilon"), LEAST_EPSILON, MOST_EPSILON),
                 self._number(table, (*path, "delta"), LEAST_DELTA, MOST_DELTA),
             )
-        return found
+        return limits
 
     def _number(self, table: Mapping[str, Any], path: Path, least: float, most: float) -> float:
-        found = table.get(str(path[-1]), "")
-        if type(found) in (int, float) and least <= found <= most:
-            return float(found)
+        value = table.get(str(path[-1]), "")
+        if type(value) in (int, float) and least <= value <= most:
+            return float(value)
         self.complain(path, f"'{path[-1]}' must be a number from {least:g} to {most:g}")
         return least
 
@@ -182,7 +183,7 @@ class _Reader:
         )
 
     def any_beside_sums(self, grants: tuple[Grant, ...]) -> None:
-        """Refuse `*` where numbers leave inside sums: some program puts into them what it likes."""
+        """Reject `*` on a mount that requires sums, since any program could contribute anything."""
         summed = {grant.mount for grant in grants if grant.sum_of is not None}
         for index, grant in enumerate(grants):
             if ANY in grant.images and grant.mount in summed:
@@ -193,10 +194,10 @@ class _Reader:
                 )
 
     def _sum_of(self, table: Mapping[str, Any], path: Path) -> int | None:
-        found = table.get("sum_of")
-        if found is None:
+        value = table.get("sum_of")
+        if value is None:
             return None
-        if type(found) is not int or not LEAST <= found <= MOST:
+        if type(value) is not int or not LEAST <= value <= MOST:
             self.complain((*path, "sum_of"), f"'sum_of' must be from {LEAST} to {MOST}")
             return None
         if table.get("reports") is True:
@@ -204,14 +205,14 @@ class _Reader:
                 (*path, "reports"),
                 "'reports' would tell what 'sum_of' hides: leave one of them out",
             )
-        return found
+        return value
 
     def _numbers(self, table: Mapping[str, Any], path: Path) -> int | None:
-        found = table.get("numbers")
-        if found is None:
+        value = table.get("numbers")
+        if value is None:
             return None
-        if type(found) is int and found > 0 and "sum_of" in table:
-            return found
+        if type(value) is int and value > 0 and "sum_of" in table:
+            return value
         self.complain((*path, "numbers"), "'numbers' must be at least 1, and needs 'sum_of'")
         return None
 
@@ -224,9 +225,9 @@ class _Reader:
         return ""
 
     def _texts(self, table: Mapping[str, Any], name: str, path: Path) -> tuple[str, ...]:
-        found = table.get(name)
-        if isinstance(found, list) and all(isinstance(each, str) for each in found):
-            return tuple(found)
-        problem = "is missing" if found is None else "must be a list of texts"
+        value = table.get(name)
+        if isinstance(value, list) and all(isinstance(item, str) for item in value):
+            return tuple(value)
+        problem = "is missing" if value is None else "must be a list of texts"
         self.complain((*path, name), f"'{name}' {problem}; an empty list allows nothing")
         return ()

@@ -1,4 +1,4 @@
-"""Who may read the device's private data, and what may come of it (rules GUEST-040 ff.)."""
+"""Access control for the device's private data and results derived from it (GUEST-040 ff.)."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
@@ -18,12 +18,12 @@ _BLOBS = BLOB_MANIFEST.template.partition("/")[0]
 
 @dataclass(frozen=True, slots=True)
 class Guard:
-    """What the owner's entries mean to one task.
+    """The restrictions that the owner's rules place on one task.
 
     Attributes:
-        mounts: The guarded mounts that it reads, and the entries that speak for it at each.
-        broken: Why nobody may read any mount now, though it reads one.
-        summed: Whether an output of the task leaves only inside a private sum.
+        mounts: The guarded mounts that the task reads, with the applicable grants for each.
+        broken: The error in the rules file that blocks all access, if the task reads any mount.
+        summed: Whether one of the task's outputs leaves only as part of a secure sum.
     """
 
     mounts: Mapping[str, tuple[Grant, ...]] = field(default_factory=dict)
@@ -31,34 +31,36 @@ class Guard:
     summed: bool = False
 
     def admit(self, image: str) -> "Guard":
-        """Return what is left for a guest of this SHA-256, or for ``program:NAME``.
+        """Return the guard narrowed to the grants for a guest SHA-256 or ``program:NAME``.
 
         Raises:
-            DataRefused: it may not read one of the mounts.
+            DataRefused: If the image may not read one of the mounts.
         """
-        left = {
+        matching = {
             name: tuple(grant for grant in grants if grant.admits(image))
             for name, grants in self.mounts.items()
         }
-        for name, grants in left.items():
+        for name, grants in matching.items():
             if not grants:
-                who = image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
-                detail = f"mount '{name}' may not be read by {who}"
-                least = max((grant.sum_of or 0 for grant in self.mounts[name]), default=0)
-                if least:  # the plain command would open what leaves only inside sums
+                reader = (
+                    image if image.startswith(PROGRAM_SCHEME) else f"the program sha256:{image}"
+                )
+                detail = f"mount '{name}' may not be read by {reader}"
+                sum_size = max((grant.sum_of or 0 for grant in self.mounts[name]), default=0)
+                if sum_size:  # the usual hint would expose data that may leave only in sums
                     raise DataRefused(
                         detail,
                         "Ask the device's owner to allow it there, for sums alone: `roost data "
-                        f"allow --sum-of {least}`.",
+                        f"allow --sum-of {sum_size}`.",
                     )
                 raise DataRefused(detail)
-        return replace(self, mounts=left)
+        return replace(self, mounts=matching)
 
     def check(self, topics: Iterable[str]) -> None:
-        """Make sure that all these topics may be written.
+        """Check that the task may publish to all of ``topics``.
 
         Raises:
-            DataRefused: one may not, or nothing may be read now.
+            DataRefused: If a topic is not allowed, or the rules file is broken.
         """
         if self.broken is not None:
             raise DataRefused(
@@ -67,21 +69,21 @@ class Guard:
             )
         for topic in topics:
             for name, grants in self.mounts.items():
-                filters = [each for grant in grants for each in grant.topics]
-                if not any(matches(each, topic) for each in filters):
+                filters = [pattern for grant in grants for pattern in grant.topics]
+                if not any(matches(pattern, topic) for pattern in filters):
                     raise DataRefused(_not_there(name, topic))
 
     @property
     def sum_of(self) -> int:
-        """Of how many devices a sum must be in which something may leave; 0: it may leave alone."""
-        found = (grant.sum_of or 0 for grants in self.mounts.values() for grant in grants)
-        return max(found, default=0)
+        """The minimum number of devices in a sum that results go into, or 0 if none is needed."""
+        sizes = (grant.sum_of or 0 for grants in self.mounts.values() for grant in grants)
+        return max(sizes, default=0)
 
     @property
     def counts(self) -> frozenset[int]:
-        """How many numbers the task must hand in; none: as many as it makes."""
-        found = (grant.numbers for grants in self.mounts.values() for grant in grants)
-        return frozenset(each for each in found if each is not None)
+        """The required numbers of values in the task's contribution. Empty if any is allowed."""
+        counts = (grant.numbers for grants in self.mounts.values() for grant in grants)
+        return frozenset(count for count in counts if count is not None)
 
     @property
     def budgets(self) -> dict[str, Limit]:
@@ -89,25 +91,25 @@ class Guard:
         return limits_of(grant for grants in self.mounts.values() for grant in grants)
 
     def check_charged(self, charged: Iterable[str]) -> None:
-        """Make sure that a run was charged to all budgets that there are now.
+        """Check that a run was charged to every budget that now applies.
 
         Raises:
-            DataRefused: one is newer than the run.
+            DataRefused: If a budget was added after the run started.
         """
-        if new := sorted(self.budgets.keys() - set(charged)):
+        if uncharged := sorted(self.budgets.keys() - set(charged)):
             raise DataRefused(
-                f"mount '{new[0]}' got a budget after this task had begun", "Order it again."
+                f"mount '{uncharged[0]}' got a budget after this task had begun", "Order it again."
             )
 
     def bind(self, spec: TaskSpec) -> "Guard":
-        """Return what is left for an admitted program once its task is known to hand in to sums.
+        """Check a task against the sum and budget rules, and return the guard bound to it.
 
-        A task without outputs is refused as well: nobody would see what it finds, and what it does
-        could still tell of it, again and again if it is a service.
+        A task without outputs is also refused. Nobody would see its results, but its behavior could
+        still reveal them, repeatedly so if it is a service.
 
         Raises:
-            DataRefused: something of the task would leave alone, or in too small a sum; or
-                it would go on speaking of data that has a budget.
+            DataRefused: If a result would leave unmasked or in too small a sum, or if a task on
+                budgeted data is a stream, is a service or has no outputs.
         """
         if self.budgets and (spec.stream is not None or spec.stays_up or not spec.outputs):
             raise DataRefused(
@@ -131,32 +133,34 @@ class Guard:
 
     @property
     def quiet(self) -> bool:
-        """Whether what the task says of itself stays here."""
-        told = all(any(grant.reports for grant in grants) for grants in self.mounts.values())
-        return self.summed or not told
+        """Whether the task's logs, progress and error details must stay on the device."""
+        may_report = all(any(grant.reports for grant in grants) for grants in self.mounts.values())
+        return self.summed or not may_report
 
     def hush(self, outcome: Outcome) -> Outcome:
-        """Return what may be said of how the task ended, once it may have read a mount."""
+        """Redact an outcome as required for a task that may have read a guarded mount."""
         if not self.quiet:
             return outcome
         failed = outcome.reason is not None
-        why = f"details withheld, because the task read the guarded mount {', '.join(self.mounts)}"
+        message = (
+            f"details withheld, because the task read the guarded mount {', '.join(self.mounts)}"
+        )
         if self.budgets:
-            why = (
+            message = (
                 f"details withheld, because mount '{min(self.budgets)}' has a budget: try the "
                 "program by hand there"
             )
         elif self.summed:
-            why = (
+            message = (
                 "details withheld, because what the task finds leaves this device only inside a "
                 "sum: try the program by hand there"
             )
-            if outcome.reason is FailureReason.OUTPUT_MISSING:  # which tells as much
-                why = "it ended well, but printed no number"
+            if outcome.reason is FailureReason.OUTPUT_MISSING:  # the reason code reveals this
+                message = "it ended well, but printed no number"
         wall_s = None if outcome.usage is None else outcome.usage.wall_s
         return replace(
             outcome,
-            message=why if failed else "",
+            message=message if failed else "",
             exit_code=None if failed else outcome.exit_code,
             stderr_tail="",
             stdout_tail="",
@@ -166,12 +170,12 @@ class Guard:
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """All entries of the owner's file, as they are known now.
+    """The current contents of the owner's mount rules file.
 
     Attributes:
         grants: The entries.
-        shut: Mounts that were guarded earlier in this process, and are named no more.
-        broken: Why the file cannot be read now.
+        shut: Mounts that were guarded earlier in this process but are no longer listed.
+        broken: The reason the file cannot be read, or None if it can.
     """
 
     grants: tuple[Grant, ...] = ()
@@ -184,17 +188,17 @@ class Rules:
         return self.shut | {grant.mount for grant in self.grants}
 
     def after(self, grants: tuple[Grant, ...]) -> "Rules":
-        """Return the rules once the file says this: nothing opens by being named no more."""
+        """Return the rules after a reload. A mount that is no longer listed stays closed."""
         shut = self.guarded - {grant.mount for grant in grants}
         return Rules(grants, shut)
 
     @property
     def sums_of(self) -> dict[str, int]:
-        """The mounts of which nothing leaves but sums, and of how many devices every program's."""
-        each = {name: sums_by_program(self.grants, name) for name in sorted(self.guarded)}
+        """The mounts that release only sums, each with the sum size that suits all its programs."""
+        by_mount = {name: sums_by_program(self.grants, name) for name in sorted(self.guarded)}
         return {
             name: max(programs.values())
-            for name, programs in each.items()
+            for name, programs in by_mount.items()
             if programs and all(programs.values())
         }
 
@@ -213,7 +217,7 @@ class Rules:
         return readers
 
     def held_for(self, image: str) -> frozenset[str]:
-        """Return the mounts of which this program may let out only sums, or what is counted."""
+        """Return the mounts from which a program may release only sums or budgeted results."""
         return frozenset(
             grant.mount
             for grant in self.grants
@@ -221,18 +225,18 @@ class Rules:
         )
 
     def broken_by(self, why: str) -> "Rules":
-        """Return the rules while the file cannot be read; what it said is not forgotten."""
+        """Return the rules marked as unreadable, keeping the previous grants."""
         return replace(self, broken=why)
 
     def guard(self, mounts: Iterable[str]) -> Guard:
-        """Return what the entries mean to a task that reads these mounts, other names included."""
+        """Return the guard for a task that reads ``mounts``, which must include any aliases."""
         names = sorted(set(mounts))
-        found = {
+        grants = {
             name: tuple(grant for grant in self.grants if grant.mount == name)
             for name in names
             if name in self.guarded
         }
-        return Guard(found, self.broken if names else None)
+        return Guard(grants, self.broken if names else None)
 
 
 def _reader_name(image: str) -> str:
@@ -240,7 +244,7 @@ def _reader_name(image: str) -> str:
 
 
 def _not_there(mount: str, topic: str) -> str:
-    """Say which topic is refused; a blob's would tell the digest of what was read."""
-    first, *more = topic.split("/")
-    shown = f"{first}/{more[0]}/#" if first == _BLOBS and more else topic
+    """Describe a refused topic. A blob topic is truncated, since its digest depends on the data."""
+    first, *rest = topic.split("/")
+    shown = f"{first}/{rest[0]}/#" if first == _BLOBS and rest else topic
     return f"a program that reads mount '{mount}' may not write to {shown} here"

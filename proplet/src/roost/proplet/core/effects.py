@@ -1,4 +1,4 @@
-"""What a proplet wants done; the adapters do it. Doing any of it twice does no harm."""
+"""The effects that the core requests and the adapters perform. All of them are idempotent."""
 
 from dataclasses import dataclass
 
@@ -8,12 +8,12 @@ from roost.protocol.task.request import TaskSpec
 
 @dataclass(frozen=True, slots=True)
 class Execute(TaskEffect):
-    """Fetch image and inputs, run the guest; comes back as GuestEnded.
+    """An effect that fetches the image and inputs, runs the guest, and yields ``GuestEnded``.
 
     Attributes:
-        attempt: Which.
-        spec: What to run.
-        until: When the task's time is over, on this device's clock.
+        attempt: The attempt number.
+        spec: The task to run.
+        until: The task's deadline, on this device's clock.
     """
 
     attempt: int
@@ -23,29 +23,29 @@ class Execute(TaskEffect):
 
 @dataclass(frozen=True, slots=True)
 class StopGuest:
-    """Kill the guest of an attempt, or do not let it begin."""
+    """An effect that kills an attempt's guest, or prevents it from starting."""
 
     task_id: str
     attempt: int
 
-    lane = "stop"  # not behind the run that it is to end
+    lane = "stop"  # must not queue behind the run that it stops
 
 
 @dataclass(frozen=True, slots=True)
 class PutOff:
-    """End the preparation of an attempt, unless it is over; comes back as PreparationEnded."""
+    """An effect that cancels an unfinished preparation, which then yields ``PreparationEnded``."""
 
     task_id: str
     attempt: int
 
-    lane = "stop"  # not behind the preparation that it is to end
+    lane = "stop"  # must not queue behind the preparation that it cancels
 
 
 @dataclass(frozen=True, slots=True)
 class Sweep:
-    """Remove what lay on disk at the start, but the files of these attempts.
+    """An effect that removes the attempt files found at startup, except for those in ``keep``.
 
-    A crash, or a state folder that was lost in part, left it.
+    Such files are left by a crash or by a partially lost state directory.
     """
 
     keep: tuple[tuple[str, int], ...]

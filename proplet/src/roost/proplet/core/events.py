@@ -1,4 +1,4 @@
-"""What can happen to a proplet, beside what happens to its tasks."""
+"""The proplet's events, in addition to the task events that all agents share."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -12,14 +12,14 @@ from roost.protocol.task.sums import DeviceKeys
 
 @dataclass(frozen=True, slots=True)
 class SaidOffline:
-    """Somebody said on this proplet's own topic that it is away: an earlier connection's will."""
+    """An earlier connection's last will marked this proplet as offline on its presence topic."""
 
     at: float
 
 
 @dataclass(frozen=True, slots=True)
 class DrainOrdered:
-    """Somebody wants this proplet to take no new attempts, or to take them again."""
+    """A request to stop accepting new attempts, or to resume accepting them."""
 
     at: float
     drain: bool
@@ -27,13 +27,13 @@ class DrainOrdered:
 
 @dataclass(frozen=True, slots=True)
 class MountsFound:
-    """The data mounts, said once at the start and whenever they change.
+    """The data mounts, reported at startup and whenever they change.
 
     Attributes:
-        at: When.
-        mounts: Their names.
-        guarded: The names of those that are not for everybody.
-        sums_of: Those of which nothing leaves but sums, each with how many devices these must have.
+        at: The time of the event.
+        mounts: The names of all mounts.
+        guarded: The names of the mounts with restricted access.
+        sums_of: The mounts that release only sums, each with its minimum number of devices.
         readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
     """
 
@@ -46,11 +46,11 @@ class MountsFound:
 
 @dataclass(frozen=True, slots=True)
 class BudgetsFound:
-    """The budgets of the data mounts, said at the start and whenever they change.
+    """The budgets of the data mounts, reported at startup and whenever they change.
 
     Attributes:
-        at: When.
-        budgets: Each with the name of its mount.
+        at: The time of the event.
+        budgets: Pairs of mount name and budget.
     """
 
     at: float
@@ -59,12 +59,12 @@ class BudgetsFound:
 
 @dataclass(frozen=True, slots=True)
 class ProgramsFound:
-    """What the device's owner allows beside guests, said at the start and whenever it changes.
+    """The owner-approved programs, reported at startup and whenever they change.
 
     Attributes:
-        at: When.
-        programs: Names of the allowed programs.
-        runtimes: What runs them.
+        at: The time of the event.
+        programs: The names of the approved programs.
+        runtimes: The runtimes that are available for them.
     """
 
     at: float
@@ -74,11 +74,11 @@ class ProgramsFound:
 
 @dataclass(frozen=True, slots=True)
 class SharingChanged:
-    """Which tasks read messages now that they share with other devices.
+    """A change in which tasks share their input messages with other devices.
 
     Attributes:
-        at: When.
-        tasks: Their ids.
+        at: The time of the event.
+        tasks: The ids of the tasks that now share messages.
     """
 
     at: float
@@ -87,11 +87,11 @@ class SharingChanged:
 
 @dataclass(frozen=True, slots=True)
 class KeysChanged:
-    """This device has other public keys for private sums, or another card.
+    """A change of this device's public secure sum keys or key certificate.
 
     Attributes:
-        at: When.
-        keys: What others get from now on.
+        at: The time of the event.
+        keys: The public keys to publish from now on.
     """
 
     at: float
@@ -99,7 +99,7 @@ class KeysChanged:
 
 
 class BoardTrigger(StrEnum):
-    """What an event means to a task on a board alone."""
+    """Task lifecycle triggers that apply only to proplets, not to other agents."""
 
     PUT_OFF = "put off"
     COMPILING = "guest compiling"
@@ -107,25 +107,25 @@ class BoardTrigger(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class GuestCompiling(AttemptEvent):
-    """The attempt's image is here, and is being compiled before its first run on this device."""
+    """The attempt's image was fetched and is being compiled for its first run on this device."""
 
     trigger = BoardTrigger.COMPILING
 
 
 @dataclass(frozen=True, slots=True)
 class PreparationEnded(AttemptEvent):
-    """An attempt was put off before it had what it needs."""
+    """An attempt was deferred before its image and inputs had arrived."""
 
     trigger = BoardTrigger.PUT_OFF
 
 
 @dataclass(frozen=True, slots=True)
 class HealthChecked(AttemptEvent):
-    """A service was found well or not, otherwise than before.
+    """A change in the result of a service's health check.
 
     Attributes:
-        health: What was found.
-        problem: Why it is not well.
+        health: The new health status.
+        problem: The reason the service is unhealthy, if it is.
     """
 
     health: Health

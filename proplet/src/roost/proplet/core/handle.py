@@ -1,4 +1,4 @@
-"""The proplet's core: many tasks, their run slots, the connection, the presence."""
+"""The proplet's core event handler, which manages tasks, run slots, connection and presence."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -41,27 +41,27 @@ from roost.protocol.task.sums import DeviceKeys
 
 PRESENCE_TIMER: Final = "presence"
 BEHIND_S: Final = 0.5
-"""So long its presence may not tell of a task: everyone reads it, and most tasks are short."""
+"""The delay before the presence lists a task. Every client reads it, and most tasks are short."""
 MAX_HELD: Final = 10_000
 _BUSY: Final = (Phase.RUNNING, Phase.SENDING)
-"""What takes a run slot."""
+"""The phases that occupy a run slot."""
 PREPARED_S: Final = 2.0
-"""What takes longer to fetch its image and inputs gives its run slot up until it has them."""
+"""A task that takes longer to fetch its image and inputs releases its slot until they arrive."""
 MAX_SERVICES: Final = 64
-"""Each takes a thread for as long as it stays up, and other tasks shall have theirs."""
+"""Each service holds a thread for its whole lifetime, and other tasks need threads too."""
 MAX_PREPARING: Final = 32
-"""So many may wait for images and inputs beside the tasks that run; each takes a thread."""
+"""The maximum number of tasks that fetch images and inputs without a slot. Each uses a thread."""
 
 
 @dataclass
 class PropletCore:
-    """All decisions of one proplet.
+    """The decision logic of one proplet.
 
     Attributes:
-        card: Its presence as far as it never changes.
-        slots: How many tasks may run at once.
-        max_preparing: How many others may be long in preparation.
-        keys: Its public keys for private sums at the start, if it has any.
+        card: The static part of its presence.
+        slots: The maximum number of tasks that run concurrently.
+        max_preparing: The maximum number of additional tasks in prolonged preparation.
+        keys: Its public secure sum keys at startup, if it has any.
     """
 
     card: Presence
@@ -77,11 +77,11 @@ class PropletCore:
 
     @property
     def me(self) -> Identity:
-        """Who reports."""
+        """The identity used in this proplet's reports."""
         return Identity(self.card.proplet_id, self.card.boot_id)
 
     def handle(self, event: Any, view: View) -> Decision:
-        """Decide what one event changes."""
+        """Return the state changes and effects for one event."""
         changes = Changes(view)
         match event:
             case Started():
@@ -89,15 +89,15 @@ class PropletCore:
                 return changes.decision()
             case Connected():
                 changes.link = replace(changes.link, connected=True, presence=None)
-                # Before its presence: then it gets tasks that need them.
+                # Publish the keys before the presence, which attracts tasks that need them.
                 self._show_keys(changes)
-                # First: a manager that hears a report before it would not know of a drain.
+                # Publish the presence before any report, so that the manager knows of a drain.
                 self._show_presence(event.at, changes)
                 self._say_again(event.at, changes)
             case Disconnected():
                 changes.link = replace(changes.link, connected=False)
             case SaidOffline():
-                # As if nothing had been said: it is said again below.
+                # Forget the published presence so that it is republished below.
                 changes.link = replace(changes.link, presence=None)
             case MountsFound() | BudgetsFound() | ProgramsFound():
                 changes.link = changes.link.learn(event)
@@ -106,7 +106,7 @@ class PropletCore:
             case TimerFired():
                 self._on_timer(event, changes)
             case SetAside():
-                pass  # the log tells it, and it changes nothing
+                pass  # a dead-lettered event is already logged and changes nothing
             case _:
                 self._obey(event, changes)
         if not changes.is_empty:
@@ -128,7 +128,7 @@ class PropletCore:
                 self._step(event, changes)
 
     def _on_timer(self, fired: TimerFired, changes: Changes) -> None:
-        """Do what is due; who leaves his run slot unprepared may be one too many of these."""
+        """Handle a timer, deferring its task if too many are now in prolonged preparation."""
         if fired.key == PRESENCE_TIMER:
             changes.link = replace(changes.link, is_behind=False)
             self._show_presence(fired.at, changes, at_once=True)
@@ -146,13 +146,13 @@ class PropletCore:
 
     def _step(self, event: Any, changes: Changes) -> None:
         before = changes.task(event.task_id)
-        made = LIFE.step(before, event, self.me)
-        if made.held != before:
-            changes.keep(event.task_id, made.held)
+        step = LIFE.step(before, event, self.me)
+        if step.held != before:
+            changes.keep(event.task_id, step.held)
         connected = changes.link.connected
-        # Without a broker reports would pile up in memory; they are said when it is back.
+        # Drop reports while offline, or they would pile up in memory. Reconnecting resends them.
         changes.emit(
-            *(effect for effect in made.effects if connected or not isinstance(effect, Publish))
+            *(effect for effect in step.effects if connected or not isinstance(effect, Publish))
         )
 
     def _show_keys(self, changes: Changes) -> None:
@@ -162,7 +162,7 @@ class PropletCore:
             changes.emit(Publish(topic, keys.encode(), retain=True, durable=False))
 
     def _say_again(self, at: float, changes: Changes) -> None:
-        """Repeat what the broker may have lost, and what could not be said without it."""
+        """Resend the reports that the broker may have lost or that were dropped while offline."""
         for task_id, held in changes.open().items():
             if held.unanswered:
                 self._step(RetryDue(at, task_id), changes)
@@ -174,14 +174,14 @@ class PropletCore:
     def _start(self, event: StartArrived, changes: Changes) -> None:
         if changes.draining and _is_new(event, changes):
             changes.emit(note("start.ignored", "info", "draining", task=event.task_id))
-        elif (why := self._why_full(event, changes)) is not None:
-            changes.emit(*no_room(event, self.me, why))
+        elif (reason := self._why_full(event, changes)) is not None:
+            changes.emit(*no_room(event, self.me, reason))
         else:
             self._step(event, changes)
 
     @staticmethod
     def _why_full(event: StartArrived, changes: Changes) -> str | None:
-        """Say why a task cannot be taken in; None: it can, or takes the place of an attempt."""
+        """Return why there is no room for a task, or None if it fits or replaces an attempt."""
         before = changes.task(event.task_id)
         if before is None and len(changes.all(TASK)) >= MAX_HELD:
             return f"this proplet holds {MAX_HELD} tasks already: wait until some have ended"
@@ -192,39 +192,39 @@ class PropletCore:
         return None
 
     def _fill_slots(self, at: float, changes: Changes) -> None:
-        """Let tasks run in the order of their starts; services take no slot."""
+        """Start queued tasks in arrival order while slots are free. Services need no slot."""
         tasks = changes.open().values()
-        limited = [held.phase for held in tasks if not is_service(held)]
-        free = self.slots - sum(phase in _BUSY for phase in limited)
-        slow = limited.count(Phase.PREPARING)
+        phases = [held.phase for held in tasks if not is_service(held)]
+        free_slots = self.slots - sum(phase in _BUSY for phase in phases)
+        preparing = phases.count(Phase.PREPARING)
         queued = [
             held
             for held in tasks
             if held.phase is Phase.QUEUED
             and not held.resting
-            and held.deadline > at  # else its timer is due now
+            and held.deadline > at  # otherwise its deadline timer is about to fire
         ]
         services = [held for held in queued if is_service(held)]
-        # What was put off may well hang, so what has not had its chance goes first.
+        # A deferred task may hang again, so tasks with fewer tries go first.
         others = [held for held in queued if not is_service(held)]
         others.sort(key=lambda held: held.tries)
-        for held in (*services, *others[: max(0, free)]):
-            # The more are slow, the sooner the next one gets its chance: they may all hang.
-            patience_s = PREPARED_S / (1 + slow + held.tries)
-            self._step(TurnCame(at, held.task_id, patience_s), changes)
+        for held in (*services, *others[: max(0, free_slots)]):
+            # Release the slot sooner when many tasks are slow, since they may all be hanging.
+            slot_timeout_s = PREPARED_S / (1 + preparing + held.tries)
+            self._step(TurnCame(at, held.task_id, slot_timeout_s), changes)
 
     def _show_presence(self, at: float, changes: Changes, *, at_once: bool = False) -> None:
-        """Publish the presence if it is news; which tasks are held may wait a moment."""
+        """Publish the presence if it changed, briefly delaying changes to the task list alone."""
         link = changes.link
-        card, said = self._present_card(changes), link.presence
-        if not link.connected or card == said:
+        presence, published = self._present_card(changes), link.presence
+        if not link.connected or presence == published:
             return
-        as_before = said and said.model_copy(update={"running": card.running})
-        if at_once or card.draining or card != as_before:
-            changes.link = replace(link, presence=card)
+        same_but_tasks = published and published.model_copy(update={"running": presence.running})
+        if at_once or presence.draining or presence != same_but_tasks:
+            changes.link = replace(link, presence=presence)
             topic = topics.PRESENCE.format(proplet_id=self.card.proplet_id)
-            changes.emit(Publish(topic, card.encode(), retain=True, durable=False))
-            if card.drain == "drained":
+            changes.emit(Publish(topic, presence.encode(), retain=True, durable=False))
+            if presence.drain == "drained":
                 changes.emit(note("proplet.drained"))
         elif not link.is_behind:
             changes.link = replace(link, is_behind=True)
@@ -240,16 +240,16 @@ class PropletCore:
             )
             for task_id, held in changes.open().items()
         )
-        news = {"running": running, "draining": changes.draining}
-        return changes.link.describe(self.card).model_copy(update=news)
+        changed_fields = {"running": running, "draining": changes.draining}
+        return changes.link.describe(self.card).model_copy(update=changed_fields)
 
 
 def _begin(changes: Changes) -> None:
-    """Take up what an earlier process left."""
+    """Restore the tasks that an earlier process left, and clean up after it."""
     tasks: Mapping[str, HeldTask] = changes.all(TASK)
-    for id_, held in tasks.items():
+    for task_id, held in tasks.items():
         if held.phase.present:
-            changes.put(OPEN, id_, held)
+            changes.put(OPEN, task_id, held)
     changes.emit(*_stop_again(tasks), _sweep(tasks))
 
 
@@ -266,18 +266,18 @@ def _is_new(event: StartArrived, changes: Changes) -> bool:
 
 
 def _stop_again(tasks: Mapping[str, HeldTask]) -> Iterator[StopGuest]:
-    """Yield the stops of attempts whose run may be left in the journal.
+    """Yield a stop for each ended attempt whose run may still be in the journal.
 
-    A stop is done at once, the run that it ended a moment later: a process that was killed in
-    between would begin the run again, before anything else of its task.
+    A stop completes immediately, but the run that it ends completes a moment later. If the process
+    is killed in between, the next one would restart that run ahead of the task's other effects.
     """
     for task_id, held in tasks.items():
-        over = held.attempt if held.phase is Phase.STOPPED else held.attempt - 1
-        if over > 0:
-            yield StopGuest(task_id, over)
+        ended_attempt = held.attempt if held.phase is Phase.STOPPED else held.attempt - 1
+        if ended_attempt > 0:
+            yield StopGuest(task_id, ended_attempt)
 
 
 def _sweep(tasks: Mapping[str, HeldTask]) -> Sweep:
-    """Return what removes the files of all other attempts than those that are held."""
+    """Return an effect that removes the files of all attempts except the current ones."""
     held = ((task_id, held.attempt) for task_id, held in tasks.items() if held.spec is not None)
     return Sweep(tuple(held))

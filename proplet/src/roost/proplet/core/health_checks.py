@@ -1,4 +1,4 @@
-"""What the health checks of a service add up to."""
+"""A service's health status, derived from the results of its checks."""
 
 from dataclasses import dataclass, replace
 
@@ -7,15 +7,15 @@ from roost.protocol.task.health import Health, HealthCheck
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """How a service does since its program was started.
+    """The health state of a service since its program last started.
 
     Attributes:
-        check: How that is found out.
-        counts_from: Until then it may still be starting, and no failure counts.
-        due: When the next check is.
-        failures: In a row.
-        health: What the last checks found.
-        problem: Why it is unhealthy.
+        check: The health check's settings.
+        counts_from: The end of the start period. Failures before this time do not count.
+        due: The time of the next check.
+        failures: The number of consecutive failures.
+        health: The current status.
+        problem: The reason the service is unhealthy, if it is.
     """
 
     check: HealthCheck
@@ -27,15 +27,15 @@ class Checked:
 
     @classmethod
     def begin(cls, check: HealthCheck, at: float) -> "Checked":
-        """Return what is known of a program that was started just now."""
+        """Return the initial state for a program that started at time ``at``."""
         return cls(check, at + check.start_period_s, at + check.interval_s)
 
     def found(self, problem: str | None, at: float) -> "Checked":
-        """Return what is known after one more check.
+        """Return the state after one more check.
 
         Args:
-            problem: Why it failed; None: the service is well.
-            at: When; for a service that prints, its last line.
+            problem: The reason the check failed, or None if it passed.
+            at: The time of the check or, for an output-based check, of the last line.
         """
         due = at + self.check.interval_s
         if problem is None:
@@ -48,5 +48,5 @@ class Checked:
 
     @property
     def failed(self) -> bool:
-        """Whether the service is to be restarted."""
+        """Whether the service should be restarted."""
         return self.failures >= self.check.retries

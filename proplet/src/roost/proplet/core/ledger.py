@@ -1,7 +1,7 @@
-"""What the tasks that read a mount have cost, line by line (rules BUDGET-020 ff.).
+"""The ledger of privacy costs for the tasks that read a mount (rules BUDGET-020 ff.).
 
-A line is the CRC-32 of a JSON object, a space, and that object. Of lines with one id the last
-counts: first what a task may cost at most, then what it did, if that was less.
+Each line holds the CRC-32 of a JSON object, a space, and that object. The last line with a given id
+wins: a run is first charged its maximum cost, and then its actual cost if that was lower.
 """
 
 import zlib
@@ -20,15 +20,15 @@ _BEFORE_JSON: Final = len("00000000 ")
 
 
 class Entry(BaseModel):
-    """One run of a task.
+    """A ledger entry for one run of a task.
 
     Attributes:
-        v: The form of the line.
-        id: Of this run alone: a task that begins again after a crash costs again.
-        at: Seconds since 1970, by the device's clock.
+        v: The version of the line format.
+        id: A unique id for the run. A task that restarts after a crash is charged again.
+        at: Unix time in seconds, on the device's clock.
         task: The task's id.
         program: A guest's SHA-256, or ``program:NAME``.
-        cost: What is counted for it.
+        cost: The cost charged for the run.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid")
@@ -41,12 +41,12 @@ class Entry(BaseModel):
     cost: Cost
 
     def line(self) -> bytes:
-        """Return it as it is stored."""
+        """Serialize the entry as a ledger line."""
         return _checked(self.model_dump_json().encode()) + b"\n"
 
     @staticmethod
     def of(line: bytes) -> "Entry | None":
-        """Read a line without its end; None: it is not whole."""
+        """Parse a line without its newline, or return None if it is incomplete or corrupt."""
         text = line[_BEFORE_JSON:].removesuffix(b"\r")
         try:
             return Entry.model_validate_json(text) if line.startswith(_checked(text)) else None
@@ -60,12 +60,12 @@ def _checked(text: bytes) -> bytes:
 
 @dataclass(slots=True)
 class Ledger:
-    """All that one mount's file says.
+    """The contents of one mount's ledger file.
 
     Attributes:
-        entries: The runs by their ids, the oldest first.
-        damaged: Numbers of the lines that cannot be read.
-        is_copy: Whether it is from a backup, and so lacks what was spent since.
+        entries: The runs by id, oldest first.
+        damaged: The numbers of the unreadable lines.
+        is_copy: Whether the ledger comes from a backup, and so lacks later spending.
     """
 
     entries: dict[str, Entry] = field(default_factory=dict)
@@ -75,7 +75,7 @@ class Ledger:
 
     @classmethod
     def read(cls, content: bytes) -> "Ledger":
-        """Read a file. Half a line at its end is no damage: nothing was done on its word."""
+        """Parse a ledger. A partial last line is ignored, because no run has relied on it."""
         ledger, lines = cls(), content.split(b"\n")
         for number, line in enumerate(lines, 1):
             entry = Entry.of(line)
@@ -86,24 +86,24 @@ class Ledger:
         return ledger
 
     def add(self, entry: Entry) -> None:
-        """Count a run, in the place of what was counted for it before."""
-        before = self.entries.get(entry.id)
-        for each in () if before is None else before.cost.gaussian:
-            self._steps[each.noise, each.rate] -= each.steps
-        for each in entry.cost.gaussian:
-            self._steps[each.noise, each.rate] += each.steps
+        """Add a run's cost, replacing any earlier entry for the same run."""
+        previous = self.entries.get(entry.id)
+        for mechanism in () if previous is None else previous.cost.gaussian:
+            self._steps[mechanism.noise, mechanism.rate] -= mechanism.steps
+        for mechanism in entry.cost.gaussian:
+            self._steps[mechanism.noise, mechanism.rate] += mechanism.steps
         self.entries[entry.id] = entry
 
     def take_over(self, entries: Iterable[Entry]) -> None:
-        """Count the runs of another copy, too; of two costs of one run the lower is the later."""
+        """Merge in another copy's entries. For the same run, the lower cost is the later one."""
         for entry in entries:
-            known = self.entries.get(entry.id)
-            if known is None or entry.cost.is_within(known.cost):
+            existing = self.entries.get(entry.id)
+            if existing is None or entry.cost.is_within(existing.cost):
                 self.add(entry)
 
     @property
     def doubt(self) -> str | None:
-        """Why more may have been spent than it says."""
+        """The reason that actual spending may exceed the recorded total, or None."""
         if self.damaged:
             return f"line {self.damaged[0]} of its ledger is damaged"
         return (
@@ -111,7 +111,7 @@ class Ledger:
         )
 
     def budget(self, limit: Limit) -> Budget:
-        """Return how much of what the owner allows is spent."""
+        """Return the owner's limit together with the amount spent."""
         renyi = accounting.total(
             accounting.gaussian(noise, rate, steps) for (noise, rate), steps in self._steps.items()
         )
@@ -122,10 +122,10 @@ class Ledger:
 
 
 def demand_room(mount: str, budget: Budget, cost: Cost) -> None:
-    """Make sure that a task of this cost may read a mount.
+    """Check that a mount's remaining budget covers a cost.
 
     Raises:
-        NotCounted: it would go over the budget, or nobody knows.
+        NotCounted: If the cost would exceed the budget, or the spending so far is unknown.
     """
     if budget.problem is not None:
         raise NotCounted(

@@ -1,4 +1,4 @@
-"""The life of one task on a board: what any agent does, and how its guest runs in between."""
+"""The lifecycle of one task on a proplet: the shared agent transitions, plus running the guest."""
 
 from dataclasses import replace
 from typing import Any, Final
@@ -15,7 +15,7 @@ from roost.protocol.task.report import ReportStatus
 from roost.wire.backoff import backoff
 
 PUT_OFF_S: Final = (5.0, 300.0)
-"""The first and the longest pause before a preparation is begun again."""
+"""The initial and maximum backoff before a deferred preparation is retried."""
 
 
 def _run(held: HeldTask, event: TurnCame, _me: Identity) -> Step:
@@ -26,15 +26,15 @@ def _run(held: HeldTask, event: TurnCame, _me: Identity) -> Step:
 
 
 def is_slow(held: HeldTask) -> bool:
-    """Tell whether a task is long without its image or inputs, and takes no run slot."""
-    put_off = held.phase is Phase.QUEUED and held.tries > 0
-    return (put_off or held.phase is Phase.PREPARING) and not is_service(held)
+    """Return whether a task is still waiting for its image or inputs, without a run slot."""
+    deferred = held.phase is Phase.QUEUED and held.tries > 0
+    return (deferred or held.phase is Phase.PREPARING) and not is_service(held)
 
 
 def tell_preparing(held: HeldTask, _event: Any, me: Identity) -> Step:
-    """Say that the attempt is here, and why it takes no run slot."""
-    why = "its image or inputs are still on their way to the device"
-    return Step(held, (report(held, me, ReportStatus.ACCEPTED, message=why, preparing=True),))
+    """Report that the attempt was accepted but is still being prepared."""
+    message = "its image or inputs are still on their way to the device"
+    return Step(held, (report(held, me, ReportStatus.ACCEPTED, message=message, preparing=True),))
 
 
 def _wait_without_slot(held: HeldTask, event: Any, me: Identity) -> Step:
@@ -44,12 +44,12 @@ def _wait_without_slot(held: HeldTask, event: Any, me: Identity) -> Step:
 def _compiling(held: HeldTask, _event: Any, me: Identity) -> Step:
     """Report the compilation. It takes a run slot, so the preparation is over."""
     held = replace(held, phase=Phase.RUNNING)
-    news = report(held, me, ReportStatus.ACCEPTED, message="compiling its image", compiling=True)
-    return Step(held, (news, ClearTimer(held.timer(RETRY_TIMER))))
+    status = report(held, me, ReportStatus.ACCEPTED, message="compiling its image", compiling=True)
+    return Step(held, (status, ClearTimer(held.timer(RETRY_TIMER))))
 
 
 def _put_off(held: HeldTask, event: PreparationEnded, _me: Identity) -> Step:
-    """Let a task be prepared anew after a while, a longer one each time."""
+    """Queue a task to be prepared again after an exponential backoff."""
     tries = held.tries + 1
     pause_s = backoff(tries, *PUT_OFF_S)
     return Step(
@@ -64,18 +64,18 @@ def _put_off(held: HeldTask, event: PreparationEnded, _me: Identity) -> Step:
 def _started(held: HeldTask, event: Any, me: Identity) -> Step:
     if not is_service(held):  # a service counts its restarts
         held = replace(held, tries=0)
-    made = WORKING[Trigger.STARTED](held, event, me)
-    return replace(made, effects=(*made.effects, ClearTimer(held.timer(RETRY_TIMER))))
+    step = WORKING[Trigger.STARTED](held, event, me)
+    return replace(step, effects=(*step.effects, ClearTimer(held.timer(RETRY_TIMER))))
 
 
 def _kill_before(action: Action) -> Action:
-    """Let an action end the attempt, and its guest before that."""
+    """Wrap an action that ends an attempt so that it first stops the guest."""
 
     def kill(held: HeldTask, event: Any, me: Identity) -> Step:
-        made = action(held, event, me)
-        if made.held == held:
-            return made
-        return replace(made, effects=(StopGuest(held.task_id, held.attempt), *made.effects))
+        step = action(held, event, me)
+        if step.held == held:
+            return step
+        return replace(step, effects=(StopGuest(held.task_id, held.attempt), *step.effects))
 
     return kill
 
@@ -83,8 +83,8 @@ def _kill_before(action: Action) -> Action:
 _ENDS: Final = (Trigger.NEW_START, Trigger.STOP, Trigger.RECORDED, Trigger.DEADLINE)
 _RUNNING: Final[Rows] = {
     **WORKING,
-    **{each: _kill_before(WORKING[each]) for each in _ENDS},
-    **{each: start_again(WORKING[each]) for each in (Trigger.SUCCEEDED, Trigger.FAILED)},
+    **{trigger: _kill_before(WORKING[trigger]) for trigger in _ENDS},
+    **{trigger: start_again(WORKING[trigger]) for trigger in (Trigger.SUCCEEDED, Trigger.FAILED)},
     BoardTrigger.COMPILING: _compiling,
     Trigger.STARTED: started(_started),
     Trigger.PROGRESSED: checked(WORKING[Trigger.PROGRESSED]),
@@ -103,4 +103,4 @@ LIFE: Final = Lifecycle(
         }
     ),
 )
-"""Every transition of a held task; specs/ draws its diagram from here."""
+"""All transitions of a held task. The state diagram in specs/ is generated from this table."""

@@ -1,6 +1,6 @@
-"""What makes a proplet's stored states of each earlier form those of the next; never shortened.
+"""Migrations of a proplet's stored state from each version to the next. Never remove one.
 
-Version 1: the first that was recorded (tests/upgrade/states).
+Version 1 is the first recorded version (tests/upgrade/states).
 """
 
 from typing import Any, Final
@@ -24,4 +24,4 @@ MIGRATIONS: Final = (
         {TASK: _access_beside_outcome},
     ),
 )
-"""The first makes version 2 of version 1, and so on."""
+"""The first migration converts version 1 to version 2, and so on."""

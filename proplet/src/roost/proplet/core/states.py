@@ -1,4 +1,4 @@
-"""What a proplet remembers beside its tasks."""
+"""The proplet's state other than its tasks."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -11,21 +11,21 @@ from roost.protocol.task.sums import DeviceKeys
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The connection and what was last said on it; volatile.
+    """The connection state and the data for the presence. Not persisted.
 
     Attributes:
-        connected: Whether the broker is there.
-        mounts: Names of the data mounts.
-        guarded: Names of those that are not for everybody.
-        sums_of: Those of which nothing leaves but sums, each with how many devices these must have.
+        connected: Whether the broker is connected.
+        mounts: The names of the data mounts.
+        guarded: The names of the mounts with restricted access.
+        sums_of: The mounts that release only sums, each with its minimum number of devices.
         readers: The images allowed to read each guarded mount, as in ``Presence.readers``.
-        budgets: Those that have a budget, each with it.
-        programs: Names of the programs that the device's owner allows.
-        runtimes: What runs them.
-        presence: The presence last published; None: none on this connection.
-        is_behind: Whether a timer will publish which tasks are held now.
-        sharing: The tasks that share messages with other devices now.
-        keys: Public keys for private sums that are newer than those of the start.
+        budgets: Pairs of mount name and budget.
+        programs: The names of the owner-approved programs.
+        runtimes: The runtimes that are available for those programs.
+        presence: The last presence published on this connection, or None if there is none.
+        is_behind: Whether a timer is set to publish the current task list.
+        sharing: The tasks that currently share messages with other devices.
+        keys: The public secure sum keys, if they have changed since startup.
     """
 
     connected: bool = False
@@ -42,7 +42,7 @@ class Link:
     keys: DeviceKeys | None = None
 
     def learn(self, event: MountsFound | BudgetsFound | ProgramsFound) -> "Link":
-        """Return what is known after some news of the device."""
+        """Return a copy updated with newly reported mounts, budgets or programs."""
         if isinstance(event, MountsFound):
             return replace(
                 self,
@@ -56,9 +56,9 @@ class Link:
         return replace(self, programs=event.programs, runtimes=event.runtimes)
 
     def describe(self, card: Presence) -> Presence:
-        """Return a presence with what this device has."""
+        """Return ``card`` with this device's current mounts, budgets and programs filled in."""
         runtimes = tuple(dict.fromkeys((*card.runtimes, *self.runtimes)))
-        found = {
+        fields = {
             "mounts": self.mounts,
             "guarded": self.guarded,
             "sums_of": dict(self.sums_of),
@@ -67,11 +67,11 @@ class Link:
             "programs": self.programs,
             "runtimes": runtimes,
         }
-        return card.model_copy(update=found)
+        return card.model_copy(update=fields)
 
 
 @dataclass(frozen=True, slots=True)
 class Draining:
-    """That no new attempt is taken; durable, and not there while tasks are."""
+    """A persistent marker that exists only while the proplet rejects new attempts."""
 
     since: float

@@ -1,4 +1,4 @@
-"""Running one guest without any broker: ``run_guest(GuestRun(...), cache) -> GuestOutcome``."""
+"""Running one guest without a broker: ``run_guest(GuestRun(...), cache) -> GuestOutcome``."""
 
 from roost.proplet.guest.cache import ModuleCache
 from roost.proplet.guest.process import Stopper

@@ -1,8 +1,8 @@
-"""Images compiled once per device and engine, for as many runs as they get.
+"""A cache of compiled modules, so that each image is compiled once per device and engine.
 
-A compiled module is native code that the engine maps into a process: it is made here and nowhere
-else, under a temporary name, and renamed. (Writing over a mapped file kills whoever runs it.)
-Its name holds its own SHA-256, for the engine would run whatever a failing disk made of it.
+A compiled module is native code that the engine maps into a process. Modules are created only here,
+under a temporary name, and then renamed, because overwriting a mapped file kills its users. Each
+file name includes the file's SHA-256, since the engine would run even a module corrupted on disk.
 """
 
 import contextlib
@@ -44,12 +44,12 @@ _LOCKS: Final = tuple(threading.Lock() for _ in range(16))
 
 @dataclass(frozen=True, slots=True)
 class ModuleCache:
-    """Compiled modules below one folder, which belongs to this process alone.
+    """The compiled modules under one directory, which is exclusive to this process.
 
     Attributes:
-        folder: Holds ``modules/``, ``bytecode/`` and short-lived folders.
-        max_bytes: Above it the modules that were used longest ago go.
-        starter: Starts the workers that compile and run them.
+        folder: The parent of ``modules/``, ``bytecode/`` and temporary directories.
+        max_bytes: The size above which the least recently used modules are evicted.
+        starter: Starts the workers that compile and run modules.
     """
 
     folder: Path
@@ -59,19 +59,19 @@ class ModuleCache:
 
     @property
     def modules(self) -> Path:
-        """Where the compiled modules lie; absolute, because workers have another directory."""
+        """The module directory, absolute because workers use another working directory."""
         return self.folder.absolute() / "modules"
 
     @property
     def bytecode(self) -> Path:
-        """Where the workers' Python files lie compiled."""
+        """The directory for the workers' Python bytecode."""
         return self.folder.absolute() / "bytecode"
 
     def work(self, job: Mapping[str, Any], watch: Watch) -> Ended:
-        """Run one worker process to its end, as this system can.
+        """Run one worker process to completion, using this platform's implementation.
 
         Raises:
-            OSError: this device cannot start a process.
+            OSError: If the process cannot be started.
         """
         if sys.platform == "linux":
             return work(job, watch, self.bytecode, self.starter)
@@ -86,40 +86,40 @@ class ModuleCache:
         roomy: bool = True,
         on_miss: Callable[[], None] = lambda: None,
     ) -> Path:
-        """Return the compiled module of an image file, compiling it if need be.
+        """Return the path of an image's compiled module, compiling it if necessary.
 
         Args:
             image: A Wasm file.
-            digest: Its SHA-256 if known: then the file is not read when the cache has it.
-            stopper: Ends a compilation early.
-            roomy: Whether there is address space for the fast form (``capi.configure``).
+            digest: Its SHA-256, if known. The file is then not read on a cache hit.
+            stopper: Cancels the compilation.
+            roomy: Whether there is enough address space for the fast form (``capi.configure``).
             on_miss: Called before compiling, or before waiting for another thread that does.
 
         Raises:
-            ImageRefused: it is no core Wasm module, is broken, or no WASI preview 1 command.
-            PropletError: this device cannot compile it now.
-            TaskStopped: by the stopper.
+            ImageRefused: If the image is not a valid core Wasm module and WASI preview 1 command.
+            PropletError: If this device cannot compile it at the moment.
+            TaskStopped: If the stopper cancelled the compilation.
         """
         image = image.absolute()
         if digest is None:
             digest = file_sha256(image)
         key = f"{digest}-{engine_key()}{'' if roomy else SMALL}"
-        here = self._find(key)  # first, for the lock may be that of another image
-        if here is not None:
-            return here
+        cached = self._find(key)  # check before locking: another image may share the lock
+        if cached is not None:
+            return cached
         on_miss()
         with _LOCKS[hash(key) % len(_LOCKS)]:  # others wait instead of compiling it again
             return self._find(key) or self._compile(image, key, stopper, roomy=roomy)
 
     def _find(self, key: str) -> Path | None:
-        """Return a module that is there and whole: read once in a process. Damaged ones go."""
-        for place in self.modules.glob(f"{key}-*{SUFFIX}"):
+        """Return an intact cached module, verified once per process. Delete corrupt ones."""
+        for path in self.modules.glob(f"{key}-*{SUFFIX}"):
             with contextlib.suppress(FileNotFoundError):  # evicted meanwhile
-                if place in self._whole or place.name == _name(key, place):
-                    os.utime(place)
-                    self._whole.add(place)
-                    return place
-                place.unlink()
+                if path in self._whole or path.name == _name(key, path):
+                    os.utime(path)
+                    self._whole.add(path)
+                    return path
+                path.unlink()
         return None
 
     def _compile(self, image: Path, key: str, stopper: Stopper | None, *, roomy: bool) -> Path:
@@ -127,35 +127,35 @@ class ModuleCache:
         self.modules.mkdir(parents=True, exist_ok=True)
         folder = Path(mkdtemp(prefix=COMPILING, dir=self.modules))
         try:
-            made = folder / "module"
+            compiled = folder / "module"
             job = {
                 "do": "compile",
                 "wasm": str(image),
-                "out": str(made),
+                "out": str(compiled),
                 "library": engine_library(),
                 "roomy": roomy,
                 "cpu_s": COMPILE_LIMIT_S,
             }
             watch = Watch(start_s=COMPILE_WALL_S, stopper=stopper)
             _judge(self.work(job, watch))
-            sync(made)
-            place = self.modules / _name(key, made)
-            made.replace(place)
+            sync(compiled)
+            path = self.modules / _name(key, compiled)
+            compiled.replace(path)
         finally:
             remove(folder)
-        self._whole.add(place)
-        self._shrink(keep=place)
-        return place
+        self._whole.add(path)
+        self._shrink(keep=path)
+        return path
 
     def forget(self, place: Path) -> None:
-        """Drop a module that the engine refused: it is compiled again at its next use."""
+        """Evict a module that the engine rejected, so that it is recompiled on next use."""
         self._whole.discard(place)
         place.unlink(missing_ok=True)
 
     def sweep(self, *, shared: bool) -> None:
-        """Remove what killed compilations left, and the modules of other engines.
+        """Remove files left by killed compilations, and modules built for other engines.
 
-        Of a shared folder only what nobody used for an hour goes.
+        In a shared directory, remove only what has been unused for an hour.
         """
         sweep(self.modules, COMPILING, shared=shared)
         for path in self.modules.glob(f"*{SUFFIX}"):
@@ -163,12 +163,12 @@ class ModuleCache:
                 sweep(self.modules, path.name, shared=shared)
 
     def _shrink(self, keep: Path) -> None:
-        found = []
+        modules = []
         for path in self.modules.glob(f"*{SUFFIX}"):
-            with contextlib.suppress(FileNotFoundError):  # another thread makes room, too
-                found.append((path, path.stat()))
-        size = sum(status.st_size for _, status in found)
-        for path, status in sorted(found, key=lambda item: item[1].st_mtime_ns):
+            with contextlib.suppress(FileNotFoundError):  # another thread may also be evicting
+                modules.append((path, path.stat()))
+        size = sum(status.st_size for _, status in modules)
+        for path, status in sorted(modules, key=lambda item: item[1].st_mtime_ns):
             if size <= self.max_bytes:
                 return
             if path != keep:
@@ -178,25 +178,25 @@ class ModuleCache:
 
 
 def _name(key: str, module: Path) -> str:
-    """Return what a compiled module is called."""
+    """Return the cache file name for a compiled module."""
     return f"{key}-{file_sha256(module)[:32]}{SUFFIX}"
 
 
 def check_magic(image: Path) -> None:
-    """Tell a module from what only looks like one; the engine would also take text.
+    """Check that a file starts with the core Wasm header. The engine would also accept text.
 
     Raises:
-        ImageRefused: it does not begin as a core module does.
+        ImageRefused: If the file is not a binary core module.
     """
     with image.open("rb") as source:
-        begin = source.read(len(_MODULE))
-    if begin == _MODULE:
+        header = source.read(len(_MODULE))
+    if header == _MODULE:
         return
-    if begin == _COMPONENT:
+    if header == _COMPONENT:
         raise ImageRefused(f"it is a component; {COMPONENT_ADVICE}")
-    if begin.startswith(_MAGIC):
-        raise ImageRefused(f"it is Wasm of the unknown version {begin[4:].hex()}")
-    raise ImageRefused(f"it is not a Wasm file: it begins with {begin[:8]!r}")
+    if header.startswith(_MAGIC):
+        raise ImageRefused(f"it is Wasm of the unknown version {header[4:].hex()}")
+    raise ImageRefused(f"it is not a Wasm file: it begins with {header[:8]!r}")
 
 
 def _judge(ended: Ended) -> None:
@@ -220,7 +220,7 @@ def _judge(ended: Ended) -> None:
 
 @cache
 def engine_key() -> str:
-    """Name the engine and the processor that a compiled module is for."""
+    """Return a key that identifies the engine version and this processor's features."""
     if sys.platform == "linux":
         with Path("/proc/cpuinfo").open(encoding="utf-8", errors="replace") as lines:
             features = {line for line in lines if line.startswith(("flags", "Features"))}

@@ -1,4 +1,4 @@
-"""Where the engine lies, which the proplet itself never loads, and whether it can run here."""
+"""Locating the Wasm engine, which the proplet itself never loads, and checking that it can run."""
 
 import os
 import platform
@@ -11,8 +11,8 @@ from importlib.util import cache_from_source, find_spec
 from pathlib import Path
 from typing import Final
 
-#: What wasmtime's library needs, whatever the name of its wheel says.
 _GLIBC: Final = (2, 28)
+"""The glibc version that wasmtime's library requires, regardless of its wheel's tag."""
 _LIBRARIES: Final = {
     "Linux": ("linux", "_libwasmtime.so"),
     "Darwin": ("darwin", "_libwasmtime.dylib"),
@@ -22,29 +22,29 @@ _MACHINES: Final = {"amd64": "x86_64", "arm64": "aarch64"}
 
 
 def packages() -> list[str]:
-    """Return where this package and wasmtime lie."""
-    here = str(Path(__file__).resolve().parents[3])
-    return list(dict.fromkeys((here, str(_wasmtime().parent))))
+    """Return the import paths that contain this package and wasmtime."""
+    own_path = str(Path(__file__).resolve().parents[3])
+    return list(dict.fromkeys((own_path, str(_wasmtime().parent))))
 
 
 def bytecode_flags(folder: Path) -> list[str]:
-    """Return the options of a worker's Python, with which it keeps what it compiles.
+    """Return the interpreter options that let a worker cache its bytecode.
 
-    Beside the sources if it may write there. In a folder of its own it compiles all anew, the
-    standard library too, which on a new device takes longer than compiling a guest.
+    Bytecode goes next to the sources if they are writable. With a separate cache directory even the
+    standard library is recompiled, which on a new device takes longer than compiling a guest.
     """
     comes_compiled = Path(cache_from_source(platform.__file__)).exists()
     sources = [Path(__file__).parents[1] / "worker"]
-    with suppress(RuntimeError):  # programs run without it
+    with suppress(RuntimeError):  # programs do not need wasmtime
         sources.append(_wasmtime())
-    if comes_compiled and all(os.access(each, os.W_OK) for each in sources):
+    if comes_compiled and all(os.access(source, os.W_OK) for source in sources):
         return []
     return ["-X", f"pycache_prefix={folder}"]
 
 
 @cache
 def _wasmtime() -> Path:
-    """Return the folder of the package wasmtime, without importing it."""
+    """Return the directory of the wasmtime package, without importing it."""
     spec = find_spec("wasmtime")
     if spec is None or spec.origin is None:
         raise RuntimeError("the package wasmtime is not installed: install roost-proplet again")
@@ -53,7 +53,7 @@ def _wasmtime() -> Path:
 
 @cache
 def engine_version() -> str:
-    """Return the version of the package wasmtime, which is that of the engine in it."""
+    """Return the version of the wasmtime package, which matches its engine's version."""
     return version("wasmtime")
 
 
@@ -62,7 +62,7 @@ def engine_library() -> str:
     """Return the path of wasmtime's shared library for this machine.
 
     Raises:
-        RuntimeError: wasmtime has none for it.
+        RuntimeError: If wasmtime has no library for this machine.
     """
     machine = platform.machine().lower()
     system, file = _LIBRARIES.get(platform.system(), _LIBRARIES["Linux"])
@@ -73,17 +73,17 @@ def engine_library() -> str:
 
 
 def why_no_guests() -> str | None:
-    """Say why guests cannot run on this system; None: they can."""
-    alone = "so it runs programs alone"
+    """Return the reason guests cannot run on this system, or None if they can."""
+    consequence = "so it runs programs alone"
     try:
         engine_library()
-    except RuntimeError as error:  # such as 32-bit systems, which boards with 64 bits often have
-        return f"{error}, {alone}"
+    except RuntimeError as error:  # for example a 32-bit OS, which is common on 64-bit boards
+        return f"{error}, {consequence}"
     if sys.platform != "linux":
         return None
-    said = os.confstr("CS_GNU_LIBC_VERSION") or ""
-    found = re.search(r"(\d+)\.(\d+)", said)
-    if found is None or tuple(map(int, found.groups())) >= _GLIBC:
+    libc = os.confstr("CS_GNU_LIBC_VERSION") or ""
+    match = re.search(r"(\d+)\.(\d+)", libc)
+    if match is None or tuple(map(int, match.groups())) >= _GLIBC:
         return None
     needed = ".".join(map(str, _GLIBC))
-    return f"guests need glibc {needed} or newer, and this system has {said}, {alone}"
+    return f"guests need glibc {needed} or newer, and this system has {libc}, {consequence}"

@@ -1,6 +1,6 @@
-"""Folders that a guest writes: measured and removed without trusting what it left there.
+"""Measuring and removing guest-writable directories without trusting their contents.
 
-A guest may leave links, sparse files, and folders nested deeper than any recursion or path limit.
+A guest may leave links, sparse files, and directories nested beyond any recursion or path limit.
 """
 
 import contextlib
@@ -18,16 +18,16 @@ MAX_DEPTH: Final = 32
 STALE_S: Final = 3600.0
 _MOUNT_POINT: Final = 0xA0000003
 REMAINS: Final = "*.gone-*"
-"""Names of folders that a removal has moved, and leaves if it is killed."""
+"""The name pattern of directories that ``remove`` has moved, which remain if it is killed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Size:
-    """What a folder holds.
+    """The measured size of a directory.
 
     Attributes:
-        size: Bytes of all regular files, by their length: a sparse file counts in full.
-        excess: Why the folder is beyond counting, or None.
+        size: The total length of all files in bytes. A sparse file counts in full.
+        excess: The reason the directory could not be measured completely, or None.
     """
 
     size: int
@@ -35,12 +35,12 @@ class Size:
 
 
 def measure(folder: Path, holder: int | None = None) -> Size:
-    """Add up a folder, while a guest may be changing it.
+    """Measure a directory's size, tolerating concurrent changes by a guest.
 
     Args:
-        folder: The folder.
-        holder: Process whose open files count as well if they were deleted from the folder: they
-            fill the disk until it closes them.
+        folder: The directory.
+        holder: The id of a process whose deleted but still open files in the directory also count,
+            since they use disk space until it closes them.
     """
     size = 0 if holder is None else _deleted_bytes(f"{folder.resolve()}/", holder)
     entries = 0
@@ -50,10 +50,10 @@ def measure(folder: Path, holder: int | None = None) -> Size:
         if depth > MAX_DEPTH:
             return Size(size, f"its folders are nested deeper than {MAX_DEPTH}")
         try:
-            for status, inner in _entries(path):
+            for status, child in _entries(path):
                 entries += 1
                 if stat.S_ISDIR(status.st_mode):
-                    pending.append((inner, depth + 1))
+                    pending.append((child, depth + 1))
                 else:
                     size += status.st_size
                 if entries > MAX_ENTRIES:
@@ -67,8 +67,8 @@ def measure(folder: Path, holder: int | None = None) -> Size:
 
 def _deleted_bytes(below: str, holder: int) -> int:
     size = 0
-    with contextlib.suppress(OSError), os.scandir(f"/proc/{holder}/fd") as found:  # or it ended
-        for entry in found:
+    with contextlib.suppress(OSError), os.scandir(f"/proc/{holder}/fd") as files:  # may have exited
+        for entry in files:
             with contextlib.suppress(OSError):  # closed meanwhile
                 status = entry.stat()
                 if status.st_nlink == 0 and os.readlink(entry.path).startswith(below):  # noqa: PTH115 - long paths, no objects
@@ -77,16 +77,16 @@ def _deleted_bytes(below: str, holder: int) -> int:
 
 
 def _entries(path: str) -> Iterator[tuple[os.stat_result, str]]:
-    with os.scandir(path) as found:
-        for entry in found:
+    with os.scandir(path) as entries:
+        for entry in entries:
             with contextlib.suppress(FileNotFoundError):
                 yield entry.stat(follow_symlinks=False), entry.path
 
 
 def remove(folder: Path) -> None:
-    """Remove a folder with all it holds, however deep; a missing one is fine.
+    """Remove a directory tree of any depth. A missing directory is ignored.
 
-    Instead of descending, folders are moved up next to the first one and emptied there.
+    Instead of recursing, move each subdirectory up next to ``folder`` and empty it there.
     """
     if not folder.is_dir() or folder.is_symlink() or _is_junction(folder):
         with contextlib.suppress(FileNotFoundError):
@@ -96,14 +96,14 @@ def remove(folder: Path) -> None:
     moved = 0
     while pending:
         path = pending[-1]
-        with os.scandir(path) as found:
-            inner = list(found)
-        for entry in inner:
+        with os.scandir(path) as entries:
+            children = list(entries)
+        for entry in children:
             if entry.is_dir(follow_symlinks=False) and not _is_junction(entry.path):
-                place = f"{folder}.gone-{moved}"
+                target = f"{folder}.gone-{moved}"
                 moved += 1
-                _move(entry.path, place)
-                pending.insert(0, place)
+                _move(entry.path, target)
+                pending.insert(0, target)
             else:
                 _delete(os.unlink, entry.path)
         _delete(os.rmdir, path)
@@ -122,14 +122,14 @@ def _delete(delete: Callable[[str], None], path: str) -> None:
 
 
 def _is_junction(path: str | Path) -> bool:
-    """Tell whether it is a link of Windows, which passes for a folder: to a mount's data, say."""
+    """Return whether a path is a Windows junction, which could lead to a mount's data."""
     if sys.platform != "win32":
         return False
     return os.lstat(path).st_reparse_tag == _MOUNT_POINT
 
 
 def _move(folder: str, place: str) -> None:
-    """Move a folder, also one that is closed to its owner: the kernel leaves such for overlays."""
+    """Move a directory, even one without owner permissions, as overlay mounts leave behind."""
     try:
         os.rename(folder, place)  # noqa: PTH104 - long paths, no objects
     except PermissionError:
@@ -138,13 +138,13 @@ def _move(folder: str, place: str) -> None:
 
 
 def sweep(folder: Path, prefix: str, *, shared: bool) -> None:
-    """Remove temporary folders whose makers are gone.
+    """Remove temporary directories left by processes that have exited.
 
     Args:
-        folder: Holds them.
-        prefix: How their names begin.
-        shared: Whether other proplets use the folder, too: then only what is older than an hour
-            goes, for younger ones may be in use.
+        folder: The parent directory.
+        prefix: The prefix of their names.
+        shared: Whether other proplets also use ``folder``. If so, remove only entries older than an
+            hour, since newer ones may be in use.
     """
     for path in folder.glob(f"{prefix}*") if folder.is_dir() else ():
         with contextlib.suppress(FileNotFoundError):
@@ -153,10 +153,12 @@ def sweep(folder: Path, prefix: str, *, shared: bool) -> None:
 
 
 def read_regular(folder: Path, name: str) -> int | None:
-    """Open a regular file of the folder for reading; None if there is none of that name.
+    """Open a regular file in ``folder`` for reading, without following links.
+
+    A link could point to a file that the guest may not read.
 
     Returns:
-        A file descriptor. A link is not followed: it could point to what the guest may not read.
+        A file descriptor, or None if there is no readable regular file of that name.
     """
     try:
         if sys.platform != "win32":

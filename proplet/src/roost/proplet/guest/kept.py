@@ -1,8 +1,8 @@
-"""What guests keep on this device from one task to the next: the folder ``/keep``.
+"""Persistent storage that guests retain between tasks, mounted as ``/keep``.
 
-Each program has one for each choice of mounts: what it keeps of some data is not there when it
-reads other data. A guest works on a copy, which takes the folder's place when its task succeeds.
-So a guest that fails or is killed changes nothing, and neither does a proplet that is.
+Each combination of program and mounts has its own directory, so state derived from one dataset is
+not visible when reading another. A guest works on a copy, which replaces the original only if the
+task succeeds. A failed or killed guest, or a killed proplet, therefore changes nothing.
 """
 
 import hashlib
@@ -21,17 +21,17 @@ from roost.chassis.logs import get_logger
 from roost.proplet.guest.folders import measure, remove, sweep
 
 LONGEST_S: Final = 30 * 86400.0
-"""What no task used for so long is deleted."""
+"""Directories that no task has used for this long are deleted."""
 _COPY: Final = "copy-"
 
 
 @dataclass
 class Lent:
-    """A guest's copy.
+    """A guest's working copy of its storage.
 
     Attributes:
-        folder: What it sees as ``/keep``.
-        succeeded: Whether the copy is to take the folder's place.
+        folder: The directory that the guest sees as ``/keep``.
+        succeeded: Whether the copy should replace the original.
     """
 
     folder: Path
@@ -40,12 +40,12 @@ class Lent:
 
 @dataclass
 class KeptFolders:
-    """The folders of all guests.
+    """The persistent storage of all guests.
 
     Attributes:
-        root: Holds them, as ``{program and mounts}.{how often it changed}``.
-        clock: Seconds since 1970.
-        most_bytes: Of all together; beyond it those go that were used longest ago.
+        root: The parent directory. Entries are named ``{hash of program and mounts}.{version}``.
+        clock: Returns Unix time in seconds.
+        most_bytes: The total size above which the least recently used directories are deleted.
     """
 
     root: Path
@@ -55,17 +55,17 @@ class KeptFolders:
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def sweep(self) -> None:
-        """Remove what a killed process left, and what nobody used for long."""
+        """Remove copies left by a killed process, and directories that have expired."""
         self.root.mkdir(parents=True, exist_ok=True)
         sweep(self.root, _COPY, shared=False)
         self._tidy()
 
     @contextmanager
     def lend(self, program: str, mounts: Iterable[str]) -> Iterator[Lent | None]:
-        """Lend a program its folder while it runs.
+        """Provide a working copy of a program's storage for the duration of a run.
 
         Yields:
-            None while another task of the program has it: what both made of it would not fit.
+            The copy, or None if another task is using it, since their changes could not be merged.
         """
         name = hashlib.sha256("\n".join([program, *sorted(mounts)]).encode()).hexdigest()
         with self._lock:
@@ -83,57 +83,57 @@ class KeptFolders:
     def _lend(self, name: str) -> Iterator[Lent]:
         copy = Path(mkdtemp(prefix=_COPY, dir=self.root))
         try:
-            found = self._versions(name)
-            if found:
-                # Links stay links: one could point to what the guest may not read.
-                shutil.copytree(found[-1], copy, symlinks=True, dirs_exist_ok=True)
-                self._stamp(found[-1])
+            versions = self._versions(name)
+            if versions:
+                # Do not follow links: one could point to a file that the guest may not read.
+                shutil.copytree(versions[-1], copy, symlinks=True, dirs_exist_ok=True)
+                self._stamp(versions[-1])
             lent, before = Lent(copy), _files(copy)
             yield lent
             if lent.succeeded and _files(copy) != before:
-                self._replace(name, found, copy)
+                self._replace(name, versions, copy)
         finally:
             remove(copy)
 
     def _replace(self, name: str, found: list[Path], copy: Path) -> None:
-        """Let a copy take a folder's place: the highest number counts, so there always is one."""
+        """Commit a copy as the next version. The highest version wins, so one always exists."""
         for path in (*copy.rglob("*"), copy):
             if not path.is_symlink():
                 sync(path)
         number = int(found[-1].suffix[1:]) + 1 if found else 1
-        place = self.root / f"{name}.{number}"
-        copy.rename(place)
-        self._stamp(place)
+        target = self.root / f"{name}.{number}"
+        copy.rename(target)
+        self._stamp(target)
         sync(self.root)
         for path in found:
             remove(path)
         self._tidy()
 
     def _versions(self, name: str) -> list[Path]:
-        found = (path for path in self.root.glob(f"{name}.*") if path.suffix[1:].isdecimal())
-        return sorted(found, key=lambda path: int(path.suffix[1:]))
+        paths = (path for path in self.root.glob(f"{name}.*") if path.suffix[1:].isdecimal())
+        return sorted(paths, key=lambda path: int(path.suffix[1:]))
 
     def _stamp(self, folder: Path) -> None:
         now = self.clock()
         os.utime(folder, (now, now))
 
     def _tidy(self) -> None:
-        """Delete what is too old or too much, but nothing that a task has."""
+        """Delete directories that are expired or over the size limit, unless they are in use."""
         with self._lock:
-            found = [path for path in self.root.iterdir() if not path.name.startswith(_COPY)]
-            left = self.most_bytes
-            for path in sorted(found, key=lambda path: path.stat().st_mtime, reverse=True):
-                left -= measure(path).size
-                old = path.stat().st_mtime < self.clock() - LONGEST_S
-                if (left < 0 or old) and path.stem not in self._lent:
+            folders = [path for path in self.root.iterdir() if not path.name.startswith(_COPY)]
+            bytes_left = self.most_bytes
+            for path in sorted(folders, key=lambda path: path.stat().st_mtime, reverse=True):
+                bytes_left -= measure(path).size
+                expired = path.stat().st_mtime < self.clock() - LONGEST_S
+                if (bytes_left < 0 or expired) and path.stem not in self._lent:
                     get_logger().info("kept.deleted", folder=path.name)
                     remove(path)
 
 
 def _files(folder: Path) -> dict[str, tuple[int, int]]:
-    """Return what tells whether a folder was changed."""
-    found = {}
+    """Return the modification time and size of each entry, for detecting changes."""
+    stamps = {}
     for path in folder.rglob("*"):
         status = path.lstat()
-        found[str(path)] = status.st_mtime_ns, status.st_size
-    return found
+        stamps[str(path)] = status.st_mtime_ns, status.st_size
+    return stamps

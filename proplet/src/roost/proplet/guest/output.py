@@ -1,4 +1,4 @@
-"""What a guest prints: kept within its limit, searched for progress."""
+"""Capture of a guest's output, with size limits and extraction of progress reports."""
 
 from collections import deque
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from roost.wire.json import MAX_DEPTH, NotJson, read_json
 
 TAIL_BYTES: Final = 4000
 MAX_PROGRESS_BYTES: Final = 16_384
-MAX_PROGRESS_DEPTH: Final = MAX_DEPTH - 1  # a report goes around it
+MAX_PROGRESS_DEPTH: Final = MAX_DEPTH - 1  # the enclosing report adds one level
 
 OnProgress = Callable[[dict[str, Any]], None]
 OnOutput = Callable[[str, bytes], None]
@@ -20,11 +20,11 @@ OnOutput = Callable[[str, bytes], None]
 
 @dataclass(frozen=True, slots=True)
 class Piped:
-    """Standard input and output of a program that runs for as long as it likes.
+    """The stdin and stdout connections of a long-running or streaming program.
 
     Attributes:
-        stdin: Descriptor that it reads; -1: there is nothing to read.
-        printed: Gets what it prints, as it comes.
+        stdin: The file descriptor that it reads, or -1 for no input.
+        printed: Called with each chunk of standard output.
     """
 
     stdin: int = -1
@@ -32,15 +32,15 @@ class Piped:
 
 
 class Tail:
-    """The last bytes of what was printed, TAIL_BYTES at most."""
+    """A buffer that holds the last ``TAIL_BYTES`` bytes of output."""
 
     def __init__(self) -> None:
-        """Begin with nothing."""
+        """Create an empty buffer."""
         self._chunks: deque[bytes] = deque()
         self._size = 0
 
     def add(self, chunk: bytes) -> None:
-        """Keep a chunk, and drop what is too long ago."""
+        """Append a chunk, discarding output that no longer fits."""
         self._chunks.append(chunk[-TAIL_BYTES:])
         self._size += len(self._chunks[-1])
         while self._size - len(self._chunks[0]) >= TAIL_BYTES:
@@ -51,7 +51,7 @@ class Tail:
 
 
 class Output(AbstractContextManager["Output"]):
-    """Keeps what a guest prints, within the limit, and picks progress out of it."""
+    """A sink that stores a guest's output up to a limit and extracts progress reports."""
 
     def __init__(
         self,
@@ -61,14 +61,14 @@ class Output(AbstractContextManager["Output"]):
         on_output: OnOutput | None = None,
         piped: Piped | None = None,
     ) -> None:
-        """Open the file that gets standard output.
+        """Open the file that receives standard output.
 
         Args:
-            stdout: The file.
-            limit: Bytes of standard output, and of standard error.
-            on_progress: Gets each JSON object on a line of its own.
-            on_output: Gets the chunks of both streams as they come.
-            piped: Gets standard output instead of the file; then neither stream has a limit.
+            stdout: The file's path.
+            limit: The maximum number of bytes for each of stdout and stderr.
+            on_progress: Called with each JSON object that is printed on its own line.
+            on_output: Called with each chunk of either stream.
+            piped: Receives stdout instead of the file. If given, neither stream has a limit.
         """
         self.limit = limit if piped is None else inf
         self._piped = piped
@@ -83,7 +83,7 @@ class Output(AbstractContextManager["Output"]):
         self._file.close()
 
     def take(self, stream: str, chunk: bytes) -> str | None:
-        """Keep a chunk; the answer is the reason to kill the guest, if there is one."""
+        """Store a chunk. Return the stream's name if it exceeded the limit, otherwise None."""
         self.sizes[stream] += len(chunk)
         if self.sizes[stream] > self.limit:
             return stream
@@ -101,13 +101,13 @@ class Output(AbstractContextManager["Output"]):
         return None
 
     def tail(self) -> str:
-        """Return the last of standard error."""
+        """Return the end of standard error."""
         return bytes(self._tail).decode(errors="replace").strip()
 
     def _find_progress(self, chunk: bytes) -> None:
         assert self._on_progress is not None
         *lines, rest = (self._line + chunk).split(b"\n")
-        # The head of an overlong line is enough to know that the line is no progress.
+        # Keep just enough of an overlong line to recognize that it is too long for progress.
         self._line = rest[: MAX_PROGRESS_BYTES + 1]
         for line in lines:
             progress = read_progress(line)
@@ -116,12 +116,12 @@ class Output(AbstractContextManager["Output"]):
 
 
 def read_progress(line: bytes) -> dict[str, Any] | None:
-    """Return the JSON object of a line of standard output; None for any other line."""
+    """Parse a line of standard output as a JSON object, or return None if it is not one."""
     line = line.strip()
     if not line.startswith(b"{") or len(line) > MAX_PROGRESS_BYTES:
         return None
     try:
-        found = read_json(line, depth=MAX_PROGRESS_DEPTH)
+        value = read_json(line, depth=MAX_PROGRESS_DEPTH)
     except NotJson:
         return None
-    return found if isinstance(found, dict) else None
+    return value if isinstance(value, dict) else None

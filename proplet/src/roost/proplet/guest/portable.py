@@ -1,7 +1,7 @@
-"""One worker process on macOS and Windows, by what Python has everywhere.
+"""Worker processes on macOS and Windows, using only portable Python features.
 
-It is a new interpreter for each job. Windows can neither wait for several pipes nor hand a fourth
-one to a process: so threads read what it prints, and its news come in a file.
+Each job gets a new interpreter. Windows can neither wait on several pipes nor pass a fourth pipe to
+a process, so threads read the worker's output and its status messages go through a file.
 """
 
 import ast
@@ -34,22 +34,22 @@ _CREATE_NEW_PROCESS_GROUP: Final = 0x200
 
 
 def without_roost() -> dict[str, str]:
-    """Return the variables of the shell that this proplet was started from, without Roost's."""
+    """Return this process's environment without the ``ROOST_*`` variables."""
     return {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
 
 
 class PortableProcess:
-    """A worker that runs. It ends with this proplet, however that ends."""
+    """A running worker, which exits when this proplet exits for any reason."""
 
     def __init__(self, job: Mapping[str, Any], bytecode: Path) -> None:
-        """Start it.
+        """Start the worker.
 
         Args:
-            job: What ``roost.proplet.worker.portable`` is to do.
-            bytecode: Folder for compiled Python files.
+            job: The job for ``roost.proplet.worker.portable``.
+            bytecode: The directory for Python bytecode.
 
         Raises:
-            OSError: this device cannot start a process, or not with a standard input.
+            OSError: If the process cannot be started, or the job requires standard input.
         """
         if job.get("stdin", -1) >= 0:
             raise OSError("only on Linux can a task read topics as they come")
@@ -70,16 +70,16 @@ class PortableProcess:
             threading.Thread(target=self._read, args=(stream, pipe), daemon=True).start()
         assert self._process.stdin is not None
         self._lifeline = self._process.stdin
-        with contextlib.suppress(OSError):  # it died at once, which ``work`` tells
+        with contextlib.suppress(OSError):  # it exited immediately, which ``work`` reports
             self._lifeline.write(marshal.dumps(dict(job)))
             self._lifeline.flush()
 
     def give(self, _task: Mapping[str, str]) -> bool:
-        """Give it another task; False, for none stays loaded."""
+        """Return False: portable workers are never reused for another task."""
         return False
 
     def work(self, watch: Watch) -> Ended:
-        """Wait for its end."""
+        """Supervise the worker until it exits, and return the result."""
         try:
             with staying_awake():
                 self._loop(watch)
@@ -94,11 +94,11 @@ class PortableProcess:
         return self._ended
 
     def dismiss(self) -> None:
-        """End it."""
+        """Stop the worker."""
         self.end()
 
     def end(self) -> None:
-        """End it with all that it started, and wait for that."""
+        """Stop the worker and its descendants, and wait for it to exit."""
         if self._over:
             return
         self._over = True
@@ -111,18 +111,18 @@ class PortableProcess:
             self._news.unlink()
 
     def _loop(self, watch: Watch) -> None:
-        open_streams, look_at, quiet_since = 2, 0.0, time.monotonic()
+        open_streams, next_check, quiet_since = 2, 0.0, time.monotonic()
         while open_streams:
             now = time.monotonic()
-            if now >= look_at:
+            if now >= next_check:
                 self._look(watch, now)
-                look_at = now + LOOK_S
+                next_check = now + LOOK_S
             try:
                 stream, chunk = self._printed.get(timeout=LOOK_S)
             except queue.Empty:
                 if self._process.poll() is None:
                     quiet_since = now
-                elif now - quiet_since > _LAST_WORDS_S:  # what it left behind holds the pipes
+                elif now - quiet_since > _LAST_WORDS_S:  # orphaned children hold the pipes open
                     return
                 continue
             if not chunk:
@@ -147,15 +147,15 @@ class PortableProcess:
             self._kill(watch.look(self._process.pid))
 
     def _listen(self) -> None:
-        *whole, _ = self._news.read_bytes().split(b"\n")
-        for news in (ast.literal_eval(line.decode()) for line in whole):
-            if news["news"] == "end":
-                self._ended.news = news
+        *lines, _ = self._news.read_bytes().split(b"\n")
+        for message in (ast.literal_eval(line.decode()) for line in lines):
+            if message["news"] == "end":
+                self._ended.news = message
             elif self._began is None:
                 self._began = time.monotonic()
 
     def _read(self, stream: str, pipe: IO[bytes]) -> None:
-        """Hand on what comes through a pipe, and then its end, as nothing."""
+        """Queue the chunks read from a pipe, followed by an empty chunk at end of file."""
         with pipe:
             chunk: bytes | None = None
             while chunk != b"" and not self._over:
@@ -171,11 +171,11 @@ class PortableProcess:
             self._cut()
 
     def _cut(self) -> None:
-        with contextlib.suppress(OSError):  # nobody reads the job any more
+        with contextlib.suppress(OSError):  # the worker has already closed its end
             self._lifeline.close()
 
     def _kill_group(self) -> None:
-        with contextlib.suppress(OSError):  # all have ended
+        with contextlib.suppress(OSError):  # all processes have already exited
             if sys.platform == "win32":
                 self._process.kill()
             else:
@@ -183,9 +183,9 @@ class PortableProcess:
 
 
 def _start(news: Path, bytecode: Path) -> "subprocess.Popen[bytes]":
-    """Start a worker, which a terminal's Ctrl-C does not reach: the proplet ends it."""
+    """Start a worker that is shielded from the terminal's Ctrl-C. The proplet stops it instead."""
     flags = ["-I", *bytecode_flags(bytecode)]
-    return subprocess.Popen(  # noqa: S603 - this very interpreter
+    return subprocess.Popen(  # noqa: S603 - runs the current interpreter
         [sys.executable, *flags, "-c", _CODE, str(news), *packages()],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

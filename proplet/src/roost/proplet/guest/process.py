@@ -1,4 +1,4 @@
-"""One worker process: started, fed, drained, watched and, where need be, killed."""
+"""Supervision of one worker process: starting it, reading its output and enforcing limits."""
 
 import ast
 import contextlib
@@ -21,10 +21,10 @@ _STREAMS: Final = ("stdout", "stderr", "news")
 
 
 class Stopper:
-    """Ends a running guest from another thread."""
+    """A handle for stopping a running guest from another thread."""
 
     def __init__(self) -> None:
-        self._event = -1  # where there is none, ``stopped`` is looked at now and then
+        self._event = -1  # without an eventfd, callers poll ``stopped``
         if sys.platform == "linux":
             self._event = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
         self.stopped = False
@@ -36,7 +36,7 @@ class Stopper:
             os.eventfd_write(self._event, 1)
 
     def fileno(self) -> int:
-        """Return the descriptor that becomes readable at ``stop``."""
+        """Return a file descriptor that becomes readable when ``stop`` is called."""
         return self._event
 
     def __del__(self) -> None:
@@ -46,15 +46,15 @@ class Stopper:
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """What ends a worker before its time, and who hears of what it does.
+    """The limits and callbacks that supervise a worker.
 
     Attributes:
-        wall_s: Seconds from the guest's first instruction; None: no limit.
-        start_s: Seconds until then.
-        look: Called every 0.1 s while the guest runs, with the worker's process id; a text is the
-            reason to kill it.
-        sink: Called with ``"stdout"`` or ``"stderr"`` and bytes; a text is the reason to kill it.
-        stopper: Lets another thread kill it.
+        wall_s: The time limit in seconds from the guest's first instruction, or None for no limit.
+        start_s: The time limit in seconds for reaching that instruction.
+        look: Called with the worker's process id every 0.1 s while the guest runs. Returns a
+            reason to kill the worker, or None.
+        sink: Called with ``"stdout"`` or ``"stderr"`` and a chunk. Returns the same as ``look``.
+        stopper: Lets another thread kill the worker.
     """
 
     wall_s: float | None = None
@@ -66,16 +66,16 @@ class Watch:
 
 @dataclass(slots=True)
 class Ended:
-    """How a worker process ended.
+    """The result of a worker process.
 
     Attributes:
-        news: Its last line of news, or None if it died without one.
-        killed: Why it was killed: ``time``, ``start``, ``stopped`` or a watcher's reason.
-        status: Exit status as ``subprocess`` has it; negative: the signal. Who is killed with the
-            process that started it has no time to tell.
-        wall_s: Seconds since the guest began.
-        cpu_s: Seconds of processor time of the whole process.
-        peak_kb: Largest resident size seen.
+        news: Its final status message, or None if it died without sending one.
+        killed: The reason it was killed: ``time``, ``start``, ``stopped`` or a callback's reason.
+        status: The exit status as in ``subprocess``, negative for a signal. Defaults to SIGKILL,
+            because no status is reported if the worker is killed together with its starter.
+        wall_s: The seconds since the guest started.
+        cpu_s: The CPU time of the whole process, in seconds.
+        peak_kb: The largest observed resident set size.
     """
 
     news: dict[str, Any] | None = None
@@ -89,40 +89,40 @@ class Ended:
 def work(
     job: Mapping[str, Any], watch: Watch, bytecode: Path, starter: Starter | None = None
 ) -> Ended:
-    """Run one worker process to its end.
+    """Run one worker process to completion.
 
     Args:
-        job: What ``roost.proplet.worker.entry`` is to do.
-        watch: When to kill it, who gets its output.
-        bytecode: As for ``Starter.start``.
-        starter: Starts it; None: one of its own.
+        job: The job for ``roost.proplet.worker.entry``.
+        watch: The worker's limits and callbacks.
+        bytecode: See ``Starter.start``.
+        starter: Starts the worker. If None, a new starter is created.
 
     Raises:
-        OSError: this device cannot start a process.
+        OSError: If the process cannot be started.
     """
     if sys.platform != "linux":
         raise OSError("workers are forks on Linux alone")
     starter = starter or Starter()
-    order = os.memfd_create("job", os.MFD_CLOEXEC)
-    ours, theirs = list[int](), [order]
+    job_fd = os.memfd_create("job", os.MFD_CLOEXEC)
+    parent_fds, child_fds = list[int](), [job_fd]
     try:
-        with open(order, "wb", closefd=False) as target:
+        with open(job_fd, "wb", closefd=False) as target:
             marshal.dump(dict(job), target)
-        os.lseek(order, 0, os.SEEK_SET)
+        os.lseek(job_fd, 0, os.SEEK_SET)
         for _stream in _STREAMS:
-            reads, writes = os.pipe2(os.O_CLOEXEC)
-            ours.append(reads)
-            theirs.append(writes)
-        given = () if job.get("stdin", -1) < 0 else (job["stdin"],)
-        worker = starter.start((*theirs, *given), bytecode)
+            read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
+            parent_fds.append(read_fd)
+            child_fds.append(write_fd)
+        stdin_fds = () if job.get("stdin", -1) < 0 else (job["stdin"],)
+        worker = starter.start((*child_fds, *stdin_fds), bytecode)
     except BaseException:
-        for number in ours:
-            os.close(number)
+        for fd in parent_fds:
+            os.close(fd)
         raise
     finally:
-        for number in theirs:
-            os.close(number)
-    return _Supervision(worker, starter, dict(zip(ours, _STREAMS, strict=True)), watch).run()
+        for fd in child_fds:
+            os.close(fd)
+    return _Supervision(worker, starter, dict(zip(parent_fds, _STREAMS, strict=True)), watch).run()
 
 
 @dataclass(slots=True)
@@ -138,8 +138,8 @@ class _Supervision:
     def run(self) -> Ended:
         try:
             with selectors.DefaultSelector() as selector:
-                for number, name in self.streams.items():
-                    selector.register(number, selectors.EVENT_READ, name)
+                for fd, name in self.streams.items():
+                    selector.register(fd, selectors.EVENT_READ, name)
                 if self.watch.stopper is not None:
                     selector.register(self.watch.stopper, selectors.EVENT_READ, "stop")
                 self._loop(selector, set(self.streams))
@@ -147,21 +147,21 @@ class _Supervision:
             self._kill("stopped")
             raise
         finally:
-            for number in self.streams:
-                os.close(number)
+            for fd in self.streams:
+                os.close(fd)
         if self.began is not None:
             self.ended.wall_s = time.monotonic() - self.began
         return self.ended
 
     def _loop(self, selector: selectors.BaseSelector, open_streams: set[int]) -> None:
-        start = look_at = time.monotonic()
+        start = next_check = time.monotonic()
         while open_streams:
             now = time.monotonic()
             self._check_time(now, start)
-            if now >= look_at:
+            if now >= next_check:
                 self._look()
-                look_at = now + LOOK_S
-            for key, _events in selector.select(self._patience(now, look_at)):
+                next_check = now + LOOK_S
+            for key, _events in selector.select(self._patience(now, next_check)):
                 if key.data == "stop":
                     self._kill("stopped")
                     selector.unregister(key.fileobj)
@@ -183,8 +183,8 @@ class _Supervision:
     def _take(self, stream: str, chunk: bytes) -> None:
         if stream == "news":
             self._lines += chunk
-            *whole, self._lines = self._lines.split(b"\n")
-            for line in whole:
+            *lines, self._lines = self._lines.split(b"\n")
+            for line in lines:
                 self._hear(ast.literal_eval(line.decode()))
         elif self.ended.killed is None:
             self._kill(self.watch.sink(stream, chunk))
@@ -211,8 +211,8 @@ class _Supervision:
             self._kill(self.watch.look(self.worker))
 
     def _measure(self) -> None:
-        """Note the peak resident size: ``ru_maxrss`` would begin with this process's own."""
-        with contextlib.suppress(OSError, ValueError, IndexError):  # a zombie has none
+        """Record the peak resident set size. ``ru_maxrss`` would include the parent's peak."""
+        with contextlib.suppress(OSError, ValueError, IndexError):  # a zombie reports no size
             text = Path(f"/proc/{self.worker}/status").read_text(encoding="ascii")
             _, _, rest = text.partition("VmHWM:")
             self.ended.peak_kb = max(self.ended.peak_kb, int(rest.split(maxsplit=1)[0]))

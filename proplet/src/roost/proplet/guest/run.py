@@ -1,4 +1,4 @@
-"""One guest, from its image file to its named outcome."""
+"""Running one guest from its image file, and classifying its outcome."""
 
 import sys
 from collections.abc import Mapping
@@ -23,25 +23,25 @@ ROOMY_BYTES: Final = 5 * 1024**3  # one memory of 4 GiB with its guard, and the 
 
 @dataclass(frozen=True, slots=True)
 class GuestRun:
-    """What to run, with what, and within which limits.
+    """The image, inputs and limits for one run of a guest.
 
     Attributes:
-        image: Wasm file: a core module, WASI preview 1, with ``_start``.
-        out: Folder that becomes ``/out``; whatever it holds is removed first.
-        stdout: File that gets standard output.
-        digest: SHA-256 of the image if known.
-        program: The guest's name for itself, ``argv[0]``; empty: the image file's name.
-        args: Arguments; the program's name goes before them.
-        env: Environment variables, all there are.
-        inputs: Folder that becomes ``/in``, read-only; None: there is no ``/in``.
-        keep: Folder that becomes ``/keep``, writable; None: there is no ``/keep``.
-        checkpoint: Folder that becomes ``/checkpoint``, writable; None: there is none.
-        mounts: Read-only folders that become ``/data/<name>``.
-        memory_mb: Linear memory, in MiB, as the other sizes.
-        wall_s: Run time; None: unlimited.
-        out_mb: All files of ``/out`` together, and all of ``/keep``.
-        stdout_mb: Standard output, and standard error, each.
-        piped: Its standard input, and who gets its output instead of the file.
+        image: The Wasm file: a WASI preview 1 core module that exports ``_start``.
+        out: The directory mounted as ``/out``. Its contents are removed first.
+        stdout: The file that receives standard output.
+        digest: The image's SHA-256, if known.
+        program: The guest's ``argv[0]``. If empty, the image file's name is used.
+        args: The arguments that follow the program name.
+        env: The complete environment.
+        inputs: The directory mounted read-only as ``/in``, or None.
+        keep: The directory mounted writable as ``/keep``, or None.
+        checkpoint: The directory mounted writable as ``/checkpoint``, or None.
+        mounts: The directories mounted read-only as ``/data/<name>``.
+        memory_mb: The linear memory limit. This and the other sizes are in MiB.
+        wall_s: The time limit in seconds, or None for no limit.
+        out_mb: The total size limit for each of ``/out`` and ``/keep``.
+        stdout_mb: The size limit for each of standard output and standard error.
+        piped: The guest's standard input, and a callback that replaces the ``stdout`` file.
     """
 
     image: Path
@@ -64,16 +64,16 @@ class GuestRun:
 
 @dataclass(frozen=True, slots=True)
 class GuestOutcome:
-    """How a run ended.
+    """The result of a run.
 
     Attributes:
-        reason: None: it succeeded; else the name of its failure.
-        message: What happened and what to do, for a person.
-        exit_code: The guest's own, where it got that far.
-        stderr_tail: The last of its standard error.
-        stopped: It was stopped from outside; ``reason`` then says nothing.
-        usage: What it took.
-        killed: Somebody else than the proplet killed its process.
+        reason: The failure reason, or None on success.
+        message: A human-readable description of what happened and how to fix it.
+        exit_code: The guest's exit code, if it exited.
+        stderr_tail: The end of its standard error.
+        stopped: Whether it was stopped on request, in which case ``reason`` is meaningless.
+        usage: The resources that it used.
+        killed: Whether something other than the proplet killed its process.
     """
 
     reason: FailureReason | None
@@ -93,20 +93,20 @@ def run_guest(
     on_progress: OnProgress | None = None,
     on_output: OnOutput | None = None,
 ) -> GuestOutcome:
-    """Run a guest in a worker process of its own and wait for its end.
+    """Run a guest in a separate worker process and wait for it to finish.
 
     Args:
-        run: What to run.
-        modules: Where compiled modules are kept.
-        stopper: Lets another thread end the run.
-        on_progress: Gets each JSON object that the guest prints on a line of its own.
-        on_output: Gets the chunks of ``stdout`` and ``stderr`` as they come.
+        run: The image, inputs and limits.
+        modules: The cache of compiled modules.
+        stopper: Lets another thread stop the run.
+        on_progress: Called with each JSON object that the guest prints on its own line.
+        on_output: Called with each chunk of ``stdout`` and ``stderr``.
 
     Returns:
-        The outcome. Whatever a guest does, it ends as one; errors are this device's.
+        The outcome. Guest failures are always returned; exceptions indicate a device fault.
 
     Raises:
-        OSError: this device cannot start a process or write its files.
+        OSError: If this device cannot start a process or write its files.
     """
     if any("\0" in text for text in (*run.args, *run.env.values())):
         return _failed(FailureReason.INTERNAL, "a NUL character in args or env: remove it")
@@ -126,7 +126,7 @@ def run_guest(
 
 
 def _carry_out(run: GuestRun, modules: ModuleCache, stopper: Stopper, output: Output) -> Ended:
-    """Run the guest, and once more if the engine refused its module before any of it ran."""
+    """Run the guest, retrying if the engine rejects the compiled module before running it."""
     roomy, tried = has_room(), set[str]()
     while True:
         module = modules.compiled(run.image, run.digest, stopper, roomy=roomy)
@@ -135,25 +135,25 @@ def _carry_out(run: GuestRun, modules: ModuleCache, stopper: Stopper, output: Ou
         if kind in tried:
             return ended
         tried.add(kind)
-        if kind == "stale":  # another engine's, or a damaged file
+        if kind == "stale":  # built by another engine, or corrupt
             modules.forget(module)
-        elif kind == "cramped" and roomy:  # several memories, or a device of another kind
+        elif kind == "cramped" and roomy:  # the module has several memories, or the device differs
             roomy = False
         else:
             return ended
 
 
 def has_room() -> bool:
-    """Tell whether a process may have the address space that the fast form of a module takes."""
+    """Return whether the address space limit allows the fast form of a module."""
     allowed = _address_space()
     return allowed is None or allowed >= ROOMY_BYTES
 
 
 def _address_space() -> int | None:
-    """Return the bytes that a process may have; None: no limit."""
+    """Return the address space limit in bytes, or None if there is none."""
     if sys.platform != "linux":
         return None
-    import resource  # noqa: PLC0415 - Windows has none
+    import resource  # noqa: PLC0415 - not available on Windows
 
     allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
     return None if allowed == resource.RLIM_INFINITY else allowed
@@ -199,18 +199,18 @@ def _attempt(
 
 
 def _excess(run: GuestRun, worker: int | None = None) -> str | None:
-    for name, folder, most_mb, limit in (
+    for name, folder, max_mb, limit in (
         ("/out", run.out, run.out_mb, "out_mb"),
         ("/keep", run.keep, run.out_mb, "out_mb"),
-        # Room for all of its memory, and for the copy that takes its place.
+        # Allow for a dump of the guest's whole memory, plus the dump that replaces it.
         ("/checkpoint", run.checkpoint, 2 * run.memory_mb, "twice memory_mb"),
     ):
         if folder is not None:
-            found = measure(folder, worker)
-            if found.excess is not None:
-                return f"{name} is full: {found.excess} ({limit})"
-            if found.size > most_mb * MB:
-                return f"{name} is full: it holds more than {most_mb} MiB ({limit})"
+            usage = measure(folder, worker)
+            if usage.excess is not None:
+                return f"{name} is full: {usage.excess} ({limit})"
+            if usage.size > max_mb * MB:
+                return f"{name} is full: it holds more than {max_mb} MiB ({limit})"
     return None
 
 
@@ -220,7 +220,7 @@ def _failed(reason: FailureReason, message: str) -> GuestOutcome:
 
 @dataclass(frozen=True, slots=True)
 class _Verdict:
-    """Names the end of a worker."""
+    """The classification of a worker's result as a guest outcome."""
 
     run: GuestRun
     ended: Ended
@@ -228,34 +228,34 @@ class _Verdict:
 
     def outcome(self) -> GuestOutcome:
         reason, message = self._judge()
-        news = self.ended.news or {}
+        result = self.ended.news or {}
         stopped = self.ended.killed == "stopped"
         return GuestOutcome(
             reason=None if stopped else reason,
             message=message,
-            exit_code=news.get("code"),
+            exit_code=result.get("code"),
             stderr_tail=self.output.tail(),
             stopped=stopped,
-            usage=self._usage(news),
+            usage=self._usage(result),
             killed=self.ended.killed is None and self.ended.news is None,
         )
 
     def _judge(self) -> tuple[FailureReason | None, str]:
         if self.ended.killed is not None:
             return self._killed(self.ended.killed)
-        news = self.ended.news
-        if news is None:
+        result = self.ended.news
+        if result is None:
             return FailureReason.INTERNAL, self._died()
         excess = _excess(self.run)
         if excess is not None:
             return FailureReason.OUTPUT_LIMIT, excess
-        succeeded = news["kind"] == "exit" and news["code"] == 0
-        if not succeeded and news.get("memory_refused"):
-            return FailureReason.MEMORY_LIMIT, self._wanted(news["memory_refused"])
-        reason, message = _ENDS[news["kind"]](news)
+        succeeded = result["kind"] == "exit" and result["code"] == 0
+        if not succeeded and result.get("memory_refused"):
+            return FailureReason.MEMORY_LIMIT, self._wanted(result["memory_refused"])
+        reason, message = _ENDS[result["kind"]](result)
         if cause := self._cause(reason):
             message += f": {cause[:_CAUSE_CHARS]}"
-        if sys.platform != "linux" and reason is FailureReason.TRAP:  # nobody tells of memory there
+        if sys.platform != "linux" and reason is FailureReason.TRAP:  # only Linux reports OOM
             message += f" (if it lacked memory: its limit is {self.run.memory_mb} MiB, memory_mb)"
         return reason, message
 
@@ -276,11 +276,11 @@ class _Verdict:
                     f"it still ran after {run.wall_s:g} s: allow it more time or less work",
                 )
             case "output":
-                gone = f"/out is full: it held more than {run.out_mb} MiB (out_mb)"
-                return FailureReason.OUTPUT_LIMIT, _excess(run) or gone
+                fallback = f"/out is full: it held more than {run.out_mb} MiB (out_mb)"
+                return FailureReason.OUTPUT_LIMIT, _excess(run) or fallback
             case "stdout" | "stderr":
-                over = f"it wrote more than {run.stdout_mb} MiB to {cause}"
-                return FailureReason.STDOUT_LIMIT, f"{over}: raise stdout_mb or print less"
+                problem = f"it wrote more than {run.stdout_mb} MiB to {cause}"
+                return FailureReason.STDOUT_LIMIT, f"{problem}: raise stdout_mb or print less"
             case _:
                 return FailureReason.INTERNAL, "its process did not start within a minute"
 
@@ -326,9 +326,9 @@ def _refused(news: Mapping[str, Any]) -> tuple[FailureReason | None, str]:
 def _cramped(news: Mapping[str, Any]) -> tuple[FailureReason | None, str]:
     allowed = _address_space()
     limit = "" if allowed is None else f" of {allowed // MB} MiB (ulimit -v)"
-    lacks = f"leaves no {news['bytes'] / MB:.0f} MiB of address space for the guest's memory"
-    cure = "raise that limit, or lower the task's memory_mb"
-    return FailureReason.INTERNAL, f"this device's limit{limit} {lacks}: {cure}"
+    problem = f"leaves no {news['bytes'] / MB:.0f} MiB of address space for the guest's memory"
+    hint = "raise that limit, or lower the task's memory_mb"
+    return FailureReason.INTERNAL, f"this device's limit{limit} {problem}: {hint}"
 
 
 def _broke(news: Mapping[str, Any]) -> tuple[FailureReason | None, str]:

@@ -1,4 +1,4 @@
-"""The process that starts workers: begun with the first one, and again after it has ended."""
+"""A client for the fork server that starts workers, which is launched and relaunched on demand."""
 
 import contextlib
 import os
@@ -22,10 +22,10 @@ _ANSWER_BYTES: Final = 16
 
 
 class Starter:
-    """Has workers started by ``roost.proplet.worker.starter``, which ends with this object."""
+    """A handle to a ``roost.proplet.worker.starter`` process, which exits with this object."""
 
     def __init__(self) -> None:
-        """Begin nothing yet."""
+        """Initialize the handle without launching the process."""
         self._lock = threading.Lock()
         self._control: socket.socket | None = None
         self._end: weakref.finalize[..., Starter] | None = None
@@ -34,28 +34,28 @@ class Starter:
         """Start a worker and return its process id.
 
         Args:
-            files: What it gets: see there.
-            bytecode: Folder for compiled Python files: without them a start takes three times as
-                long.
+            files: The file descriptors to pass to it; see ``roost.proplet.worker.starter``.
+            bytecode: The directory for Python bytecode, without which startup takes three times
+                as long.
 
         Raises:
-            OSError: this device cannot start a process.
+            OSError: If the process cannot be started.
         """
         with self._lock:
-            answer = self._ask(files)
-            if not answer:  # it has not begun yet, or was not needed for a while and has ended
+            reply = self._ask(files)
+            if not reply:  # the starter was never launched, or exited after being idle
                 self._begin(bytecode)
-                answer = self._ask(files)
-        if not answer:
+                reply = self._ask(files)
+        if not reply:
             raise OSError("the process that starts guests ended at once")
-        worker = int(answer)
+        worker = int(reply)
         if worker < 0:
             raise OSError(-worker, os.strerror(-worker))
         return worker
 
     def kill(self, worker: int) -> None:
-        """Kill a worker, unless it has ended."""
-        with self._lock, contextlib.suppress(OSError):  # else they ended together
+        """Kill a worker, unless it has already exited."""
+        with self._lock, contextlib.suppress(OSError):  # on error, it died with the starter
             if self._control is not None:
                 self._control.send(str(worker).encode())
 
@@ -67,7 +67,7 @@ class Starter:
             return self._control.recv(_ANSWER_BYTES)
         except ConnectionError:
             return b""
-        except TimeoutError:  # a late answer would be taken for that of the next worker
+        except TimeoutError:  # a late reply would be mistaken for the next worker's
             self._control = None
             raise
 
@@ -76,13 +76,13 @@ class Starter:
             raise OSError("Windows cannot hand files to a process that runs")
         if self._end is not None:
             self._end()
-        control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        control, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         control.settimeout(START_LIMIT_S)
         flags = ["-I", "-S", *bytecode_flags(bytecode)]
-        with theirs:
-            process = subprocess.Popen(  # noqa: S603 - this very interpreter
+        with child_end:
+            process = subprocess.Popen(  # noqa: S603 - runs the current interpreter
                 [sys.executable, *flags, "-c", _CODE, engine_library(), *packages()],
-                stdin=theirs.fileno(),
+                stdin=child_end.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 start_new_session=True,

@@ -1,6 +1,6 @@
-"""Holds an idle proplet's place at the broker in little memory.
+"""A low-memory stand-in that keeps an idle proplet's broker session online.
 
-A proplet without work becomes this program (``adapters/idle_watch.py``), in the same process. It
-keeps the connection, tells how the device does, and becomes the proplet again when anything comes.
-The broker then sends that once more, since nobody acknowledged it.
+An idle proplet execs this program (see ``adapters/idle_watch.py``). It stays connected, publishes
+telemetry, and execs the proplet again when a message arrives. It does not acknowledge the message,
+so the broker redelivers it.
 """

@@ -1,4 +1,4 @@
-"""``python -m roost.proplet.idle PLACE``: an idle proplet; PLACE is the file that it left."""
+"""Entry point for ``python -m roost.proplet.idle PLACE``; PLACE is the proplet's handover file."""
 
 import fcntl
 import json
@@ -26,23 +26,23 @@ _SAMPLES_KEPT: Final = 12
 
 
 class Holder(paho.Client):
-    """A connection in one thread: to an address, and to whoever has the right name there."""
+    """A single-threaded MQTT client that connects by address and verifies the server's name."""
 
     place: dict[str, Any]
     has_mail = False
 
     def _create_socket_connection(self) -> socket.socket:
-        place = self.place
-        found = socket.create_connection((place["host"], place["port"]), timeout=_CONNECT_S)
-        self._host = place["server_name"]
-        return found
+        config = self.place
+        sock = socket.create_connection((config["host"], config["port"]), timeout=_CONNECT_S)
+        self._host = config["server_name"]
+        return sock
 
 
 def connect(place: dict[str, Any]) -> Holder:
-    """Take the proplet's place.
+    """Connect to the broker, resuming the proplet's session.
 
     Raises:
-        OSError: the broker is not there.
+        OSError: If the broker is unreachable.
     """
     client = Holder(
         CallbackAPIVersion.VERSION2, place["client_id"], protocol=paho.MQTTv5, manual_ack=True
@@ -70,13 +70,13 @@ def connect(place: dict[str, Any]) -> Holder:
 
 
 def hold(client: Holder, place: dict[str, Any]) -> bool:
-    """Keep the place until there is something to do; False: until this process shall end."""
-    ended: list[int] = []
-    for number in ENDS:
-        signal.signal(number, lambda got, _frame: ended.append(got))
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS)  # the proplet left them so
+    """Stay connected until the proplet is needed (True) or a signal requests exit (False)."""
+    received: list[int] = []
+    for signum in ENDS:
+        signal.signal(signum, lambda caught, _frame: received.append(caught))
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS)  # the proplet blocked them before exec
     sample_at, stamps = time.monotonic() + place["telemetry_s"], stamps_of(place["files"])
-    while not ended:
+    while not received:
         is_lost = client.loop(LOOK_S) != paho.MQTT_ERR_SUCCESS
         is_due = time.clock_gettime(time.CLOCK_BOOTTIME) >= place["until"]
         if is_lost or is_due or client.has_mail or stamps_of(place["files"]) != stamps:
@@ -88,40 +88,43 @@ def hold(client: Holder, place: dict[str, Any]) -> bool:
 
 
 def stamps_of(files: list[str]) -> list[int]:
-    """Return when files changed: what the device's owner allows, and its data."""
+    """Return each path's modification time, or 0 if missing, to detect rule and data changes."""
     return [os.stat(file).st_mtime_ns if os.path.exists(file) else 0 for file in files]  # noqa: PTH110, PTH116
 
 
 def tell(client: Holder, place: dict[str, Any]) -> None:
-    """Publish how the device does, as a proplet that has work."""
-    found = {name: value for name, value in feelings().items() if value is not None}
+    """Publish telemetry in the same format as the full proplet."""
+    stats = {name: value for name, value in feelings().items() if value is not None}
     properties = Properties(PacketTypes.PUBLISH)  # type: ignore[no-untyped-call]
     properties.MessageExpiryInterval = int(place["telemetry_s"] * _SAMPLES_KEPT)
-    when = {"clock": round(time.time()), "period_s": place["telemetry_s"]}
-    payload = json.dumps({"v": 1, **found, "running": 0, **when})
+    timing = {"clock": round(time.time()), "period_s": place["telemetry_s"]}
+    payload = json.dumps({"v": 1, **stats, "running": 0, **timing})
     client.publish(place["telemetry"], payload, 1, retain=True, properties=properties)
 
 
 def main() -> None:
-    """Hold the place, then become the proplet."""
-    place = json.loads(Path(sys.argv[1]).read_bytes())
-    handle = os.open(place["lock"], os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    """Hold the broker session, then exec the proplet unless asked to exit."""
+    config = json.loads(Path(sys.argv[1]).read_bytes())
+    handle = os.open(config["lock"], os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
     os.ftruncate(handle, 0)
     os.write(handle, f"{os.getpid()}\n".encode())
     try:
-        client = connect(place)
-        goes_on = hold(client, place)
+        client = connect(config)
+        resume = hold(client, config)
     except OSError:
-        goes_on = True  # the proplet knows where else to look
+        resume = True  # the full proplet can try other broker addresses
     else:
-        if not goes_on:
-            topic, _, stopped = place["presence"]
-            told, latest = client.publish(topic, stopped, 1, retain=True), time.monotonic() + LOOK_S
-            while not told.is_published() and time.monotonic() < latest:
-                client.loop(LOOK_S / 10)  # what is closed too soon may never arrive
+        if not resume:
+            topic, _, stopped = config["presence"]
+            message, deadline = (
+                client.publish(topic, stopped, 1, retain=True),
+                time.monotonic() + LOOK_S,
+            )
+            while not message.is_published() and time.monotonic() < deadline:
+                client.loop(LOOK_S / 10)  # disconnecting too early could lose the message
         client.disconnect()
-    if goes_on:
+    if resume:
         signal.pthread_sigmask(signal.SIG_BLOCK, ENDS)
         os.execv(sys.executable, [sys.executable, "-m", "roost.proplet"])  # noqa: S606 - no shell
 

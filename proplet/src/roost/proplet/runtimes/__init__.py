@@ -1,1 +1,1 @@
-"""What a proplet runs tasks with: ``wasm`` for guests, ``program`` for its owner's commands."""
+"""Task runtimes: ``wasm`` for guests and ``program`` for owner-approved commands."""

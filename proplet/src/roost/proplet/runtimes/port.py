@@ -1,4 +1,4 @@
-"""What the proplet asks of a runtime, and what it gives to whatever runs."""
+"""The interface between the proplet and its runtimes."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -15,23 +15,23 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One attempt whose inputs are there.
+    """One run of an attempt whose inputs have been fetched.
 
     Attributes:
-        task_id: Whose.
-        attempt: Which.
+        task_id: The task's id.
+        attempt: The attempt number.
         args: The task's arguments.
-        env: Its variables.
-        inputs: Folder with its inputs.
-        out: Folder for its outputs; whatever it holds is removed first.
-        stdout: File that gets standard output.
-        mounts: The device's data that it may read, by name.
-        limits: The task's own.
-        wall_s: Seconds that it may run, at most until its deadline.
-        piped: Where it reads lines and prints others; None: there is nothing to read.
-        on_output: Gets what it prints, and complains of, as it comes.
-        checkpoint: Folder where it may save how far it is; None: it has none.
-        ran_s: What runs of this attempt that were killed have used of ``wall_s``.
+        env: The task's environment variables.
+        inputs: The input directory.
+        out: The output directory. Its contents are removed first.
+        stdout: The file that receives standard output.
+        mounts: The data directories that the task may read, by name.
+        limits: The task's resource limits.
+        wall_s: The time limit in seconds, capped by the task's deadline.
+        piped: The stdin and stdout connections of a stream or service, otherwise None.
+        on_output: Called with each chunk of stdout and stderr.
+        checkpoint: The directory in which the task may save its state, or None.
+        ran_s: The part of ``wall_s`` used by earlier runs of this attempt that were killed.
     """
 
     task_id: str
@@ -51,46 +51,46 @@ class Run:
 
 
 class Runnable(Protocol):
-    """What an image reference stands for on this device."""
+    """An image reference resolved to something that this device can run."""
 
     @property
     def identity(self) -> str:
-        """What the owner's rules about data call it: a guest's SHA-256, or ``program:NAME``."""
+        """The name used in the owner's data rules: a guest's SHA-256, or ``program:NAME``."""
 
     @property
     def keeps_apart(self) -> bool:
-        """Whether a task without private data finds nothing that one with it has left."""
+        """Whether tasks without private data are isolated from files left by tasks with it."""
 
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the mounts that it gets if a task wants these.
+        """Return the mounts to provide when a task requests ``wanted``.
 
         Raises:
-            MountUnknown: it may not have one of them.
+            MountUnknown: If one of them is not allowed.
         """
 
     def run(self, run: Run, stopper: Stopper, on_progress: OnProgress | None) -> GuestOutcome:
-        """Run an attempt to its end; whatever happens in it is an outcome.
+        """Run an attempt to completion. Task failures are returned, not raised.
 
         Raises:
-            OSError: this device cannot start a process or write its files.
+            OSError: If this device cannot start a process or write its files.
         """
 
 
 class Runtime(Protocol):
-    """One way to run tasks."""
+    """A backend that resolves image references to runnables."""
 
     def find(
         self, reference: str, left_s: float, interrupt: Interrupt | None = None, /
     ) -> Runnable:
-        """Return what a reference stands for, fetching it if need be.
+        """Resolve an image reference, fetching the image if necessary.
 
         Args:
-            reference: The task's image.
-            left_s: How long that may take.
-            interrupt: Ends it at once.
+            reference: The task's image reference.
+            left_s: The time limit in seconds.
+            interrupt: Cancels the fetch immediately.
 
         Raises:
-            PropletError: it is not to be had, or must not run here.
+            PropletError: If the image is unavailable or not allowed on this device.
         """
 
 
@@ -99,18 +99,18 @@ class Runtimes:
     """All runtimes of a proplet.
 
     Attributes:
-        wasm: Runs guests; None: this device runs none.
-        program: Runs the commands that the device's owner allowed.
+        wasm: The runtime for guests, or None if this device runs none.
+        program: The runtime for owner-approved commands.
     """
 
     wasm: Runtime | None
     program: Runtime
 
     def find(self, reference: str, left_s: float, interrupt: Interrupt | None = None) -> Runnable:
-        """Ask the runtime of a reference, which is that of guests for most; see ``Runtime``.
+        """Resolve a reference with the matching runtime, Wasm by default. See ``Runtime``.
 
         Raises:
-            ImageRefused: this device runs no guests.
+            ImageRefused: If the reference names a guest and this device runs none.
         """
         runtime = self.program if reference.startswith(PROGRAM_SCHEME) else self.wasm
         if runtime is None:

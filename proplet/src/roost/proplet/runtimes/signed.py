@@ -1,4 +1,4 @@
-"""What a site's server sends, and this device's owner lets it: whose signature is on it."""
+"""Signature verification for the releases and scripts that a site's server sends."""
 
 import base64
 import binascii
@@ -18,14 +18,14 @@ from roost.proplet.errors import ImageRefused
 
 
 def trusted_keys(files: Sequence[Path] | None, authority: Path | None) -> tuple[TrustedKey, ...]:
-    """Return whose signature counts as the site's.
+    """Return the keys that may sign on behalf of the site.
 
     Args:
-        files: Public keys that this device's owner named; None: the site's authority decides.
-        authority: The certificates that this device trusts.
+        files: The public keys that the device owner configured, or None to rely on the site's CA.
+        authority: The file with the CA certificates that this device trusts.
 
     Raises:
-        KeyUnusable: a key cannot be read.
+        KeyUnusable: If a key cannot be read.
     """
     if files is not None:
         return load_keys(files)
@@ -33,16 +33,16 @@ def trusted_keys(files: Sequence[Path] | None, authority: Path | None) -> tuple[
 
 
 def demand_signature(what: str, file: Path, signature: Path, keys: Sequence[TrustedKey]) -> None:
-    """Refuse what none of these keys signed.
+    """Require a file to be signed by one of ``keys``.
 
     Args:
-        what: What it is, for the message.
-        file: Its bytes.
-        signature: The signature over them in base64.
-        keys: Whose signature counts.
+        what: A description of the file, for error messages.
+        file: The signed file.
+        signature: The file that holds the base64-encoded signature.
+        keys: The trusted keys.
 
     Raises:
-        ImageRefused: it has none, or a stranger's.
+        ImageRefused: If the signature is missing or is not from a trusted key.
     """
     try:
         signed = Signature(base64.b64decode(signature.read_bytes(), validate=True))
@@ -52,8 +52,8 @@ def demand_signature(what: str, file: Path, signature: Path, keys: Sequence[Trus
             "it before with `roost image sign --key KEY FILE`"
         ) from None
     if signer(keys, Content(file_sha256(file)), [signed]) is None:
-        whose = " or ".join(dict.fromkeys(str(key.file) for key in keys)) or "nobody"
+        names = " or ".join(dict.fromkeys(str(key.file) for key in keys)) or "nobody"
         raise ImageRefused(
-            f"{what} is not signed by whom this device's owner trusts with that: {whose} "
+            f"{what} is not signed by whom this device's owner trusts with that: {names} "
             "(ROOST_SITE_KEYS)"
         )

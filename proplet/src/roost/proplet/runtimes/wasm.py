@@ -1,4 +1,4 @@
-"""Guests: WebAssembly programs that come with the task."""
+"""The runtime for guests: WebAssembly modules that a task specifies."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -13,41 +13,41 @@ from roost.proplet.guest.output import OnProgress
 from roost.proplet.guest.run import has_room
 from roost.proplet.runtimes.port import Run
 
-#: A smaller image compiles too quickly to be worth a report.
 _ANNOUNCED_BYTES: Final = 32 * 1024
+"""A smaller image compiles too quickly to be worth a report."""
 
 
 class Image(Protocol):
-    """A Wasm file that stays on the disk while this object lives."""
+    """A Wasm file that stays on disk while this object is alive."""
 
     @property
     def path(self) -> Path:
-        """Where it lies."""
+        """The file's path."""
 
     @property
     def sha256(self) -> str:
-        """Its digest, verified."""
+        """The file's verified digest."""
 
 
 class Images(Protocol):
-    """Where guests come from."""
+    """A source of guest images."""
 
     def fetch(self, reference: str, left_s: float, interrupt: Interrupt | None = None) -> Image:
-        """Return the image of a reference, fetching what is not here yet.
+        """Return the image for a reference, fetching it if it is not cached.
 
         Raises:
-            PropletError: it could not be had, or must not be used.
+            PropletError: If the image is unavailable or not allowed.
         """
 
 
 @dataclass(frozen=True, slots=True)
 class Wasm:
-    """The runtime of guests.
+    """The runtime for guests.
 
     Attributes:
-        images: Where they come from.
-        modules: Where they lie compiled.
-        kept: What they keep from one task to the next.
+        images: The source of images.
+        modules: The cache of compiled modules.
+        kept: The guests' persistent storage.
     """
 
     images: Images
@@ -63,13 +63,13 @@ class Wasm:
 
 @dataclass(frozen=True, slots=True)
 class Guest:
-    """A guest that is here.
+    """A guest whose image has been fetched.
 
     Attributes:
-        name: Its name for itself.
-        image: Its file.
-        modules: Where it lies compiled.
-        kept: What it keeps from one task to the next.
+        name: The guest's ``argv[0]``.
+        image: Its Wasm file.
+        modules: The cache of compiled modules.
+        kept: The guests' persistent storage.
     """
 
     name: str
@@ -84,11 +84,11 @@ class Guest:
 
     @property
     def keeps_apart(self) -> bool:
-        """True: for each choice of mounts it has another folder to keep things in."""
+        """Always True, because a guest has separate storage for each set of mounts."""
         return True
 
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
-        """Return those that the task wants."""
+        """Return the requested mounts unchanged."""
         return wanted
 
     def compile(self, stopper: Stopper, announce: Callable[[], None]) -> None:
@@ -111,9 +111,9 @@ class Guest:
             raise ImageRefused(f"the image was refused: {error}") from error
 
     def run(self, run: Run, stopper: Stopper, on_progress: OnProgress | None) -> GuestOutcome:
-        """Run it; see ``Runnable``."""
+        """Run the guest with its persistent storage. See ``Runnable``."""
         limits = run.limits
-        wanted = GuestRun(
+        guest_run = GuestRun(
             image=self.image.path,
             digest=self.image.sha256,
             program=self.name,
@@ -130,14 +130,14 @@ class Guest:
             stdout_mb=limits.stdout_mb,
             piped=run.piped,
         )
-        with self.kept.lend(self.identity, run.mounts) as lent:
-            ended = run_guest(
-                wanted if lent is None else replace(wanted, keep=lent.folder),
+        with self.kept.lend(self.identity, run.mounts) as storage:
+            outcome = run_guest(
+                guest_run if storage is None else replace(guest_run, keep=storage.folder),
                 self.modules,
                 stopper=stopper,
                 on_progress=on_progress,
                 on_output=run.on_output,
             )
-            if lent is not None:
-                lent.succeeded = ended.reason is None and not ended.stopped
-        return ended
+            if storage is not None:
+                storage.succeeded = outcome.reason is None and not outcome.stopped
+        return outcome

@@ -1,4 +1,4 @@
-"""What runs inside a worker process: the standard library and wasmtime, nothing else of Roost.
+"""Code that runs inside a worker process, using only the standard library and wasmtime.
 
-A worker starts once per task, so every import here is paid for by every task.
+It imports nothing else from Roost: a worker starts for each task, so every import delays each task.
 """

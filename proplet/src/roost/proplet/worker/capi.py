@@ -1,9 +1,9 @@
-"""The few functions of Wasmtime's C API that a run needs, called directly.
+"""Direct bindings for the few Wasmtime C API functions that a run needs.
 
-The package ``wasmtime`` binds all of the C API; importing it costs some 70 ms of processor time,
-which every task would pay. These are the same functions of the same library. A test compares each
-signature here with the package's own, so that an upgrade cannot change one unnoticed; compiling
-and the texts of failures still go through the package.
+The ``wasmtime`` package binds the whole C API, and importing it would cost every task about 70 ms
+of CPU time. These bindings call the same library. A test compares each signature with the
+package's, so an upgrade cannot change one unnoticed. Compilation and error messages still use the
+package.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class MemoryRequest(ctypes.Structure):
-    """``wasmtime_memory_request_t``: what the engine asks of a new memory, since version 51."""
+    """``wasmtime_memory_request_t``: the parameters for a new memory, since version 51."""
 
     _fields_ = (
         ("type", c_void_p),
@@ -31,7 +31,7 @@ class MemoryRequest(ctypes.Structure):
 
 REQUEST_SINCE = 51
 NEW_MEMORY = ctypes.CFUNCTYPE(c_size_t, c_void_p, POINTER(MemoryRequest), c_void_p)
-# Before, the fields of the request were arguments: type, minimum, maximum, reserved, guard.
+# Earlier versions pass the fields as arguments: type, minimum, maximum, reserved, guard.
 NEW_MEMORY_50 = ctypes.CFUNCTYPE(
     c_size_t, c_void_p, c_void_p, c_size_t, c_size_t, c_size_t, c_size_t, c_void_p
 )
@@ -43,7 +43,7 @@ SMALL_GUARD = 32 * 1024**2
 
 
 class LinearMemory(ctypes.Structure):
-    """``wasmtime_linear_memory_t``: a memory that this side made."""
+    """``wasmtime_linear_memory_t``: a linear memory allocated by the host."""
 
     _fields_ = (
         ("env", c_void_p),
@@ -54,7 +54,7 @@ class LinearMemory(ctypes.Structure):
 
 
 class MemoryCreator(ctypes.Structure):
-    """``wasmtime_memory_creator_t``: makes memories for an engine.
+    """``wasmtime_memory_creator_t``: an engine's factory for linear memories.
 
     ``new_memory`` is a ``NEW_MEMORY``, or a ``NEW_MEMORY_50`` for an engine before 51.
     """
@@ -75,7 +75,7 @@ class Func(ctypes.Structure):
 
 
 class Extern(ctypes.Structure):
-    """``wasmtime_extern_t``; of its union only the function is looked at."""
+    """``wasmtime_extern_t``, with only the function member of its union."""
 
     _fields_ = (("kind", c_uint8), ("func", Func), ("padding", c_uint64))
 
@@ -143,19 +143,19 @@ def load(path: str) -> Any:
 
 
 def configure(api: Any, config: Any, *, roomy: bool) -> None:
-    """Set what compiling and running must agree on; the engine compares it.
+    """Apply the settings that the engine requires to match between compiling and running.
 
-    No interruption checks and no fuel: they slow tight loops down by 1.3 to 3.3 times and cannot
-    interrupt a guest that sleeps; the parent kills the process instead. No garbage collection: its
-    objects would live outside the limited memory. No copy-on-write images of memory: they only fit
-    memories that the engine maps itself.
+    Interruption checks and fuel stay off: they make tight loops 1.3 to 3.3 times slower and cannot
+    interrupt a sleeping guest, so the parent kills the process instead. Garbage collection is off
+    because its objects would live outside the limited memory. Copy-on-write memory images are off
+    because they work only with memories that the engine maps itself.
 
     Args:
         api: The engine's library.
         config: A ``wasm_config_t``.
-        roomy: Whether each memory gets 4 GiB of address space, which makes bounds checks needless.
-            Else each access is checked, and a memory takes no more than its limit. The checks are
-            not hardened against speculation: the process holds nothing but its guest.
+        roomy: Whether each memory reserves 4 GiB of address space, which avoids bounds checks.
+            Otherwise every access is checked and a memory reserves only its limit. The checks have
+            no Spectre mitigation, because the process holds nothing but its guest.
     """
     api.wasmtime_config_wasm_gc_set(config, False)  # noqa: FBT003 - a C function
     api.wasmtime_config_memory_init_cow_set(config, False)  # noqa: FBT003

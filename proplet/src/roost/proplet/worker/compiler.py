@@ -1,4 +1,4 @@
-"""Compiling one image, in a process that is thrown away afterwards."""
+"""Compilation of one image in a disposable process."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ ADDRESS_SPACE_BYTES = 8 * 1024**3
 
 
 def compile_module(job: dict[str, Any]) -> dict[str, Any]:
-    """Compile ``wasm`` into the file ``out`` if it is a preview 1 command."""
+    """Compile the job's ``wasm`` file to its ``out`` file, if it is a WASI preview 1 command."""
     if sys.platform == "linux":
-        import resource  # noqa: PLC0415 - Windows has none, and macOS refuses this limit
+        import resource  # noqa: PLC0415 - not available on Windows, and macOS rejects this limit
 
         allowed, _ = resource.getrlimit(resource.RLIMIT_AS)
         if allowed == resource.RLIM_INFINITY or allowed > ADDRESS_SPACE_BYTES:
@@ -37,9 +37,9 @@ def compile_module(job: dict[str, Any]) -> dict[str, Any]:
             module = Module(Engine(config), source.read())
     except WasmtimeError as error:
         return {"kind": "refused", "message": f"it does not compile: {first_line(error)}"}
-    strange = [f"{i.module}.{i.name}" for i in module.imports if i.module != WASI]
-    if strange:
-        shown = ", ".join(strange[:3])
+    unsupported = [f"{i.module}.{i.name}" for i in module.imports if i.module != WASI]
+    if unsupported:
+        shown = ", ".join(unsupported[:3])
         return {"kind": "refused", "message": f"it imports {shown}; only {WASI} is there"}
     if "_start" not in {export.name for export in module.exports}:
         return {"kind": "refused", "message": "it exports no _start: it is not a WASI command"}

@@ -1,11 +1,11 @@
-"""The program of a worker process: compile one module, or run one guest, say how it ended, exit.
+"""A worker's entry point: compile one module or run one guest, report the result, and exit.
 
-The job comes on standard input, marshalled by the proplet, which runs the same interpreter. The
-news go, a Python literal a line, to a pipe of their own (``{"news": "ready"}``, then one
-``{"news": "end", ...}``), so that nothing a guest prints and no exit status of Python's can be
-taken for an outcome. See ``roost.proplet.guest`` for the proplet's side.
+The job arrives on standard input, marshalled by the proplet, which runs the same interpreter.
+Status messages go to a dedicated pipe, one Python literal per line (``{"news": "ready"}``, then one
+``{"news": "end", ...}``), so that neither guest output nor Python's exit status can be mistaken for
+an outcome. See ``roost.proplet.guest`` for the proplet's side.
 
-Standard modules are imported sparingly: they would take memory on each device.
+Standard modules are imported sparingly, because they would use memory on every device.
 """
 
 from __future__ import annotations
@@ -28,36 +28,36 @@ _MESSAGE_CHARS = 2000
 
 
 def main(parent: int, news: int, stdin: int = -1) -> None:
-    """Do the job on standard input.
+    """Read a job from standard input, run it, and exit.
 
     Args:
-        parent: Process id of who started this one.
-        news: The pipe for news.
-        stdin: The guest's standard input; -1: that is empty.
+        parent: The id of the process that started this one.
+        news: The pipe for status messages.
+        stdin: The file descriptor for the guest's standard input, or -1 for empty input.
     """
     die_with(parent)
     go_first()
-    with open(0, "rb", closefd=False) as order:
-        job = {**marshal.load(order), "stdin": stdin}  # noqa: S302 - from the proplet
+    with open(0, "rb", closefd=False) as source:
+        job = {**marshal.load(source), "stdin": stdin}  # noqa: S302 - from the proplet
     carry_out(job, news)
-    os._exit(0)  # nothing is left to clean up, and the engine's destructors take their time
+    os._exit(0)  # nothing needs cleaning up, and the engine's destructors are slow
 
 
 def carry_out(job: dict[str, Any], news: int) -> None:
-    """Do a job, and tell how it ended."""
+    """Run a job and report its result on the status pipe."""
     if sys.platform != "win32":
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     try:
-        end = do(job, news)
-    except OSError as error:  # a full disk and its like: no fault of the program
-        end = {"kind": "device", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
-    except Exception as error:  # noqa: BLE001 - whatever it was, the parent has to hear of it
-        end = {"kind": "error", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
-    tell(news, {"news": "end", **end})
+        result = do(job, news)
+    except OSError as error:  # a device fault, such as a full disk
+        result = {"kind": "device", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
+    except Exception as error:  # noqa: BLE001 - every failure must be reported to the parent
+        result = {"kind": "error", "message": f"{type(error).__name__}: {error}"[:_MESSAGE_CHARS]}
+    tell(news, {"news": "end", **result})
 
 
 def do(job: dict[str, Any], news: int) -> dict[str, Any]:
-    """Compile or run; the answer says how it ended."""
+    """Compile or run, as the job specifies, and return the result."""
     if job["do"] == "compile":
         from roost.proplet.worker.compiler import compile_module  # noqa: PLC0415 - costs 70 ms
 
@@ -68,14 +68,14 @@ def do(job: dict[str, Any], news: int) -> dict[str, Any]:
 
 
 def die_with(parent: int) -> None:
-    """Let the kernel kill this process when the proplet ends, however it ends."""
+    """Ask the kernel to kill this process when its parent exits for any reason."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, SIGKILL)
-    if os.getppid() != parent:  # it ended before the kernel was asked
+    if os.getppid() != parent:  # the parent exited before the request took effect
         os._exit(1)
 
 
 def go_first() -> None:
-    """Let the kernel end this process before any other where the device has no memory left."""
+    """Make this process the OOM killer's first choice when the device runs out of memory."""
     try:
         with open("/proc/self/oom_score_adj", "w", encoding="ascii") as score:  # noqa: PTH123
             score.write("1000")
@@ -84,5 +84,5 @@ def go_first() -> None:
 
 
 def tell(pipe: int, news: dict[str, Any]) -> None:
-    """Write one line of news."""
+    """Write one status message as a line."""
     os.write(pipe, repr(news).encode() + b"\n")

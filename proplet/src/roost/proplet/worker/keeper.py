@@ -1,11 +1,12 @@
-"""Keeps one program of the device's owner: starts it, holds it to its memory, leaves nothing of it.
+"""A subreaper for one approved program: it starts it, enforces its memory limit and cleans up.
 
-A program is any command, so it may start others, and these may leave its process group. This
-process adopts whatever is orphaned below it, and ends it all when the program ends or when nobody
-holds the other end of its standard input any more: the proplet closed it, or was killed.
+A program can be any command, so it may start children that leave its process group. This process
+adopts all orphaned descendants. It kills them when the program exits, or when the other end of its
+standard input is closed, either by the proplet or because the proplet was killed.
 
-``argv``: number of the file with the order, number of the news pipe. The news are lines as those of
-``roost.proplet.worker.entry``. A byte on standard input asks for the usage since the last one.
+``argv`` holds the file descriptors of the job and of the status pipe. Status messages have the
+format of ``roost.proplet.worker.entry``. A byte on standard input requests the resource usage since
+the previous request.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# Nothing fills memory faster, so the limit is looked at before it can be passed by much.
+# An upper bound on the allocation rate, used to poll before the limit can be exceeded by much.
 FASTEST_BYTES_S = 4e9
 LOOK_S = (0.01, 0.5)
-_LOOK_OFTEN_S = 0.05  # where nothing tells of the program's end
+_LOOK_OFTEN_S = 0.05  # used when there is no pidfd to signal the program's exit
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 _PR_SET_NO_NEW_PRIVS = 38
-_SIGNALLED = 128  # an exit code above it is a signal's, as shells have it
+_SIGNALLED = 128  # as in shells, a higher exit code indicates a signal
 _LIFELINE = 0
 _SIGNALS = range(1, 32)
 
@@ -41,52 +42,54 @@ _libc = ctypes.CDLL(None)
 
 
 def main() -> None:
-    """Run the program that the order names to its end."""
-    order, news = int(sys.argv[1]), int(sys.argv[2])
-    with open(order, "rb") as source:
+    """Run the job's program to completion and report the result."""
+    job_fd, status_fd = int(sys.argv[1]), int(sys.argv[2])
+    with open(job_fd, "rb") as source:
         job = marshal.load(source)  # noqa: S302 - from the parent
-    os.set_inheritable(news, False)  # noqa: FBT003 - it has no keyword
+    os.set_inheritable(status_fd, False)  # noqa: FBT003 - the argument is positional-only
     _libc.prctl(_PR_SET_CHILD_SUBREAPER, 1)
     oom_before = oom_kills()
     child, problem = start(job)
     if problem:
-        tell(news, {"news": "end", "kind": "refused", "message": problem})
+        tell(status_fd, {"news": "end", "kind": "refused", "message": problem})
         os._exit(0)
-    for given in (job["control"], job["stdin"]):
-        if given >= 0:
-            os.close(given)
-    tell(news, {"news": "ready"})
-    end = _Keeping(child, job["memory_bytes"], news).run()
-    if end["code"] == _SIGNALLED + SIGKILL:
-        end["device_full"] = oom_kills() > oom_before
-    tell(news, {"news": "end", "kind": "exit", **end})
+    for fd in (job["control"], job["stdin"]):
+        if fd >= 0:
+            os.close(fd)
+    tell(status_fd, {"news": "ready"})
+    result = _Keeping(child, job["memory_bytes"], status_fd).run()
+    if result["code"] == _SIGNALLED + SIGKILL:
+        result["device_full"] = oom_kills() > oom_before
+    tell(status_fd, {"news": "end", "kind": "exit", **result})
     os._exit(0)
 
 
 def start(job: dict[str, Any]) -> tuple[int, str]:
-    """Start the command; return its process id and, if it could not be started, why."""
-    told, tells = os.pipe()  # closed by a successful exec
+    """Start the command, and return its process id and an error message (empty on success)."""
+    error_read, error_write = os.pipe()  # closed by a successful exec
     keeper = os.getpid()
     child = os.fork()
     if child == 0:
         try:
             _become(job, keeper)
-            os.execve(job["command"][0], job["command"], job["env"])  # noqa: S606 - the owner's
+            os.execve(job["command"][0], job["command"], job["env"])  # noqa: S606 - owner-approved
         except OSError as error:
-            os.write(tells, f"{error.filename or job['command'][0]}: {error.strerror}".encode())
+            os.write(
+                error_write, f"{error.filename or job['command'][0]}: {error.strerror}".encode()
+            )
         finally:
             os._exit(1)
-    os.close(tells)
-    with open(told, "rb") as pipe:  # noqa: PTH123 - a descriptor
+    os.close(error_write)
+    with open(error_read, "rb") as pipe:  # noqa: PTH123 - a descriptor
         return child, pipe.read().decode(errors="replace")
 
 
 def _become(job: dict[str, Any], keeper: int) -> None:
-    """Turn this fresh process into what the order describes."""
-    given = job["stdin"]
-    os.dup2(given if given >= 0 else os.open(os.devnull, os.O_RDONLY), 0)
-    if given >= 0:
-        os.close(given)
+    """Set up the forked child's stdin, limits, overlays, user and directory for the job."""
+    stdin = job["stdin"]
+    os.dup2(stdin if stdin >= 0 else os.open(os.devnull, os.O_RDONLY), 0)
+    if stdin >= 0:
+        os.close(stdin)
     go_first()
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     _libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
@@ -105,12 +108,12 @@ def _become(job: dict[str, Any], keeper: int) -> None:
     os.chdir(job["folder"])
     # Ignored signals survive execve. Python ignores SIGPIPE and SIGXFSZ, and the proplet may have
     # inherited others, as under nohup.
-    for number in _SIGNALS:
-        _libc.signal(number, None)  # SIG_DFL
+    for signum in _SIGNALS:
+        _libc.signal(signum, None)  # SIG_DFL
 
 
 class _Keeping:
-    """One program while it runs."""
+    """The supervisor of one running program."""
 
     def __init__(self, child: int, limit: int, news: int) -> None:
         self._child = child
@@ -125,7 +128,7 @@ class _Keeping:
         self._cpu_told = 0.0
 
     def run(self) -> dict[str, Any]:
-        """Watch the program until it and all that it started are gone; how it ended."""
+        """Supervise the program until it and all its descendants exit, and return the result."""
         poll = select.poll()
         poll.register(_LIFELINE, select.POLLIN)
         try:
@@ -133,8 +136,8 @@ class _Keeping:
         except (AttributeError, OSError):  # before Linux 5.3, or a container forbids it
             self._longest = _LOOK_OFTEN_S
         while self._status is None:
-            for number, _event in poll.poll(self._patience_ms()):
-                if number == _LIFELINE and not self._answer():
+            for fd, _event in poll.poll(self._patience_ms()):
+                if fd == _LIFELINE and not self._answer():
                     poll.unregister(_LIFELINE)
                     self._ending = True
             if self._ending:
@@ -144,7 +147,7 @@ class _Keeping:
         while self._reap():
             self._processes.kill()
         usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-        if not self._peak:  # it was over before it could be measured
+        if not self._peak:  # the program exited before the first measurement
             self._peak = usage.ru_maxrss * 1024
         code = os.waitstatus_to_exitcode(self._status)
         return {
@@ -155,12 +158,12 @@ class _Keeping:
         }
 
     def _patience_ms(self) -> float:
-        """Return how long memory cannot pass its limit, whatever the program does."""
-        room = 0 if self._ending else self._limit - self._used
-        return 1000 * min(self._longest, max(LOOK_S[0], room / FASTEST_BYTES_S))
+        """Return the poll timeout: roughly the shortest time in which memory could run out."""
+        headroom = 0 if self._ending else self._limit - self._used
+        return 1000 * min(self._longest, max(LOOK_S[0], headroom / FASTEST_BYTES_S))
 
     def _answer(self) -> bool:
-        """Tell the usage if somebody asks; whether somebody still may."""
+        """Answer a usage request on the lifeline. Return False if the lifeline is closed."""
         if not os.read(_LIFELINE, 1):
             return False
         self._measure()
@@ -178,23 +181,23 @@ class _Keeping:
             self._ending = True
 
     def _reap(self) -> bool:
-        """Take leave of what ended; whether anything is left."""
+        """Reap exited children, and return whether any children remain."""
         while True:
             try:
-                found, status = os.waitpid(-1, os.WNOHANG)
+                pid, status = os.waitpid(-1, os.WNOHANG)
             except ChildProcessError:
                 return False
-            if found == self._child:
+            if pid == self._child:
                 self._status = status
-            if found == 0:
+            if pid == 0:
                 return True
 
 
 def oom_kills() -> int:
-    """Return how often the kernel has ended a process because no memory was left."""
+    """Return the number of processes that the kernel's OOM killer has killed since boot."""
     try:
-        with open("/proc/vmstat", encoding="ascii") as found:  # noqa: PTH123
-            for line in found:
+        with open("/proc/vmstat", encoding="ascii") as vmstat:  # noqa: PTH123
+            for line in vmstat:
                 if line.startswith("oom_kill "):
                     return int(line.split()[1])
     except OSError:

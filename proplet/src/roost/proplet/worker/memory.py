@@ -1,12 +1,13 @@
-"""Linear memory with a limit that tells when it was hit.
+"""Linear memory with a limit that records when it is hit.
 
-``Store.set_limits`` makes ``memory.grow`` answer -1 in silence: a guest that then aborts cannot be
-told from one that failed for a reason of its own. So the engine asks this module for its linear
-memories (wasmtime's host memory creator), and a refused growth is remembered.
+With ``Store.set_limits``, ``memory.grow`` silently returns -1, so a guest that then aborts looks
+like any other failure. Instead, the engine gets its linear memories from this module (through
+wasmtime's host memory creator), which records refused growth.
 
 Each memory is one reservation of address space, of which only the part in use is accessible.
-Growing is an ``mprotect``; nothing ever moves. Where there is room the engine asks for 4 GiB and a
-guard, where there is little for the guard alone; then the memory gets what its limit allows.
+Growing is an ``mprotect`` call, so nothing ever moves. With enough address space, the engine
+requests 4 GiB and a guard region. Otherwise it requests only the guard, and the memory reserves as
+much as its limit allows.
 """
 
 from __future__ import annotations
@@ -53,13 +54,13 @@ _libc.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
 
 class LimitedMemory:
-    """All linear memories of one guest, together at most ``limit`` bytes.
+    """The linear memories of one guest, which together use at most ``limit`` bytes.
 
     Attributes:
-        limit: Bytes.
-        peak: Bytes in use now; linear memory never shrinks.
-        refused: Bytes that all memories would have had after the first refused growth, or 0.
-        lacked: Bytes of address space that could not be had, or 0.
+        limit: The limit in bytes.
+        peak: The bytes in use. This is also the peak, because linear memory never shrinks.
+        refused: The total size that the first refused growth would have reached, or 0.
+        lacked: The size of an address space reservation that failed, or 0.
     """
 
     def __init__(self, api: Any, engine: int, limit: int) -> None:
@@ -69,7 +70,7 @@ class LimitedMemory:
         self.lacked = 0
         self._api = api
         self._sizes: list[int] = []
-        # C holds bare pointers to these: they must stay alive.
+        # C holds raw pointers to these callbacks, so they must stay alive.
         self._finalizer = FINALIZER(_keep)
         self._new = (
             NEW_MEMORY(self._asked) if engine >= REQUEST_SINCE else NEW_MEMORY_50(self._asked_50)
@@ -79,8 +80,10 @@ class LimitedMemory:
         self.creator = MemoryCreator(None, new, self._finalizer)
 
     def _asked(self, _env: Any, request: Any, result: int) -> int:
-        asked = request[0]
-        return self._new_memory(asked.minimum, asked.maximum, asked.reserved, asked.guard, result)
+        params = request[0]
+        return self._new_memory(
+            params.minimum, params.maximum, params.reserved, params.guard, result
+        )
 
     def _asked_50(self, _env: Any, _type: Any, *asked: int) -> int:
         return self._new_memory(*asked)
@@ -96,7 +99,7 @@ class LimitedMemory:
         if base in (None, _MAP_FAILED):
             self.lacked = capacity + guard
             return self._error(b"no address space for the guest's memory")
-        # A guest that fills a large memory would else enter the kernel for every 4 KiB.
+        # Without huge pages, filling a large memory would cause a page fault every 4 KiB.
         _libc.madvise(base, capacity, mmap.MADV_HUGEPAGE)
         if minimum and not _open(base, base + minimum, base + capacity):
             return self._error(b"the device has no memory for the guest")
@@ -117,8 +120,8 @@ class LimitedMemory:
         def grow(_env: Any, size: int) -> int:
             if not self._allow(size - self._sizes[index]):
                 return self._error(b"the guest's memory is at its limit")
-            edge = base + self._sizes[index]
-            if size > capacity or not _open(edge, base + size, base + capacity):
+            old_end = base + self._sizes[index]
+            if size > capacity or not _open(old_end, base + size, base + capacity):
                 self.refused = self.refused or self.peak
                 return self._error(b"the device has no memory for the guest")
             self._sizes[index] = size
@@ -129,38 +132,39 @@ class LimitedMemory:
         return pair
 
     def _allow(self, more: int) -> bool:
-        wanted = sum(self._sizes) + more
-        if wanted > self.limit:
-            self.refused = self.refused or wanted
+        total = sum(self._sizes) + more
+        if total > self.limit:
+            self.refused = self.refused or total
             return False
-        self.peak = wanted
+        self.peak = total
         return True
 
     def _error(self, message: bytes) -> int:
-        """Make a C error; the engine takes it over and frees it."""
+        """Create a C error object, which the engine takes ownership of and frees."""
         return int(self._api.wasmtime_error_new(message))
 
 
 def _keep(_env: Any) -> None:
-    """Unmap nothing: the process ends with its guest, and the kernel takes all back."""
+    """Do nothing. The process exits with its guest, and the kernel reclaims the memory."""
 
 
 def _open(start: int, end: int, limit: int) -> bool:
-    """Make addresses accessible up to an end that lies in the middle of a huge page.
+    """Make a range accessible, using a huge page even if the range ends partway through one.
 
-    The kernel gives huge pages only where all of one is accessible, so it is for a moment; what is
-    beyond the end must not be, for that is how the engine notices a guest that leaves its memory.
+    The kernel allocates a huge page only if all of it is accessible, so the last page is opened in
+    full for a moment. The part beyond ``end`` is then protected again, because the engine relies on
+    faults there to detect out-of-bounds access.
 
     Args:
-        start: Where what is accessible ends now, a multiple of 4 KiB.
-        end: Where it is to end.
+        start: The current end of the accessible range, a multiple of 4 KiB.
+        end: The new end.
         limit: The end of the reservation.
     """
     page = end // _HUGE_PAGE * _HUGE_PAGE
-    beyond = page + _HUGE_PAGE
-    if page < start or page == end or beyond > limit:
+    page_end = page + _HUGE_PAGE
+    if page < start or page == end or page_end > limit:
         return bool(_libc.mprotect(start, end - start, _READ_WRITE) == 0)
-    if _libc.mprotect(start, beyond - start, _READ_WRITE) != 0:
+    if _libc.mprotect(start, page_end - start, _READ_WRITE) != 0:
         return False
     ctypes.memset(page, 0, 1)
-    return bool(_libc.mprotect(end, beyond - end, 0) == 0)
+    return bool(_libc.mprotect(end, page_end - end, 0) == 0)

@@ -1,11 +1,11 @@
-"""Runs a command as another user, who reaches what it needs although folders around are closed.
+"""A wrapper that runs a command as another user, exposing needed paths in private directories.
 
-``argv``: JSON with ``user`` (numbers of the user, its group, further groups), ``needed`` and
-``covered`` (paths), then the command. Only root can run this.
+``argv`` is a JSON object with ``user`` (uid, gid and supplementary groups), ``needed`` and
+``covered`` (lists of paths), followed by the command. Only root can run this.
 
-A closed folder on the way to a path gets an empty one over it, which the user may pass, and in that
-only what is needed. No other process sees that, and it is gone with this one. What ``covered``
-names is there as an empty folder.
+Each ancestor directory that the user cannot traverse is covered by an empty, traversable one that
+contains only the needed paths. These mounts are invisible to other processes and disappear with
+this one. Paths in ``covered`` appear as empty directories.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def main() -> None:
-    """Become the user, and the command."""
-    said, *command = sys.argv[1:]
-    order = json.loads(said)
-    user, group, groups = order["user"]
+    """Switch to the user and exec the command."""
+    config_json, *command = sys.argv[1:]
+    config = json.loads(config_json)
+    user, group, groups = config["user"]
     parent = os.getppid()
     try:
-        _Way(user, {group, *groups}, order["needed"], order["covered"]).open()
+        _Way(user, {group, *groups}, config["needed"], config["covered"]).open()
         os.setgroups(groups)
         os.setgid(group)
         os.setuid(user)
         _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # the change of user has cleared it
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them at start-up
-            signal.signal(number, signal.SIG_DFL)
+        for signum in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them at start-up
+            signal.signal(signum, signal.SIG_DFL)
         if os.getppid() == parent:
             os.execv(command[0], command)  # noqa: S606 - the sandbox
     except OSError as error:
@@ -51,7 +51,7 @@ def main() -> None:
 
 
 class _Way:
-    """The paths that a user shall reach."""
+    """The paths that a user must be able to reach."""
 
     def __init__(
         self, user: int, groups: set[int], needed: Iterable[str], covered: Iterable[str]
@@ -63,7 +63,7 @@ class _Way:
         self._found: dict[str, int] = {}
 
     def open(self) -> None:
-        """Let the user reach them all."""
+        """Make all the paths reachable for the user, in a new mount namespace if necessary."""
         if not any(map(self._closed, self._paths)):
             return
         _check(_libc.unshare(_CLONE_NEWNS), "/")
@@ -72,14 +72,14 @@ class _Way:
             with contextlib.suppress(OSError):  # root may not read it either, as on some NFS
                 self._found[path] = os.open(path, os.O_PATH | os.O_CLOEXEC)
         for path in self._found:
-            while closed := self._closed(path):
-                _mount("tmpfs", closed, _MS_NOSUID | _MS_NODEV, kind=b"tmpfs", more=b"mode=0755")
+            while blocked := self._closed(path):
+                _mount("tmpfs", blocked, _MS_NOSUID | _MS_NODEV, kind=b"tmpfs", more=b"mode=0755")
                 for inner in self._found:
-                    if inner.startswith(f"{closed}/"):
+                    if inner.startswith(f"{blocked}/"):
                         self._show(inner)
 
     def _closed(self, path: str) -> str | None:
-        """Return the outermost folder around a path that the user may not pass."""
+        """Return a path's outermost ancestor that the user cannot traverse, or None."""
         outer = ""
         for name in path.split("/")[1:-1]:
             outer += f"/{name}"
@@ -90,8 +90,8 @@ class _Way:
     def _may_pass(self, folder: os.stat_result) -> bool:
         if folder.st_uid == self._user:
             return bool(folder.st_mode & stat.S_IXUSR)
-        ours = folder.st_gid in self._groups
-        return bool(folder.st_mode & (stat.S_IXGRP if ours else stat.S_IXOTH))
+        in_group = folder.st_gid in self._groups
+        return bool(folder.st_mode & (stat.S_IXGRP if in_group else stat.S_IXOTH))
 
     def _show(self, path: str) -> None:
         source = f"/proc/self/fd/{self._found[path]}"
@@ -105,14 +105,16 @@ class _Way:
 
 
 def _mount(source: str, target: str, flags: int, kind: bytes = b"", more: bytes = b"") -> None:
-    done = _libc.mount(os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), more)
-    _check(done, target)
+    result = _libc.mount(
+        os.fsencode(source), os.fsencode(target), kind, ctypes.c_ulong(flags), more
+    )
+    _check(result, target)
 
 
 def _check(done: int, path: str) -> None:
     if done != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), path)
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code), path)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,8 @@
-"""A worker process on macOS and Windows: it compiles, runs a guest, or keeps a program.
+"""The worker process on macOS and Windows, which compiles, runs a guest or supervises a program.
 
-The job comes on standard input, which then stays open. At its end the proplet wants the job ended,
-or is gone. ``argv``: the file that gets the news of ``roost.proplet.worker.entry``.
+The job arrives on standard input, which then stays open. End of file means that the proplet wants
+the job stopped, or has exited. ``argv`` names the file that receives the status messages described
+in ``roost.proplet.worker.entry``.
 """
 
 from __future__ import annotations
@@ -24,22 +25,22 @@ if TYPE_CHECKING:
 
 _LOOK_S = 0.1
 _GONE_S = 5.0
-_SIGNALLED = 128  # an exit code above it is a signal's, as shells have it
+_SIGNALLED = 128  # as in shells, a higher exit code indicates a signal
 
 
 def main() -> None:
-    """Do the job on standard input."""
+    """Read a job from standard input, run it, and exit."""
     with open(sys.argv[1], "ab", buffering=0) as file, open(os.dup(0), "rb") as lifeline:  # noqa: PTH123
-        # On Windows no library loads while a thread waits for the real standard input.
+        # On Windows, libraries cannot load while a thread is blocked on the real standard input.
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-        job, news = marshal.load(lifeline), file.fileno()  # noqa: S302 - from the proplet
+        job, status_fd = marshal.load(lifeline), file.fileno()  # noqa: S302 - from the proplet
         if job["do"] == "keep":
-            cut = threading.Event()
-            _when_cut(lifeline, cut.set)
-            entry.tell(news, {"news": "end", **_keep(job, news, cut)})
+            closed = threading.Event()
+            _when_cut(lifeline, closed.set)
+            entry.tell(status_fd, {"news": "end", **_keep(job, status_fd, closed)})
         else:
             _when_cut(lifeline, lambda: os._exit(1))
-            entry.carry_out(job, news)
+            entry.carry_out(job, status_fd)
         os._exit(0)
 
 
@@ -53,39 +54,39 @@ def _when_cut(lifeline: BinaryIO, then: Callable[[], object]) -> None:
 
 
 def _keep(job: dict[str, Any], news: int, cut: threading.Event) -> dict[str, Any]:
-    """Run a program, hold it to its memory, and leave nothing of it; how it ended."""
+    """Run a program within its memory limit, kill its descendants, and return the result."""
     try:
-        program = subprocess.Popen(  # noqa: S603 - the owner's
+        program = subprocess.Popen(  # noqa: S603 - owner-approved
             job["command"], env=job["env"], cwd=job["folder"], stdin=subprocess.DEVNULL
         )
     except OSError as error:
-        why = f"{error.filename or job['command'][0]}: {error.strerror}"
-        return {"kind": "refused", "message": why}
+        message = f"{error.filename or job['command'][0]}: {error.strerror}"
+        return {"kind": "refused", "message": message}
     entry.tell(news, {"news": "ready"})
-    family, peak, limit = _Family(), 0, job["memory_bytes"]
+    descendants, peak, limit = _Family(), 0, job["memory_bytes"]
     while program.returncode is None:
-        peak = max(peak, family.memory())
+        peak = max(peak, descendants.memory())
         if cut.is_set() or peak > limit:
-            family.kill()
+            descendants.kill()
         with contextlib.suppress(subprocess.TimeoutExpired):
             program.wait(_LOOK_S)
-    family.kill()
-    family.wait()
+    descendants.kill()
+    descendants.wait()
     code = program.returncode
     return {
         "kind": "exit",
         "code": code if code >= 0 else _SIGNALLED - code,
         "memory_refused": peak if peak > limit else 0,
         "peak_kb": peak // 1024,
-        "cpu_s": family.cpu_s,
+        "cpu_s": descendants.cpu_s,
     }
 
 
 class _Family:
-    """All processes that were seen below this one: nobody here adopts those that are orphaned."""
+    """All descendants seen so far, tracked because orphans cannot be adopted on these systems."""
 
     def __init__(self) -> None:
-        import psutil  # noqa: PLC0415 - guests would pay for it
+        import psutil  # noqa: PLC0415 - importing it at the top would slow down guests
 
         self._psutil = psutil
         self._living: set[psutil.Process] = {psutil.Process()}
@@ -93,35 +94,35 @@ class _Family:
 
     @property
     def cpu_s(self) -> float:
-        """Seconds of processor time that they had used at the last look."""
+        """Their total CPU time in seconds, as of the last measurement."""
         return sum(self._spent.values())
 
     def _found(self) -> list[psutil.Process]:
-        self._living = {each for each in self._living if each.is_running()}
-        below: set[psutil.Process] = set()
-        for each in sorted(self._living, key=lambda process: process.pid != os.getpid()):
-            if each not in below:
+        self._living = {proc for proc in self._living if proc.is_running()}
+        descendants: set[psutil.Process] = set()
+        for proc in sorted(self._living, key=lambda process: process.pid != os.getpid()):
+            if proc not in descendants:
                 with contextlib.suppress(self._psutil.Error):
-                    below.update(each.children(recursive=True))
-        self._living |= below
-        return [each for each in self._living if each.pid != os.getpid()]
+                    descendants.update(proc.children(recursive=True))
+        self._living |= descendants
+        return [proc for proc in self._living if proc.pid != os.getpid()]
 
     def memory(self) -> int:
-        """Return the bytes that they use."""
+        """Return their total resident memory in bytes, and record their CPU times."""
         used = 0
-        for each in self._found():
+        for process in self._found():
             with contextlib.suppress(self._psutil.Error):
-                used += each.memory_info().rss
-                self._spent[each] = sum(each.cpu_times()[:2])
+                used += process.memory_info().rss
+                self._spent[process] = sum(process.cpu_times()[:2])
         return used
 
     def kill(self) -> None:
-        """Kill them all."""
-        for each in self._found():
+        """Kill all descendants."""
+        for process in self._found():
             with contextlib.suppress(self._psutil.Error):
-                each.kill()
+                process.kill()
 
     def wait(self) -> None:
-        """Wait for their end: Windows lets nobody move the files that they have open."""
+        """Wait for them to exit on Windows, where files cannot be moved while they are open."""
         if sys.platform == "win32":
             self._psutil.wait_procs(self._found(), _GONE_S)

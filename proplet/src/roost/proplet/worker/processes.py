@@ -1,4 +1,4 @@
-"""All processes below one: what they use together, and their common end."""
+"""A process tree: measuring its combined resource usage, and killing it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from roost.proplet.worker.entry import SIGKILL
 
 _PAGE: int
 _TICK: int
-if sys.platform == "linux":  # no other has /proc
+if sys.platform == "linux":  # only Linux has /proc
     _PAGE, _TICK = os.sysconf("SC_PAGE_SIZE"), os.sysconf("SC_CLK_TCK")
-# Parts of the time that measurements may take, whatever one of them takes.
+# Pauses between measurements, as multiples of a measurement's duration, to bound the overhead.
 _SELDOM, _OFTEN = 20, 2
 _PARENT, _TIMES = 1, slice(11, 15)  # fields of /proc/PID/stat after the name
 _OWN = ("Pss_Anon:", "Pss_Shmem:", "SwapPss:")
@@ -28,9 +28,9 @@ class Processes:
         self._exact = self._at_exact = 0
 
     def memory(self, limit: int) -> int:
-        """Return the bytes that they use; above ``limit`` exactly, which takes longer.
+        """Return their memory use in bytes, measured precisely (and slowly) only above ``limit``.
 
-        Memory that they share counts once, files that they only map do not count.
+        The precise measurement counts shared memory once and excludes mapped files.
         """
         now = time.monotonic()
         if now >= self._search_at:
@@ -39,20 +39,20 @@ class Processes:
         used = sum(resident(process) for process in self._found)
         if used <= limit:
             return used
-        # What was shared then is shared still: it cannot be more than what was added since.
-        most = self._exact + used - self._at_exact
-        if most > limit and now >= self._exact_at:
-            most = self._exact = sum(_own(process) for process in self._found)
+        # Upper bound: the last precise value plus the growth in resident size since then.
+        estimate = self._exact + used - self._at_exact
+        if estimate > limit and now >= self._exact_at:
+            estimate = self._exact = sum(_own(process) for process in self._found)
             self._at_exact = used
             self._exact_at = _next(now, _OFTEN)
-        return most
+        return estimate
 
     def cpu_s(self) -> float:
-        """Return the seconds of processor time that they used, and those they outlived."""
+        """Return their CPU time in seconds, including that of children they have reaped."""
         return sum(_cpu_s(process) for process in below(self._root))
 
     def kill(self) -> None:
-        """Kill them all; those that are started meanwhile want another call."""
+        """Kill all descendants. Any that start during the call require another call."""
         for process in below(self._root):
             try:
                 os.kill(process, SIGKILL)
@@ -61,29 +61,29 @@ class Processes:
 
 
 def _next(begun: float, part: int) -> float:
-    """Return when something that began then and ends now may be done again."""
+    """Return the next time to measure, after a pause of ``part`` times the last duration."""
     now = time.monotonic()
     return now + part * (now - begun)
 
 
 def below(root: int) -> list[int]:
-    """Return the descendants of a process, those of each after it."""
+    """Return the ids of a process's descendants, with parents before their children."""
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):  # noqa: PTH208
         if name.isdecimal():
             parent = _stat(int(name))[_PARENT : _PARENT + 1]
             if parent:
                 children.setdefault(int(parent[0]), []).append(int(name))
-    found, pending = [], [root]
+    descendants, pending = [], [root]
     while pending:
-        inner = children.get(pending.pop(), [])
-        found += inner
-        pending += inner
-    return found
+        direct = children.get(pending.pop(), [])
+        descendants += direct
+        pending += direct
+    return descendants
 
 
 def _stat(process: int) -> list[str]:
-    """Return the fields after the name, which may hold anything; none if the process ended."""
+    """Return the ``stat`` fields after the free-form name, or [] if the process has exited."""
     try:
         return _read(f"/proc/{process}/stat").rpartition(")")[2].split()
     except OSError:
@@ -96,7 +96,7 @@ def _read(path: str) -> str:
 
 
 def resident(process: int) -> int:
-    """Return the bytes that a process has in memory; 0 if it has ended."""
+    """Return a process's resident set size in bytes, or 0 if it has exited."""
     try:
         return int(_read(f"/proc/{process}/statm").split()[1]) * _PAGE
     except (OSError, IndexError):

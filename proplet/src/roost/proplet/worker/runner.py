@@ -1,4 +1,4 @@
-"""Running one guest to its end."""
+"""Execution of one guest inside a worker process."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ MAX_TABLE_ELEMENTS = 1_000_000
 MAX_TABLES = 16
 MAX_MEMORIES = 4
 MAX_OPEN_FILES = 1000
-# How the engine speaks of an exit code above 125, which it keeps to itself.
+# The engine's error message for an exit code above 125, which it does not expose.
 UNTOLD_EXIT = "exit with invalid exit status outside of [0..126)"
-FILES_TO_TELL = 24  # a guest that used up its own must not keep the worker from telling its end
+FILES_TO_TELL = 24  # reserved so that the worker can report even if the guest used up its limit
 ANY = -1
 
 
 def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
-    """Run ``cwasm`` with its ``args``, ``env``, ``mounts`` and limits.
+    """Run the job's ``cwasm`` module with its ``args``, ``env``, ``mounts`` and limits.
 
     Args:
-        job: What to run.
-        ready: Called just before the guest begins.
+        job: The job description.
+        ready: Called just before the guest starts.
     """
     api = capi.load(job["library"])
     memory: Any = _EnginesMemory()
@@ -46,8 +46,10 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
         return {"kind": "stale", "message": problem}
     guest.prepare(job)
     if sys.platform != "win32":
-        largest = job["out_bytes"] + 1  # one byte more than allowed shows that the limit was hit
-        resource.setrlimit(resource.RLIMIT_FSIZE, (largest, largest))
+        max_file_bytes = (
+            job["out_bytes"] + 1
+        )  # one byte more than allowed shows that the limit was hit
+        resource.setrlimit(resource.RLIMIT_FSIZE, (max_file_bytes, max_file_bytes))
     allow_files(MAX_OPEN_FILES)
     ready()
     wall, cpu = time.perf_counter(), time.process_time()
@@ -57,12 +59,12 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
     peak = peak_kb()
     if memory.lacked and not guest.instantiated:
         return {"kind": "cramped", "bytes": memory.lacked}
-    end = guest.describe(error, trap)
-    return {**end, **usage, "memory_refused": memory.refused, "peak_kb": peak}
+    result = guest.describe(error, trap)
+    return {**result, **usage, "memory_refused": memory.refused, "peak_kb": peak}
 
 
 def allow_files(most: int) -> None:
-    """Limit the open files; the proplet itself may have tens of thousands."""
+    """Limit the number of open files, since the proplet's own limit may be tens of thousands."""
     if sys.platform != "win32":
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         unlimited = hard == resource.RLIM_INFINITY
@@ -70,7 +72,7 @@ def allow_files(most: int) -> None:
 
 
 def peak_kb() -> int:
-    """Return the largest resident size so far; ``ru_maxrss`` would begin with the parent's."""
+    """Return the peak resident set size in KiB. ``ru_maxrss`` would include the parent's."""
     if sys.platform != "linux":
         return 0
     with open("/proc/self/status", encoding="ascii") as status:  # noqa: PTH123
@@ -81,14 +83,14 @@ def peak_kb() -> int:
 
 
 class _EnginesMemory:
-    """Memory that the engine makes and limits itself: it does not tell when it refused some."""
+    """A placeholder for engine-managed memory, which does not report refused growth."""
 
     creator = None
     lacked = refused = 0
 
 
 class _Guest:
-    """One store with one module. Nothing is freed: the process ends with its guest."""
+    """A store with one module. Nothing is freed, because the process exits with its guest."""
 
     def __init__(self, api: Any, creator: Any, *, roomy: bool) -> None:
         self._api = api
@@ -109,7 +111,7 @@ class _Guest:
         return api.wasm_engine_new_with_config(config)
 
     def load(self, path: str) -> str | None:
-        """Take the compiled module; the answer is why the engine will not have it."""
+        """Load the compiled module. Return the engine's error message, or None on success."""
         api, module = self._api, ctypes.byref(self._module)
         if not _may_map(path):
             with open(path, "rb") as file:  # noqa: PTH123
@@ -120,31 +122,33 @@ class _Guest:
         return _gist(self._text(error)) if error else None
 
     def prepare(self, job: dict[str, Any]) -> None:
-        """Give the guest what it sees: nothing but what the job names."""
+        """Set up the guest's limits and WASI context, exposing only what the job specifies."""
         api = self._api
-        # The engine's own limit is one for each memory.
+        # The engine's built-in limit applies to each memory separately.
         size, memories = (job["memory_bytes"], 1) if self._creator is None else (ANY, MAX_MEMORIES)
         api.wasmtime_store_limiter(self._store, size, MAX_TABLE_ELEMENTS, 1, MAX_TABLES, memories)
         wasi = api.wasi_config_new()
         names, values = list(job["env"]), list(job["env"].values())
-        done = [
+        results = [
             api.wasi_config_set_argv(wasi, len(job["args"]), capi.strings(job["args"])),
             api.wasi_config_set_env(wasi, len(names), capi.strings(names), capi.strings(values)),
         ]
         if sys.platform == "linux":  # pipes: unbuffered, so that they can be followed live
-            done.append(api.wasi_config_set_stdout_file(wasi, b"/proc/self/fd/1"))
-            done.append(api.wasi_config_set_stderr_file(wasi, b"/proc/self/fd/2"))
+            results.append(api.wasi_config_set_stdout_file(wasi, b"/proc/self/fd/1"))
+            results.append(api.wasi_config_set_stderr_file(wasi, b"/proc/self/fd/2"))
         else:
             api.wasi_config_inherit_stdout(wasi)
             api.wasi_config_inherit_stderr(wasi)
-        if job["stdin"] >= 0:  # else it is empty
-            done.append(
+        if job["stdin"] >= 0:  # otherwise stdin is empty
+            results.append(
                 api.wasi_config_set_stdin_file(wasi, f"/proc/self/fd/{job['stdin']}".encode())
             )
-        for host, seen, writable in job["mounts"]:
-            done.append(api.wasi_config_preopen_dir(wasi, host.encode(), seen.encode(), writable))
-        if not all(done):
-            raise RuntimeError(f"args, env, output and mounts could not all be set up: {done}")
+        for host, inside, writable in job["mounts"]:
+            results.append(
+                api.wasi_config_preopen_dir(wasi, host.encode(), inside.encode(), writable)
+            )
+        if not all(results):
+            raise RuntimeError(f"args, env, output and mounts could not all be set up: {results}")
         for error in (
             api.wasmtime_context_set_wasi(self._context, wasi),
             api.wasmtime_linker_define_wasi(self._linker),
@@ -153,7 +157,7 @@ class _Guest:
                 raise RuntimeError(_gist(self._text(error)))
 
     def call(self) -> tuple[Any, Any]:
-        """Instantiate the module, call ``_start``, return the engine's error and trap."""
+        """Instantiate the module, call ``_start``, and return the engine's error and trap."""
         api, trap = self._api, ctypes.c_void_p()
         instance, start = capi.Instance(), capi.Extern()
         error = api.wasmtime_linker_instantiate(
@@ -175,9 +179,9 @@ class _Guest:
         return error, trap
 
     def describe(self, error: Any, trap: Any) -> dict[str, Any]:
-        """Name the end that ``call`` returned."""
+        """Convert the error and trap returned by ``call`` into a result message."""
         if error:
-            code = self._exit_code(error)  # also exit(0) comes as an error
+            code = self._exit_code(error)  # even exit(0) is reported as an error
             if code is not None:
                 return {"kind": "exit", "code": code}
             text = self._text(error)
@@ -204,7 +208,7 @@ class _Guest:
 
 
 def _may_map(path: str) -> bool:
-    """Tell whether code may be run that is mapped from a file; macOS wants that signed."""
+    """Return whether code mapped from this file may be executed. macOS requires it signed."""
     if sys.platform != "linux":
         return False
     return not os.statvfs(path).f_flag & os.ST_NOEXEC

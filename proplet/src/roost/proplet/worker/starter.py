@@ -1,12 +1,12 @@
-"""Starts workers, which are forks of this process: Python and the engine are loaded only once.
+"""A fork server for workers, so that Python and the engine are loaded only once.
 
-Standard input is a socket to the proplet. A message that brings files wants a worker that has them,
-in this order: its job, standard output, standard error, the pipe for its news, and perhaps the
-guest's standard input. The answer is the worker's process id, or the negative number of an error. A
-message without files is the id of a worker that shall be killed.
+Standard input is a socket to the proplet. A message with file descriptors requests a worker. They
+are, in order: the job, standard output, standard error, the status pipe, and optionally the guest's
+standard input. The reply is the worker's process id, or a negated errno. A message without file
+descriptors holds the id of a worker to kill.
 
-A worker's last news come from here: how its process ended. When the proplet is gone, however it
-ended, the socket is at its end. Then this process ends, and the kernel ends its workers.
+This process sends each worker's final status message, which reports how it exited. When the proplet
+exits for any reason, the socket closes, this process exits, and the kernel kills its workers.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ IDLE_S = 60
 
 
 def main() -> None:
-    """Obey until the proplet is gone, or wants nothing for a while; ``argv``: the library."""
+    """Serve requests until the proplet exits or is idle. ``argv`` names the engine library."""
     capi.load(sys.argv[1])
     control = socket.socket(fileno=0)
     starter = _Starter(control)
     poll = starter.poll
     while ready := poll.poll(None if starter.workers else 1000 * IDLE_S):
-        for number, _event in ready:
-            if number in starter.workers:
-                starter.bury(number)
+        for fd, _event in ready:
+            if fd in starter.workers:
+                starter.bury(fd)
                 continue
             message, files, _flags, _address = socket.recv_fds(control, 16, MAX_FILES)
             if files:
@@ -52,7 +52,7 @@ def main() -> None:
 
 
 class _Starter:
-    """The workers that run, by a descriptor that tells when one ended."""
+    """The running workers, keyed by a file descriptor that signals each one's exit."""
 
     def __init__(self, control: socket.socket) -> None:
         self.workers: dict[int, tuple[int, int]] = {}
@@ -60,56 +60,56 @@ class _Starter:
         self.poll.register(control, select.POLLIN)
 
     def start(self, files: Sequence[int]) -> int:
-        """Start a worker; return its id, or why there is none."""
+        """Start a worker, and return its process id or a negated errno."""
         parent = os.getpid()
-        # Only the worker holds the other end, so this one tells when it is gone.
-        ended, held = os.pipe()
+        # Only the worker holds the write end, so the read end signals its exit.
+        exit_read, exit_write = os.pipe()
         try:
             worker = os.fork()
         except OSError as error:
-            for number in (ended, held, *files):
-                os.close(number)
+            for fd in (exit_read, exit_write, *files):
+                os.close(fd)
             return -(error.errno or 1)
         if worker == 0:
-            os.close(ended)
+            os.close(exit_read)
             self._become(files, parent)
-        job, output, errors, news, *given = files
-        for number in (held, job, output, errors, *given):
-            os.close(number)
-        self.poll.register(ended, select.POLLIN)
-        self.workers[ended] = worker, news
+        job, output, errors, status_fd, *stdin = files
+        for fd in (exit_write, job, output, errors, *stdin):
+            os.close(fd)
+        self.poll.register(exit_read, select.POLLIN)
+        self.workers[exit_read] = worker, status_fd
         return worker
 
     def _become(self, files: Sequence[int], parent: int) -> None:
-        """Be the worker."""
+        """Set up the forked child as a worker and run its job. Never returns."""
         try:
             os.setsid()
-            for ended, (_worker, others) in self.workers.items():
-                os.close(ended)
-                os.close(others)
-            for number, place in zip(files[:3], range(3), strict=True):
-                os.dup2(number, place)
-                os.close(number)
+            for exit_fd, (_worker, status_fd) in self.workers.items():
+                os.close(exit_fd)
+                os.close(status_fd)
+            for fd, target in zip(files[:3], range(3), strict=True):
+                os.dup2(fd, target)
+                os.close(fd)
             entry.main(parent, *files[3:])
         finally:
             os._exit(1)
 
     def kill(self, worker: int) -> None:
-        """Kill a worker with its process group, unless it has ended."""
-        if all(worker != each for each, _news in self.workers.values()):
+        """Kill a worker and its process group, unless it has already exited."""
+        if all(worker != pid for pid, _status_fd in self.workers.values()):
             return
         try:
             os.killpg(worker, signal.SIGKILL)
-        except ProcessLookupError:  # it has not made its group yet
+        except ProcessLookupError:  # the worker has not created its group yet
             os.kill(worker, signal.SIGKILL)
 
     def bury(self, ended: int) -> None:
-        """Tell how a worker ended."""
-        worker, news = self.workers.pop(ended)
+        """Reap a worker and report its exit status and CPU time."""
+        worker, status_fd = self.workers.pop(ended)
         self.poll.unregister(ended)
         os.close(ended)
         _, status, usage = os.wait4(worker, 0)
         code, cpu_s = os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime
-        with contextlib.suppress(BrokenPipeError):  # nobody waits for it any more
-            entry.tell(news, {"news": "over", "status": code, "cpu_s": cpu_s})
-        os.close(news)
+        with contextlib.suppress(BrokenPipeError):  # the proplet is no longer listening
+            entry.tell(status_fd, {"news": "over", "status": code, "cpu_s": cpu_s})
+        os.close(status_fd)

@@ -1,4 +1,4 @@
-"""What to say of the engine's errors and traps; only failures need it, and pay for it."""
+"""Formatting of the engine's errors and traps. It is slow to import, so only failures load it."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ _SHOWN_FRAMES = 3
 
 
 def first_line(error: object) -> str:
-    """Return the gist of an engine's message, which may go on for pages."""
+    """Condense an engine error, which may be very long, into one truncated line."""
     lines = [line.strip() for line in str(error).splitlines() if line.strip()]
     return " ".join(line for line in lines if line != "Caused by:")[:_CHARS]
 
 
 def describe_trap(pointer: Any) -> str:
-    """Name a trap and the innermost functions, as far as the module carries names."""
+    """Describe a trap and its innermost functions, if the module includes their names."""
     trap = Trap._from_ptr(ctypes.cast(pointer, ctypes.POINTER(wasm_trap_t)))  # noqa: SLF001
     code = trap.trap_code
     name = first_line(trap) if code is None else code.name.lower().replace("_", " ")
     names = [frame.func_name for frame in trap.frames[:_SHOWN_FRAMES]]
-    known = [found for found in names if found]
+    known = [function for function in names if function]
     return f"{name} in {' < '.join(known)}" if known else name

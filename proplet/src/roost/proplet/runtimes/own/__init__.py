@@ -1,1 +1,1 @@
-"""Roost itself as something that a task can change: ``program:roost-update``."""
+"""Self-update of Roost, exposed to tasks as ``program:roost-update``."""

@@ -1,8 +1,8 @@
-"""The program ``roost-update``: keeps this board on the version of Roost that a task names.
+"""The built-in ``roost-update`` program, which keeps this device on the release a task specifies.
 
-The task is a service. It changes the version by ending this process, after which its next start has
-the new one (``roost.updater``). From then on it says every so often which version runs; a version
-that did not do is the service's failure.
+The task is a service. It switches releases by exiting this process, so that the next start runs the
+new one (see ``roost.updater``). It then reports the running release periodically. A release that
+fails its trial is reported as a failure of the service.
 """
 
 import select
@@ -29,25 +29,25 @@ from roost.updater.launch import other_release
 from roost.wire.refusal import Refused
 
 TELL_S: Final = 20.0
-"""So often it says which version runs."""
+"""The interval between reports of the running release."""
 QUIET_S: Final = 900.0
-"""So long it waits for a moment without tasks, whose work would be lost."""
+"""The longest wait for running tasks to finish, since a restart would lose their work."""
 _LOOK_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class OwnUpdate:
-    """This board's versions of Roost, as something that runs.
+    """The self-update logic, exposed as a runnable program.
 
     Attributes:
-        updates: The versions.
-        kind: This board's Python and processor.
-        keys: Whose versions it takes.
-        transport: Brings packages.
-        is_busy: Whether tasks run that end by themselves.
-        restart: Ends this process, so that it is started again.
-        patience_s: How long to wait for a package.
-        settled: The tasks that only keep the board on the version that runs.
+        updates: The releases installed on this device.
+        kind: This device's Python version and CPU architecture.
+        keys: Returns the keys that are trusted to sign releases.
+        transport: Fetches packages.
+        is_busy: Returns whether any task other than a service is running.
+        restart: Stops this process so that it is restarted.
+        patience_s: The timeout for fetching a package.
+        settled: The ids of update tasks whose release is already running.
         before_switch: Called with the request's name before this release exits for it.
     """
 
@@ -63,20 +63,20 @@ class OwnUpdate:
 
     @property
     def identity(self) -> str:
-        """What the owner's rules about data would call it; it reads none."""
+        """The program's name in the owner's data rules, although it reads no data."""
         return f"{PROGRAM_SCHEME}{UPDATE}"
 
     @property
     def keeps_apart(self) -> bool:
-        """True: it reads none."""
+        """Always True, because the program reads no data."""
         return True
 
     def mounts(self, _wanted: tuple[str, ...]) -> tuple[str, ...]:
-        """Return none, whatever a task wants."""
+        """Return no mounts, regardless of what the task requests."""
         return ()
 
     def run(self, run: Run, stopper: Stopper, _on_progress: OnProgress | None) -> GuestOutcome:
-        """Keep the board on a version until the task is stopped."""
+        """Keep the device on the requested release until the task is stopped."""
         try:
             self._keep(run, stopper)
         except TaskStopped:
@@ -87,21 +87,21 @@ class OwnUpdate:
             return GuestOutcome(FailureReason.IMAGE_UNAVAILABLE, str(error))
 
     def _keep(self, run: Run, stopper: Stopper) -> NoReturn:
-        order = f"{run.task_id}:{run.attempt}"
+        request = f"{run.task_id}:{run.attempt}"
         release = self._release(run.inputs)
         record = self.updates.read()
         if (mark := run.env.get(MARK)) is not None:
             record = self.updates.write(record.marking(mark))
-        wanted = record.marks.get(mark or "") if release is None else release.release
-        if record.failure is not None and record.failure.order == order:
+        target = record.marks.get(mark or "") if release is None else release.release
+        if record.failure is not None and record.failure.order == request:
             raise ImageRefused(record.failure.why)
-        if record.runs != wanted:
+        if record.runs != target:
             if release is not None:
                 stage(self.updates, release, self.kind, self.transport, self.patience_s)
-            self.before_switch(order)
+            self.before_switch(request)
             self._wait_for_quiet(stopper)
-            self.updates.write(self.updates.read().wanting(wanted, order))
-            get_logger().info("update.begun", to=wanted or INSTALLED)
+            self.updates.write(self.updates.read().wanting(target, request))
+            get_logger().info("update.begun", to=target or INSTALLED)
             self.restart()
             _wait(stopper, QUIET_S)
         while self.updates.read().trial is not None:
@@ -127,14 +127,14 @@ class OwnUpdate:
         return read_release(file, inputs / SIGNATURE_FILE, self.keys())
 
     def _wait_for_quiet(self, stopper: Stopper) -> None:
-        until = time.monotonic() + QUIET_S
-        while self.is_busy() and time.monotonic() < until:
+        deadline = time.monotonic() + QUIET_S
+        while self.is_busy() and time.monotonic() < deadline:
             _wait(stopper, _LOOK_S)
 
     @staticmethod
     def _tell(run: Run, stopper: Stopper, line: bytes) -> NoReturn:
-        """Say again and again which version runs."""
-        if run.on_output is not None:  # once is enough for people
+        """Report the running release periodically until the task is stopped."""
+        if run.on_output is not None:  # log it only once
             run.on_output("stdout", line)
         while True:
             if run.piped is not None:
@@ -143,10 +143,10 @@ class OwnUpdate:
 
 
 def _wait(stopper: Stopper, seconds: float) -> None:
-    """Wait.
+    """Sleep for ``seconds``.
 
     Raises:
-        TaskStopped: meanwhile.
+        TaskStopped: If the task is stopped while waiting.
     """
     select.select([stopper], [], [], seconds)
     if stopper.stopped:

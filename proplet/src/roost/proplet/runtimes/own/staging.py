@@ -1,4 +1,4 @@
-"""Brings another version of Roost onto this board: signed, whole, and beside the one that runs."""
+"""Verification and atomic installation of a Roost release alongside the running one."""
 
 import os
 import shutil
@@ -26,11 +26,11 @@ sys.exit(main())
 
 
 def read_release(file: Path, signature: Path, keys: Sequence[TrustedKey]) -> Release:
-    """Read what a version consists of.
+    """Verify and parse a release manifest.
 
     Raises:
-        ImageRefused: nobody signed it whose versions this board takes.
-        Refused: it is malformed.
+        ImageRefused: If it is not signed by a key that this device trusts.
+        Refused: If it is malformed.
     """
     demand_signature("the new version of Roost", file, signature, keys)
     return Release.decode(file.read_bytes())
@@ -39,17 +39,19 @@ def read_release(file: Path, signature: Path, keys: Sequence[TrustedKey]) -> Rel
 def stage(
     updates: Updates, release: Release, kind: str, transport: Transport, patience_s: float
 ) -> None:
-    """Fetch what is missing of a version, and put it in its place as a whole.
+    """Download a release's missing packages and install it atomically.
 
     Raises:
-        ImageRefused: there is none for this board.
-        ChassisError: a package did not come.
-        OSError: there is no room.
+        ImageRefused: If the release has no build for this device.
+        ChassisError: If a package cannot be fetched.
+        OSError: If the disk is full.
     """
     packages = release.builds.get(kind)
     if packages is None:
-        has = ", ".join(release.builds)
-        raise ImageRefused(f"{release.release} is not for this board ({kind}), but for: {has}")
+        available = ", ".join(release.builds)
+        raise ImageRefused(
+            f"{release.release} is not for this board ({kind}), but for: {available}"
+        )
     home = updates.releases / release.release
     if home.exists():
         return
@@ -62,7 +64,7 @@ def stage(
     for package in packages:
         with zipfile.ZipFile(updates.archives / package.sha256) as archive:
             archive.extractall(target)
-    _sync_all()  # some thousand files: one wait instead of one for each
+    _sync_all()  # one sync is faster than one for each of thousands of files
     partial.rename(home)
     _sync_all()
 
@@ -74,7 +76,7 @@ def _sync_all() -> None:
 
 
 def forget_packages(updates: Updates, release: Release | None) -> None:
-    """Remove the packages that a version does not need."""
+    """Delete the cached packages that ``release`` does not need."""
     if release is not None and updates.archives.is_dir():
         needed = {package.sha256 for build in release.builds.values() for package in build}
         for file in updates.archives.iterdir():
@@ -90,7 +92,7 @@ def _fetch(package: Package, folder: Path, transport: Transport, patience_s: flo
 
 
 def _environment(folder: Path, home: Path) -> Path:
-    """Make a virtual environment of this board's Python; returns where its packages lie."""
+    """Create a virtual environment for this device's Python, and return its site-packages."""
     base = Path(sys._base_executable)  # type: ignore[attr-defined]  # noqa: SLF001 - venv does so
     (folder / "bin").mkdir(parents=True)
     (folder / "bin" / "python").symlink_to(base.resolve())

@@ -1,1 +1,1 @@
-"""Programs: commands that the device's owner allowed (specs/programs.md)."""
+"""The runtime for programs: commands that the device owner has approved (specs/programs.md)."""

@@ -1,4 +1,4 @@
-"""The owner's file of programs, read: TOML to frozen entries, each problem with its line."""
+"""Parsing of the owner's programs file from TOML to frozen entries, with line numbers in errors."""
 
 import json
 import re
@@ -22,9 +22,9 @@ NAME: Final = "programs.toml"
 GPU: Final = "gpu"
 DEFAULT_MEMORY_MB: Final = 4096
 LOOK_S: Final = 1.0
-"""How often a proplet looks whether its owner has changed the file."""
+"""The interval between checks for changes to the file."""
 
-# On Windows also C:\ and \\server.
+# An absolute path. On Windows it may also start with C:\ or \\server.
 _TOP: Final = r"^(/|[A-Za-z]:[/\\]|\\\\)" if sys.platform == "win32" else r"^/"
 
 Text = Annotated[str, StringConstraints(min_length=1, max_length=4096, pattern=r"^[^\x00]*$")]
@@ -36,11 +36,11 @@ Device = Annotated[str, StringConstraints(max_length=256, pattern=r"^(gpu|/dev/[
 
 
 class EntriesInvalid(ValueError):  # noqa: N818 - names what cannot be read
-    """The file has errors; the message has file and line of each."""
+    """The programs file is invalid. The message gives the file and line of each error."""
 
 
 class Entry(BaseModel):
-    """One program: what the owner allows under its name."""
+    """An owner-approved program: its command, permissions and limits."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
@@ -98,31 +98,31 @@ class Entry(BaseModel):
 
 
 def read_entries(file: str, content: bytes) -> dict[str, Entry]:
-    """Read the whole file.
+    """Parse a programs file.
 
     Args:
-        file: Its name, for messages.
-        content: Its bytes.
+        file: The file's name, for error messages.
+        content: The file's content.
 
     Returns:
-        The entries by name, in the file's order.
+        The entries by name, in file order.
 
     Raises:
-        EntriesInvalid: with every problem there is.
+        EntriesInvalid: If the file has errors. The message lists all of them.
     """
     try:
         document, lines = read_toml(content)
     except TomlInvalid as error:
         raise EntriesInvalid(f"{file}:{error.line}: {error.text}") from None
     try:
-        # Lists are tuples in strict JSON alone.
+        # Go through JSON, because strict mode accepts lists as tuples only there.
         return _File.model_validate_json(json.dumps(document, default=str)).program
     except ValidationError as error:
         problems = []
-        for each in error.errors(include_url=False, include_input=False):
-            path = tuple(part for part in each["loc"] if part != "[key]")
+        for detail in error.errors(include_url=False, include_input=False):
+            path = tuple(part for part in detail["loc"] if part != "[key]")
             name = ".".join(map(str, path))
-            problems.append(f"{file}:{line_of(lines, path)}: {name}: {_plain(complaint(each))}")
+            problems.append(f"{file}:{line_of(lines, path)}: {name}: {_plain(complaint(detail))}")
         raise EntriesInvalid("; ".join(problems)) from None
 
 
@@ -133,5 +133,5 @@ class _File(BaseModel):
 
 
 def _plain(message: str) -> str:
-    """Return pydantic's message in the words of a person who writes the file."""
+    """Reword pydantic's message about an unknown key for the person who edits the file."""
     return "there is no such setting" if message == "Extra inputs are not permitted" else message

@@ -1,4 +1,4 @@
-"""The files in which a device's owner allows programs."""
+"""Loading of the files in which the device owner approves programs."""
 
 import os
 import stat
@@ -18,11 +18,11 @@ MAX_BYTES: Final = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Allowed:
-    """What the owner allows at this moment.
+    """The currently approved programs.
 
     Attributes:
-        entries: By name; none while the file cannot be read.
-        broken: Why it cannot be read.
+        entries: The programs by name. Empty while any file is unreadable.
+        broken: The reason a file cannot be read, or None.
     """
 
     entries: Mapping[str, Entry] = field(default_factory=dict)
@@ -30,46 +30,45 @@ class Allowed:
 
 
 class ProgramFiles:
-    """The files, read again whenever somebody asks: they are small, and their owner edits them."""
+    """The programs files, reread on every access because they are small and may be edited."""
 
     def __init__(self, paths: Sequence[Path]) -> None:
-        """Remember the places.
+        """Store the file paths.
 
         Args:
-            paths: The files, whether or not they are there. The first one that names a program
-                counts.
+            paths: The files, which need not exist. If several define a program, the first wins.
         """
         self._paths = paths
         self._lock = threading.Lock()
         self._broken: str | None = None
 
     def stamp(self) -> tuple[int, ...]:
-        """Return something that differs whenever a file has changed, or who may change it."""
-        changed = []
+        """Return a value that changes whenever a file's content or permissions change."""
+        times = []
         for path in self._paths:
             try:
-                found = path.stat()
+                status = path.stat()
             except OSError:
-                changed.append(0)
-            else:  # on Windows ctime is when it was made
-                changed.append(found.st_mtime_ns if sys.platform == "win32" else found.st_ctime_ns)
-        return tuple(changed)
+                times.append(0)
+            else:  # on Windows, ctime is the creation time
+                times.append(status.st_mtime_ns if sys.platform == "win32" else status.st_ctime_ns)
+        return tuple(times)
 
     def now(self) -> Allowed:
-        """Return what counts at this moment; while one cannot be read, nothing is allowed."""
+        """Return the approved programs. None are approved while any file is unreadable."""
         entries: dict[str, Entry] = {}
         broken = None
         for path in self._paths:
             try:
                 entries = {**_read(path), **entries}
             except (OSError, EntriesInvalid) as error:
-                words = f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)
-                broken = presentable(words)
+                message = f"{path}: {error.strerror}" if isinstance(error, OSError) else str(error)
+                broken = presentable(message)
         with self._lock:
-            news, self._broken = broken != self._broken, broken
-        if news and broken is None:
+            changed, self._broken = broken != self._broken, broken
+        if changed and broken is None:
             get_logger().info("programs.readable_again")
-        elif news:
+        elif changed:
             get_logger().error("programs.unreadable", why=broken)
         return Allowed(entries) if broken is None else Allowed(broken=broken)
 
@@ -78,12 +77,12 @@ def _read(path: Path) -> Mapping[str, Entry]:
     try:
         with path.open("rb") as file:
             content = file.read(MAX_BYTES + 1)
-            everybody = os.fstat(file.fileno()).st_mode & stat.S_IWOTH
+            world_writable = os.fstat(file.fileno()).st_mode & stat.S_IWOTH
     except FileNotFoundError:
         return {}
     if len(content) > MAX_BYTES:
         raise EntriesInvalid(f"{path}: it has more than {MAX_BYTES} bytes")
-    if everybody and sys.platform != "win32":  # which says that of every file
+    if world_writable and sys.platform != "win32":  # Windows sets this bit on every file
         raise EntriesInvalid(
             f"{path}: every user of this device may change it; `chmod o-w` it first"
         )

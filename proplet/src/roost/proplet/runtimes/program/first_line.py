@@ -1,6 +1,6 @@
-"""What is wrong with a script's first line, by which the system finds what runs it.
+"""Diagnosis of a bad shebang line in a script.
 
-Of that the system says only "No such file or directory", and names the script, which is there.
+The system reports only "No such file or directory" and names the script, even though it exists.
 """
 
 import errno
@@ -17,11 +17,11 @@ _ENV: Final = "env"
 
 
 def bad_first_line(entry: Entry, said: str) -> str | None:
-    """Return why a script does not run, and how to mend it; None: its first line is good.
+    """Return the problem with a script's first line and its fix, or None if there is none.
 
     Args:
-        entry: What its owner allows.
-        said: How it failed.
+        entry: The approved program.
+        said: The error output of the failed run.
     """
     script = _script(entry)
     try:
@@ -30,25 +30,28 @@ def bad_first_line(entry: Entry, said: str) -> str | None:
     except OSError:
         return None
     if line.endswith("\r\n"):
-        cure = f"`sed -i 's/\\r$//' {shlex.quote(str(script))}`"
-        return f"its first line ends with a carriage return, as Windows writes it: {cure} mends it"
-    wanted = _missing(line, said)
-    return wanted and f"its first line asks for {wanted}, which this device has not got: install it"
+        fix = f"`sed -i 's/\\r$//' {shlex.quote(str(script))}`"
+        return f"its first line ends with a carriage return, as Windows writes it: {fix} mends it"
+    interpreter = _missing(line, said)
+    return (
+        interpreter
+        and f"its first line asks for {interpreter}, which this device has not got: install it"
+    )
 
 
 def _script(entry: Entry) -> Path:
-    """Return the file that a command is, or that it has a shell read."""
-    program, *words = entry.command
-    is_read = Path(program).name in _SHELLS
-    read = next((word for word in words if word[:1] != "-"), program) if is_read else program
-    return Path(entry.folder, read)
+    """Return the script that a command runs, either directly or through a shell."""
+    program, *args = entry.command
+    is_shell = Path(program).name in _SHELLS
+    script = next((arg for arg in args if arg[:1] != "-"), program) if is_shell else program
+    return Path(entry.folder, script)
 
 
 def _missing(line: str, said: str) -> str | None:
-    """Return the interpreter that a first line names, if it is not there."""
+    """Return the interpreter named in a shebang line if it is missing, otherwise None."""
     if not line.startswith("#!") or os.strerror(errno.ENOENT) not in said:
         return None
-    program, *words = line[2:].split() or [""]
-    if Path(program).name == _ENV:  # it looks for another one, and names that
-        return next((word for word in words if word in said and word[:1] != "-"), None)
+    program, *args = line[2:].split() or [""]
+    if Path(program).name == _ENV:  # env searches for the interpreter and names it in its error
+        return next((arg for arg in args if arg in said and arg[:1] != "-"), None)
     return None if Path(program).exists() else program

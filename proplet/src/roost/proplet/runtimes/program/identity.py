@@ -1,4 +1,4 @@
-"""Whom a program runs as where the proplet is root, and which device files it uses."""
+"""The user that a program runs as when the proplet is root, and the device files it may use."""
 
 import getpass
 import hashlib
@@ -12,7 +12,7 @@ from typing import Final
 from roost.proplet.errors import ImageRefused
 from roost.proplet.runtimes.program.entries import GPU, Entry
 
-# Where systemd takes the users of its dynamic services from: nobody has them for good.
+# The uid range of systemd's dynamic users, which is never assigned permanently.
 _FIRST_USER: Final = 61184
 _USERS: Final = 65519 - _FIRST_USER
 _GPUS: Final = (
@@ -29,13 +29,13 @@ _GPUS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Whom a program runs as.
+    """The user that a program runs as.
 
     Attributes:
-        name: For the program's environment.
-        uid: Its number.
-        gid: The number of its group.
-        groups: Further groups.
+        name: The user name, for the program's environment.
+        uid: The user id.
+        gid: The primary group id.
+        groups: The supplementary group ids.
     """
 
     name: str
@@ -45,52 +45,54 @@ class User:
 
 
 def is_root() -> bool:
-    """Tell whether this process can let programs run as other users."""
+    """Return whether this process is root on Linux, and so can run programs as other users."""
     return sys.platform == "linux" and os.geteuid() == 0
 
 
 def user_of(name: str, entry: Entry) -> User | None:
-    """Return whom a program runs as; None: as the proplet, which is not root on Linux.
+    """Return the user to run a program as, or None unless the proplet is root on Linux.
 
     Raises:
-        ImageRefused: the owner named somebody whom this device does not know.
+        ImageRefused: If the entry names a user that does not exist on this device.
     """
     if sys.platform != "linux" or os.geteuid() != 0:
         return None
-    # Root's group is for none of them; whoever needs it is in it.
+    # Never grant root's group for a device file. A user who needs it is already a member.
     groups = {os.stat(path).st_gid for path in _nodes(device_files(entry))} - {0}  # noqa: PTH116
     if entry.user is None:
-        number = int.from_bytes(hashlib.sha256(name.encode()).digest()[:4])
-        own = _FIRST_USER + number % _USERS
-        return User(f"roost-{name}", own, own, tuple(sorted(groups)))
-    import pwd  # noqa: PLC0415 - Windows has none
+        name_hash = int.from_bytes(hashlib.sha256(name.encode()).digest()[:4])
+        uid = _FIRST_USER + name_hash % _USERS
+        return User(f"roost-{name}", uid, uid, tuple(sorted(groups)))
+    import pwd  # noqa: PLC0415 - not available on Windows
 
     try:
-        known = pwd.getpwnam(entry.user)
+        account = pwd.getpwnam(entry.user)
     except KeyError:
         raise ImageRefused(f"program '{name}': there is no user '{entry.user}' here") from None
-    groups |= set(os.getgrouplist(known.pw_name, known.pw_gid))
-    return User(known.pw_name, known.pw_uid, known.pw_gid, tuple(sorted(groups)))
+    groups |= set(os.getgrouplist(account.pw_name, account.pw_gid))
+    return User(account.pw_name, account.pw_uid, account.pw_gid, tuple(sorted(groups)))
 
 
 def device_files(entry: Entry) -> list[str]:
-    """Return the device files that an entry allows and that are there."""
-    wanted = [path for each in entry.devices for path in (_GPUS if each == GPU else (each,))]
-    return [found for path in wanted for found in sorted(glob(path))]  # noqa: PTH207 - texts
+    """Return the existing device files that an entry allows."""
+    patterns = [
+        path for device in entry.devices for path in (_GPUS if device == GPU else (device,))
+    ]
+    return [match for path in patterns for match in sorted(glob(path))]  # noqa: PTH207 - str paths
 
 
 def _nodes(paths: Iterable[str]) -> Iterator[str]:
-    """Yield device files, and those in folders such as /dev/dri, whose group differs from its."""
+    """Yield each path and its contents, since files in /dev/dri, say, have their own groups."""
     for path in paths:
         yield path
         yield from filter(os.path.exists, glob(f"{path}/**", recursive=True))  # noqa: PTH207
 
 
 def login_name() -> str:
-    """Return the name of whom this process runs as, or its number."""
+    """Return the name of this process's user, or its uid if it has no name."""
     if sys.platform == "win32":
         return getpass.getuser()
-    import pwd  # noqa: PLC0415 - Windows has none
+    import pwd  # noqa: PLC0415 - not available on Windows
 
     try:
         return pwd.getpwuid(os.geteuid()).pw_name

@@ -1,4 +1,4 @@
-"""Programs that stay loaded between two tasks, as their owner allowed."""
+"""A warm pool of program processes that stay loaded between tasks, where the owner allows it."""
 
 import threading
 import time
@@ -18,17 +18,17 @@ IDLE_S: Final = 900.0
 
 @dataclass(slots=True)
 class Worker:
-    """A process, and where it lives.
+    """A program's process and its directories.
 
     Attributes:
-        name: The program's.
-        entry: What the owner allowed when it was started.
-        mounts: The data that it sees: a task that is to see other data gets another process.
-        place: Its folders.
+        name: The program's name.
+        entry: The program's settings when the process started.
+        mounts: The data that it can read. A task with other mounts gets another process.
+        place: Its directories.
         process: The process.
-        seen: The state of the folders with an overlay when it was started.
-        tasks: How many it was given.
-        idle_since: When the last one was done.
+        seen: A fingerprint of the overlaid directories when the process started.
+        tasks: The number of tasks it has been given.
+        idle_since: The time at which its last task finished.
     """
 
     name: str
@@ -41,10 +41,10 @@ class Worker:
     idle_since: float = 0.0
 
     def end(self, *, at_once: bool = True) -> None:
-        """End the process and remove its folders.
+        """Stop the process and remove its directories.
 
         Args:
-            at_once: Else it may do first what it does when there is no further task.
+            at_once: If False, let the program shut down gracefully first.
         """
         if at_once:
             self.process.end()
@@ -58,11 +58,11 @@ class Worker:
 
 @dataclass
 class Loaded:
-    """The processes that wait for a task.
+    """The pool of idle processes that are waiting for a task.
 
     Attributes:
-        most: How many may wait; above it the one that waited longest ends.
-        clock: Seconds.
+        most: The pool size. Beyond it, the process that has been idle longest is stopped.
+        clock: Returns the time in seconds.
     """
 
     most: int
@@ -72,11 +72,11 @@ class Loaded:
 
     @property
     def waiting(self) -> int:
-        """How many wait."""
+        """The number of idle processes."""
         return len(self._idle)
 
     def take(self, name: str, entry: Entry, mounts: Mapping[str, Path]) -> Worker | None:
-        """Return the process of such a program that waited shortest, or None."""
+        """Remove and return the most recently used matching process, or None."""
         with self._lock:
             for worker in reversed(self._idle):
                 if (worker.name, worker.entry, worker.mounts) == (name, entry, mounts):
@@ -85,32 +85,32 @@ class Loaded:
         return None
 
     def keep(self, worker: Worker) -> None:
-        """Let a process wait for another task; one that is too many ends on a thread of its own."""
+        """Add a process to the pool, stopping any excess process in the background."""
         worker.idle_since = self.clock()
         with self._lock:
             self._idle.append(worker)
-            over, self._idle = self._idle[: -self.most], self._idle[-self.most :]
-        _dismiss(over)
+            excess, self._idle = self._idle[: -self.most], self._idle[-self.most :]
+        _dismiss(excess)
 
     def tidy(self, allowed: Mapping[str, Entry]) -> None:
-        """End what waited long, and what the owner allows no more or in another way."""
-        oldest = self.clock() - IDLE_S
+        """Stop processes that have been idle too long, or whose entry was changed or removed."""
+        cutoff = self.clock() - IDLE_S
         with self._lock:
-            over = [
+            expired = [
                 worker
                 for worker in self._idle
-                if worker.idle_since < oldest or allowed.get(worker.name) != worker.entry
+                if worker.idle_since < cutoff or allowed.get(worker.name) != worker.entry
             ]
-            self._idle = [worker for worker in self._idle if worker not in over]
-        for ending in _dismiss(over):
-            ending.join()
+            self._idle = [worker for worker in self._idle if worker not in expired]
+        for thread in _dismiss(expired):
+            thread.join()
 
 
 def _dismiss(workers: Iterable[Worker]) -> list[threading.Thread]:
-    """Let processes end, all at the same time."""
-    found = []
+    """Stop processes gracefully and concurrently, and return the threads that do so."""
+    threads = []
     for worker in workers:
-        ending = threading.Thread(target=worker.end, kwargs={"at_once": False}, daemon=True)
-        ending.start()
-        found.append(ending)
-    return found
+        thread = threading.Thread(target=worker.end, kwargs={"at_once": False}, daemon=True)
+        thread.start()
+        threads.append(thread)
+    return threads

@@ -1,7 +1,7 @@
-"""Folders that a program changes for its device alone.
+"""Overlay directories, in which a program's changes are private to one proplet.
 
-Several proplets of one machine may run the same command in the same folder. Each one finds there
-what its owner has in it, and its own changes, not those of the others.
+Several proplets on one machine may run the same command in the same directory. Each sees the
+owner's files and its own changes, but not the changes of the others.
 """
 
 import os
@@ -32,8 +32,8 @@ class Overlays:
     """The overlays of one process.
 
     Attributes:
-        laid: For each the folder, where its changes go, and a folder for the kernel.
-        real: What inside of them is changed as it is.
+        laid: For each overlay, the directory, its upper directory and the kernel's work directory.
+        real: Paths inside those directories that are written directly, bypassing the overlay.
     """
 
     laid: Sequence[tuple[str, str, str]] = ()
@@ -44,62 +44,62 @@ NO_OVERLAYS: Final = Overlays()
 
 
 def changes_in(changes: Path, folder: str | Path) -> Path:
-    """Return where the changes of a folder lie: at its own path, below that of all changes."""
+    """Return the directory that stores a folder's changes: its own path, under ``changes``."""
     return changes.joinpath(*Path(folder).parts[1:])
 
 
 def overlays_of(entry: Entry, changes: Path, work: Path, real: Iterable[Path]) -> Overlays:
-    """Prepare the overlays of a process that is to be started.
+    """Prepare the overlays for a new process.
 
     Args:
-        entry: What its owner allows.
-        changes: Folder that keeps what the program changes.
-        work: A folder for this process alone, on the same disk.
-        real: Folders that are Roost's, wherever they lie, beside what the entry may write.
+        entry: The approved program.
+        changes: The directory that stores the program's changes.
+        work: A directory exclusive to this process, on the same file system.
+        real: Roost's own directories, which bypass the overlay as ``entry.write`` paths do.
     """
     wanted = _outermost(entry.overlay)
     shared = why_shared(wanted, work.parent)
-    folders = [each for each in wanted if each not in shared]
+    folders = [path for path in wanted if path not in shared]
     if not folders:
         return NO_OVERLAYS
     changes.mkdir(parents=True, exist_ok=True)
     changes.chmod(stat.S_IRWXU)
-    laid = []
+    overlays = []
     for number, folder in enumerate(folders):
-        upper, extra = changes_in(changes, folder), work / f"overlay-{number}"
+        upper, workdir = changes_in(changes, folder), work / f"overlay-{number}"
         upper.mkdir(parents=True, exist_ok=True)
-        extra.mkdir()
-        there = folder.stat()  # the program sees those of the upper folder
-        upper.chmod(stat.S_IMODE(there.st_mode))
+        workdir.mkdir()
+        status = folder.stat()  # the program sees the upper directory's mode and owner
+        upper.chmod(stat.S_IMODE(status.st_mode))
         if sys.platform == "linux" and os.geteuid() == 0:
-            os.chown(upper, there.st_uid, there.st_gid)
-        laid.append((str(folder), str(upper), str(extra)))
-    written = (os.path.realpath(each) for each in (*map(str, real), *entry.write))
-    inside = [path for path in written if any(Path(path).is_relative_to(each) for each in folders)]
-    return Overlays(laid, inside)
+            os.chown(upper, status.st_uid, status.st_gid)
+        overlays.append((str(folder), str(upper), str(workdir)))
+    written = (os.path.realpath(path) for path in (*map(str, real), *entry.write))
+    inside = [path for path in written if any(Path(path).is_relative_to(root) for root in folders)]
+    return Overlays(overlays, inside)
 
 
 def changes_shared(entry: Entry, disk: Path) -> bool:
-    """Tell whether a program changes folders that its other tasks see as well.
+    """Return whether a program writes to directories that its other tasks can also see.
 
     Args:
-        entry: What its owner allows.
-        disk: As for ``why_shared``.
+        entry: The approved program.
+        disk: See ``why_shared``.
     """
     return bool(entry.write or why_shared(_outermost(entry.overlay), disk))
 
 
 def why_shared(folders: Iterable[Path], disk: Path) -> dict[Path, str]:
-    """Say why programs change some folders themselves, though an entry has overlays for them.
+    """Return the directories that cannot have an overlay, each with the reason.
 
     Args:
-        folders: The folders.
-        disk: A folder on the disk that would get the changes: not every disk can hold them.
+        folders: The directories for which overlays are requested.
+        disk: A directory on the file system that would store the changes. Not all of them can.
     """
-    found = {folder: _whose(folder) for folder in folders}
-    left = tuple(folder for folder, why in found.items() if why is None)
-    found |= _try(left, disk) if left else {}
-    return {folder: why for folder, why in found.items() if why}
+    reasons = {folder: _whose(folder) for folder in folders}
+    candidates = tuple(folder for folder, reason in reasons.items() if reason is None)
+    reasons |= _try(candidates, disk) if candidates else {}
+    return {folder: reason for folder, reason in reasons.items() if reason}
 
 
 def _whose(folder: Path) -> str | None:
@@ -107,9 +107,13 @@ def _whose(folder: Path) -> str | None:
         return "only Linux has overlays"
     if folder == Path("/"):
         return "it is the whole device"
-    there, me = folder.stat(), (os.geteuid(), os.getegid())
-    # The kernel knows no other user in such a view, and could not copy a file of one to change it.
-    if me[0] != 0 and (there.st_uid, there.st_gid) != me and not there.st_mode & stat.S_ISVTX:
+    status, own_ids = folder.stat(), (os.geteuid(), os.getegid())
+    # A user namespace maps no other users, so the kernel could not copy up their files.
+    if (
+        own_ids[0] != 0
+        and (status.st_uid, status.st_gid) != own_ids
+        and not status.st_mode & stat.S_ISVTX
+    ):
         return "it belongs to another user or group"
     return None
 
@@ -117,50 +121,52 @@ def _whose(folder: Path) -> str | None:
 @cache
 def _try(folders: tuple[Path, ...], disk: Path) -> dict[Path, str]:
     disk.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(dir=disk, prefix=".overlay-") as made:
-        places = [Path(made, name) for name in ("upper", "work")]
-        for place in places:
-            place.mkdir()
-        words = [*map(str, places), *map(str, folders)]
-        command = [sys.executable, "-I", "-S", "-c", _PROBE, _PACKAGES, str(len(words)), *words]
+    with TemporaryDirectory(dir=disk, prefix=".overlay-") as temporary:
+        directories = [Path(temporary, name) for name in ("upper", "work")]
+        for directory in directories:
+            directory.mkdir()
+        args = [*map(str, directories), *map(str, folders)]
+        command = [sys.executable, "-I", "-S", "-c", _PROBE, _PACKAGES, str(len(args)), *args]
         try:
-            done = subprocess.run(command, capture_output=True, timeout=_PROBE_S, check=True)  # noqa: S603 - this very interpreter
-            said = done.stdout.decode(errors="replace").splitlines()
+            result = subprocess.run(command, capture_output=True, timeout=_PROBE_S, check=True)  # noqa: S603 - runs the current interpreter
+            reasons = result.stdout.decode(errors="replace").splitlines()
         except (OSError, subprocess.SubprocessError) as error:
-            said = [str(error)] * len(folders)
+            reasons = [str(error)] * len(folders)
         finally:
-            remove(places[1])  # the kernel leaves a folder there that is closed to its owner
-    return {folder: why for folder, why in zip(folders, said, strict=True) if why}
+            remove(directories[1])  # the kernel leaves a directory without owner permissions
+    return {folder: reason for folder, reason in zip(folders, reasons, strict=True) if reason}
 
 
 def state_of(entry: Entry) -> int:
-    """Return something that differs once a program's files were added, replaced or removed.
+    """Return a fingerprint that changes when a program's files are added, replaced or removed.
 
-    An overlay may go on to show a file that an editor has replaced, as most do to save it.
+    An overlay may keep showing the old file after an editor saves by replacing it, as most do.
     """
     if not entry.overlay:
         return 0
-    named = (Path(word) for word in entry.command[1:] if word.startswith("/"))
-    folders = {entry.folder, *(str(path.parent) for path in named if path.is_file())}
-    found, left = [], _MOST_LOOKED_AT
+    arg_paths = (Path(arg) for arg in entry.command[1:] if arg.startswith("/"))
+    folders = {entry.folder, *(str(path.parent) for path in arg_paths if path.is_file())}
+    stamps, remaining = [], _MOST_LOOKED_AT
     pending = sorted(folders)
-    while pending and left > 0:
+    while pending and remaining > 0:
         path = pending.pop(0)
         try:
-            found.append((path, os.stat(path).st_mtime_ns))  # noqa: PTH116 - many paths
+            stamps.append((path, os.stat(path).st_mtime_ns))  # noqa: PTH116 - many paths
             with os.scandir(path) as entries:
-                inner = [each for each in entries if not each.name.startswith((".", "__pycache__"))]
+                children = [
+                    item for item in entries if not item.name.startswith((".", "__pycache__"))
+                ]
         except OSError:
             continue
-        left -= len(inner)
-        pending += [each.path for each in inner if each.is_dir(follow_symlinks=False)]
-    return hash(tuple(found))
+        remaining -= len(children)
+        pending += [item.path for item in children if item.is_dir(follow_symlinks=False)]
+    return hash(tuple(stamps))
 
 
 def _outermost(paths: Iterable[str]) -> list[Path]:
-    """Return those that are there, without what lies inside of others."""
-    found: list[Path] = []
-    for path in sorted({Path(os.path.realpath(each)) for each in paths}):
-        if path.exists() and not any(path.is_relative_to(each) for each in found):
-            found.append(path)
-    return found
+    """Return the paths that exist and are not inside another one."""
+    roots: list[Path] = []
+    for path in sorted({Path(os.path.realpath(name)) for name in paths}):
+        if path.exists() and not any(path.is_relative_to(root) for root in roots):
+            roots.append(path)
+    return roots

@@ -1,4 +1,4 @@
-"""The folders that a program finds: a place for its process, and in it some for each task."""
+"""A program's working directories: one tree per process, with subdirectories for each task."""
 
 import hashlib
 import json
@@ -23,7 +23,7 @@ _HOMES: Final = "homes"
 CHANGES: Final = "changes"
 _CHECKPOINT: Final = Path("out", "checkpoint")
 _LENDER: Final = "checkpoint-of"
-_PASS: Final = 0o711  # who knows a path may follow it
+_PASS: Final = 0o711  # others may traverse the directory but not list it
 _LISTED: Final = 0o755  # bubblewrap 0.12 reads each folder above one that it mounts
 _OWN: Final = 0o700
 _LONGEST_NAME: Final = 200
@@ -34,14 +34,14 @@ _RENAMING: Final = threading.Lock()
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """Where one task of a program lies.
+    """The paths of one task of a program.
 
     Attributes:
-        file: Says what the task is.
-        inputs: Its inputs.
-        out: Its outputs.
-        data: The mounts, a folder each.
-        checkpoint: Where it may save how far it is; None: nowhere.
+        file: The JSON file that describes the task.
+        inputs: The input directory.
+        out: The output directory.
+        data: The directory with one subdirectory per mount.
+        checkpoint: The directory in which the task may save its state, or None.
     """
 
     file: Path
@@ -52,25 +52,25 @@ class Task:
 
     @property
     def told(self) -> dict[str, str]:
-        """The paths, by the names that a program knows them by."""
+        """The paths, keyed by the names under which they are passed to the program."""
         return {
             "task": str(self.file),
             "in": str(self.inputs),
             "out": str(self.out),
             "data": str(self.data),
-            # Empty, not absent: a process that stays loaded may have the last task's.
+            # Empty rather than absent, to overwrite the previous task's value in a warm process.
             "checkpoint": "" if self.checkpoint is None else str(self.checkpoint),
         }
 
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Everything that one process writes or is given.
+    """The directories that one process reads and writes.
 
     Attributes:
-        root: The folder.
-        home: The program's own, which stays.
-        user: Whom the program runs as; None: as this process.
+        root: The process's directory.
+        home: The program's persistent home directory.
+        user: The user that the program runs as, or None for this process's user.
     """
 
     root: Path
@@ -79,26 +79,26 @@ class Place:
 
     @classmethod
     def make(cls, folder: Path, name: str, user: User | None, mounts: Iterable[str]) -> "Place":
-        """Make the folders of a process that is to be started.
+        """Create the directories for a new process.
 
         Args:
-            folder: Holds those of all programs.
-            name: The program's.
-            user: Whom it runs as.
-            mounts: What data it reads. What it keeps of that is not there when it reads other data.
+            folder: The parent directory for all programs.
+            name: The program's name.
+            user: The user that it runs as.
+            mounts: The data that it reads. Each set of mounts has a separate home directory.
         """
-        data = "+".join(sorted(mounts)) or _NO_MOUNTS
-        if len(data) > _LONGEST_NAME:
-            data = hashlib.sha256(data.encode()).hexdigest()
-        home = folder / _HOMES / name_on_disk(name) / name_on_disk(data)
-        if data == _NO_MOUNTS:
+        mounts_key = "+".join(sorted(mounts)) or _NO_MOUNTS
+        if len(mounts_key) > _LONGEST_NAME:
+            mounts_key = hashlib.sha256(mounts_key.encode()).hexdigest()
+        home = folder / _HOMES / name_on_disk(name) / name_on_disk(mounts_key)
+        if mounts_key == _NO_MOUNTS:
             _adopt_legacy_home(home, folder / CHANGES / home.parent.name / home.name)
         home.mkdir(parents=True, exist_ok=True)
         place = cls(Path(mkdtemp(prefix=RUNNING, dir=folder)), home, user)
         for path in (place.tasks, place.inputs, place.out, place.data, place.temporary):
             path.mkdir()
-        closed = (folder, folder / _HOMES, home.parent, place.root, *place.root.iterdir())
-        for path in closed:
+        unlisted = (folder, folder / _HOMES, home.parent, place.root, *place.root.iterdir())
+        for path in unlisted:
             path.chmod(_PASS)
         for path in (place.root, place.data):
             path.chmod(_LISTED)
@@ -109,68 +109,68 @@ class Place:
 
     @property
     def changes(self) -> Path:
-        """What it changed in folders with an overlay; this stays as its own folder does."""
+        """The directory for the program's overlay changes, which persists like its home."""
         program = self.home.parent
         return program.parents[1] / CHANGES / program.name / self.home.name
 
     @property
     def tasks(self) -> Path:
-        """A file for each task."""
+        """The directory with one description file per task."""
         return self.root / "tasks"
 
     @property
     def inputs(self) -> Path:
-        """A folder of inputs for each task."""
+        """The directory with one input directory per task."""
         return self.root / "in"
 
     @property
     def out(self) -> Path:
-        """A folder of outputs for each task."""
+        """The directory with one output directory per task."""
         return self.root / "out"
 
     @property
     def data(self) -> Path:
-        """A folder for each mount."""
+        """The directory with one subdirectory per mount."""
         return self.root / "data"
 
     @property
     def temporary(self) -> Path:
-        """What becomes ``/tmp`` in a sandbox."""
+        """The directory that is mounted as ``/tmp`` in a sandbox."""
         return self.root / "tmp"
 
     def give(self, path: Path) -> None:
-        """Make a file or folder the program's own."""
+        """Make the program's user the owner of a file or directory."""
         if sys.platform != "win32" and self.user is not None:
             os.chown(path, self.user.uid, self.user.gid)
 
     def show(self, mounts: Mapping[str, Path], *, linked: bool) -> list[tuple[Path, Path]]:
-        """Make a folder for each mount, or a link to it; what is to be mounted where."""
-        seen = []
+        """Create a link or mount point per mount; return the (source, target) pairs to bind."""
+        binds = []
         for name, source in mounts.items():
             if linked:
                 _link(self.data / name, source)
             else:
                 (self.data / name).mkdir()
-                seen.append((source, self.data / name))
-        return seen
+                binds.append((source, self.data / name))
+        return binds
 
     def take_in(self, run: Run, number: int) -> Task:
-        """Lay out an attempt's inputs, an empty folder for its outputs, and what it is.
+        """Set up an attempt's inputs, an empty output directory and its description file.
 
         Args:
             run: The attempt.
-            number: Of the process' tasks.
+            number: The task's sequence number within this process.
         """
         name = str(number)
         file, checkpoint = self.tasks / f"{name}.json", self._borrow(run.checkpoint)
         task = Task(file, self.inputs / name, self.out / name, self.data, checkpoint)
-        told = {
+        description = {
             "task_id": run.task_id,
             "attempt": run.attempt,
             "args": list(run.args),
             "env": dict(run.env),
         }
-        task.file.write_text(json.dumps(told), encoding="utf-8")
+        task.file.write_text(json.dumps(description), encoding="utf-8")
         run.inputs.rename(task.inputs)
         task.out.mkdir()
         for path in (task.inputs, task.out):
@@ -180,7 +180,7 @@ class Place:
         return task
 
     def _borrow(self, checkpoint: Path | None) -> Path | None:
-        """Move an attempt's checkpoint to where the program may write, and note whose it is."""
+        """Move an attempt's checkpoint to where the program can write, recording its origin."""
         if checkpoint is None:
             return None
         checkpoint.chmod(_OWN)
@@ -190,10 +190,10 @@ class Place:
         return checkpoint.rename(self.root / _CHECKPOINT)
 
     def give_back(self, task: Task, run: Run) -> None:
-        """Move the outputs to where the attempt keeps them, and forget the task.
+        """Move the outputs and checkpoint back to the attempt, and delete the task's other files.
 
         Raises:
-            PropletError: the program put something else in the place of their folder.
+            PropletError: If the program replaced its output directory with something else.
         """
         return_checkpoint(self.root)
         if task.out.is_symlink() or not task.out.is_dir():
@@ -203,21 +203,21 @@ class Place:
         remove(task.inputs)
 
     def remove(self) -> None:
-        """Remove it all, but for the program's own folder."""
+        """Remove the process's directories, keeping the program's home directory."""
         remove(self.root)
 
 
 def return_checkpoint(root: Path) -> None:
-    """Move the checkpoint in a place back to its attempt, if both are still there."""
+    """Move the checkpoint under ``root`` back to its attempt, if both still exist."""
     with suppress(OSError):
-        lender = os.fsdecode((root / _LENDER).read_bytes())
+        origin = os.fsdecode((root / _LENDER).read_bytes())
         (root / _LENDER).unlink()
-        (root / _CHECKPOINT).rename(lender)
+        (root / _CHECKPOINT).rename(origin)
 
 
 def _link(link: Path, folder: Path) -> None:
-    if sys.platform == "win32":  # a symbolic link takes an administrator there
-        import _winapi  # noqa: PLC0415 - Windows alone has it
+    if sys.platform == "win32":  # symbolic links require administrator rights there
+        import _winapi  # noqa: PLC0415 - available only on Windows
 
         _winapi.CreateJunction(str(folder), str(link))
     else:

@@ -1,4 +1,4 @@
-"""One program's process: started through its keeper, given tasks, watched, ended."""
+"""Supervision of one program's process, which is started through its keeper and given tasks."""
 
 import ast
 import contextlib
@@ -37,17 +37,17 @@ _MB: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """What a keeper starts.
+    """A command for a keeper process to start.
 
     Attributes:
-        words: The command, with a sandbox around it where there is one.
-        env: Its environment.
-        folder: Where it begins.
-        memory_mb: For all its processes together.
-        user: Whom it becomes; None: it stays who the proplet is.
-        stay: Whether it may be given further tasks.
-        stdin: Descriptor of its standard input; -1: that is empty.
-        overlays: Folders that it changes for itself alone.
+        words: The argument list, wrapped in a sandbox if one is used.
+        env: The environment.
+        folder: The working directory.
+        memory_mb: The memory limit for all its processes combined.
+        user: The user to switch to, or None to keep the proplet's user.
+        stay: Whether the process may be reused for more tasks.
+        stdin: The file descriptor for standard input, or -1 for empty input.
+        overlays: The directories in which its changes are private.
     """
 
     words: Sequence[str]
@@ -62,13 +62,13 @@ class Command:
 
 @dataclass(frozen=True, slots=True)
 class _Keeper:
-    """A keeper that was started, and this side of its pipes.
+    """A running keeper process and the proplet's ends of its pipes.
 
     Attributes:
         process: The keeper.
-        news: What it says.
-        lifeline: It ends when this is closed.
-        control: Goes to the program itself, if it may be given further tasks.
+        news: The pipe that carries its status messages.
+        lifeline: A pipe that makes it exit when closed.
+        control: A socket to the program itself, if it may be reused for more tasks.
     """
 
     process: "subprocess.Popen[bytes]"
@@ -78,11 +78,11 @@ class _Keeper:
 
 
 def start(command: Command, bytecode: Path) -> "Process | PortableProcess":
-    """Start a program, as this system can; only on Linux may it stay loaded.
+    """Start a program with this platform's implementation. Only Linux supports reuse.
 
     Args:
-        command: What to run.
-        bytecode: Folder for the keeper's compiled Python files.
+        command: The command to run.
+        bytecode: The directory for the keeper's Python bytecode.
     """
     if sys.platform == "linux":
         return Process(command, bytecode)
@@ -92,42 +92,42 @@ def start(command: Command, bytecode: Path) -> "Process | PortableProcess":
 def _start(command: Command, bytecode: Path) -> _Keeper:
     if sys.platform != "linux":
         raise OSError("a keeper needs Linux")
-    with contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+    with contextlib.ExitStack() as child_cleanup, contextlib.ExitStack() as parent_cleanup:
 
         def pipe() -> tuple[int, int]:
-            reads, writes = os.pipe2(os.O_CLOEXEC)
-            return reads, writes
+            read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
+            return read_fd, write_fd
 
-        news, tells = pipe()
-        held, lifeline = pipe()
-        order = os.memfd_create("order", os.MFD_CLOEXEC)
-        for number in (tells, held, order):
-            theirs.callback(os.close, number)
-        for number in (news, lifeline):
-            ours.callback(os.close, number)
-        passed, control = [order, tells], None
+        status_read, status_write = pipe()
+        lifeline_read, lifeline = pipe()
+        job_fd = os.memfd_create("order", os.MFD_CLOEXEC)
+        for fd in (status_write, lifeline_read, job_fd):
+            child_cleanup.callback(os.close, fd)
+        for fd in (status_read, lifeline):
+            parent_cleanup.callback(os.close, fd)
+        passed, control = [job_fd, status_write], None
         if command.stay:
-            control, end = socket.socketpair()
-            theirs.callback(end.close)
-            ours.callback(control.close)
-            passed.append(end.fileno())
-        given = () if command.stdin < 0 else (command.stdin,)
-        with open(order, "wb", closefd=False) as target:
+            control, child_end = socket.socketpair()
+            child_cleanup.callback(child_end.close)
+            parent_cleanup.callback(control.close)
+            passed.append(child_end.fileno())
+        stdin_fds = () if command.stdin < 0 else (command.stdin,)
+        with open(job_fd, "wb", closefd=False) as target:
             marshal.dump(_order(command, passed[2:]), target)
-        os.lseek(order, 0, os.SEEK_SET)
+        os.lseek(job_fd, 0, os.SEEK_SET)
         flags = ["-I", "-S", *bytecode_flags(bytecode)]
-        process = subprocess.Popen(  # noqa: S603 - this very interpreter
-            [sys.executable, *flags, "-c", _CODE, str(order), str(tells), _PACKAGES],
-            stdin=held,
+        process = subprocess.Popen(  # noqa: S603 - runs the current interpreter
+            [sys.executable, *flags, "-c", _CODE, str(job_fd), str(status_write), _PACKAGES],
+            stdin=lifeline_read,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            pass_fds=(*passed, *given),
+            pass_fds=(*passed, *stdin_fds),
             start_new_session=True,
             env={},
             cwd="/",
         )
-        ours.pop_all()
-        return _Keeper(process, news, lifeline, control)
+        parent_cleanup.pop_all()
+        return _Keeper(process, status_read, lifeline, control)
 
 
 def _order(command: Command, control: Sequence[int]) -> dict[str, Any]:
@@ -149,14 +149,14 @@ def _order(command: Command, control: Sequence[int]) -> dict[str, Any]:
 
 
 class Process:
-    """A program that runs. It ends with this proplet, however that ends."""
+    """A running program, which exits when this proplet exits for any reason."""
 
     def __init__(self, command: Command, bytecode: Path) -> None:
-        """Start it.
+        """Start the program.
 
         Args:
-            command: What to run.
-            bytecode: Folder for the keeper's compiled Python files.
+            command: The command to run.
+            bytecode: The directory for the keeper's Python bytecode.
         """
         self._keeper = _start(command, bytecode)
         self._lifeline: int | None = self._keeper.lifeline
@@ -170,9 +170,9 @@ class Process:
         }
         if self._keeper.control is not None:
             self._streams[self._keeper.control.fileno()] = "control"
-        for number in self._streams:
+        for fd in self._streams:
             if sys.platform != "win32":
-                os.set_blocking(number, False)
+                os.set_blocking(fd, False)
         self._rest = {"news": b"", "control": b""}
         self._began: float | None = None
         self._started = time.monotonic()
@@ -182,9 +182,9 @@ class Process:
         self._said_done = False
 
     def give(self, task: Mapping[str, str]) -> bool:
-        """Give it another task; False: it is gone, or does not listen."""
+        """Send the program another task. Return False if it has exited or is not listening."""
         self._watch = Watch()
-        self._drain()  # what it said while nobody asked it anything
+        self._drain()  # discard output produced between tasks
         self._ended, self._said_done = Ended(), False
         if self._keeper.control is None or not self._runs:
             return False
@@ -196,16 +196,16 @@ class Process:
         return True
 
     def work(self, watch: Watch) -> Ended:
-        """Wait until it is done with its task, or has ended.
+        """Wait until the program finishes its task or exits.
 
         Returns:
-            How. If it stays loaded, the kind of its last news is ``DONE``.
+            The result. If the program stays loaded, the kind of its last message is ``DONE``.
         """
         self._watch = watch
         try:
             with selectors.DefaultSelector() as selector:
-                for number, name in self._streams.items():
-                    selector.register(number, selectors.EVENT_READ, name)
+                for fd, name in self._streams.items():
+                    selector.register(fd, selectors.EVENT_READ, name)
                 if watch.stopper is not None:
                     selector.register(watch.stopper, selectors.EVENT_READ, "stop")
                 self._loop(selector)
@@ -217,21 +217,21 @@ class Process:
             self._ended.wall_s = time.monotonic() - self._began
         if not self._runs:
             if self._ended.news is None:
-                self._kill_group()  # its keeper was killed, and cannot do it
+                self._kill_group()  # the keeper was killed, so it cannot clean up
             self.end()
         return self._ended
 
     def dismiss(self) -> None:
-        """Tell it that there is no further task, and end it if it does not end by itself."""
+        """Signal that no more tasks will come, and stop the program if it does not exit."""
         if self._keeper.control is not None and self._runs:
             self._ended, self._began = Ended(), time.monotonic()
-            with contextlib.suppress(OSError):  # it hung up
+            with contextlib.suppress(OSError):  # the program already closed the socket
                 self._keeper.control.shutdown(socket.SHUT_WR)
             self.work(Watch(wall_s=_FAREWELL_S))
         self.end()
 
     def end(self) -> None:
-        """End it with all that it started, and wait for that."""
+        """Stop the program and its descendants, and wait for them to exit."""
         keeper = self._keeper
         self._cut()
         try:
@@ -255,14 +255,14 @@ class Process:
         return self._ended.news is not None and self._ended.news["kind"] == DONE
 
     def _loop(self, selector: selectors.BaseSelector) -> None:
-        look_at = time.monotonic()
+        next_check = time.monotonic()
         while self._runs and not self._is_done:
             now = time.monotonic()
             self._check_time(now)
-            if now >= look_at:
+            if now >= next_check:
                 self._kill(self._watch.look(self._keeper.process.pid))
-                look_at = now + LOOK_S
-            for key, _events in selector.select(self._patience(look_at)):
+                next_check = now + LOOK_S
+            for key, _events in selector.select(self._patience(next_check)):
                 if key.data == "stop":
                     self._kill("stopped")
                     selector.unregister(key.fileobj)
@@ -286,13 +286,13 @@ class Process:
             self._kill("time")
 
     def _drain(self) -> None:
-        """Take in what is there already."""
-        for number in list(self._streams):
-            while self._read(number, once=True):
+        """Read all data that is available without blocking."""
+        for fd in list(self._streams):
+            while self._read(fd, once=True):
                 pass
 
     def _read(self, number: int, *, once: bool = False) -> bool:
-        """Read from a stream; False: it is at its end, or with ``once`` has nothing now."""
+        """Read one chunk. Return False at end of file or, with ``once``, if none is ready."""
         try:
             chunk = os.read(number, READ_BYTES)
         except BlockingIOError:
@@ -320,8 +320,8 @@ class Process:
                 self._began = time.monotonic()
             case "done" if self._lifeline is not None and not self._said_done:
                 self._said_done = True
-                os.write(self._lifeline, b"?")  # the answer is the last of this task
-            case "usage" if self._lifeline is not None:  # else it is being killed
+                os.write(self._lifeline, b"?")  # request the usage, which ends this task
+            case "usage" if self._lifeline is not None:  # otherwise it is being killed
                 self._ended.news = {**news, "kind": DONE}
             case "end":
                 self._ended.news = dict(news)
@@ -345,10 +345,10 @@ class Process:
 
 
 def _said(line: bytes) -> Mapping[str, Any]:
-    """Read what the program says itself: that it is done, and nothing else."""
+    """Parse a control message from the program. Only ``{"done": true}`` is recognized."""
     try:
-        found = read_json(line)
+        message = read_json(line)
     except NotJson:
         return {}
-    done = isinstance(found, dict) and found.get("done") is True
+    done = isinstance(message, dict) and message.get("done") is True
     return {"news": "done"} if done else {}

@@ -1,7 +1,7 @@
-"""Which right a program lacked, told by what it said last.
+"""Diagnosis of the permission that a program lacked, based on its last error line.
 
-By hand the same command works, so its own words ("Read-only file system") mislead: the cure is an
-option of `roost program allow`.
+The same command works when run by hand, so its own error ("Read-only file system") is misleading.
+The fix is an option of `roost program allow`.
 """
 
 import errno
@@ -12,7 +12,6 @@ from typing import Final
 from roost.proplet.runtimes.program.entries import Entry
 
 _ROOT: Final = "/"
-#: Of this device's own services as of others, and as the resolver, curl and ssh say it.
 _NO_NETWORK: Final = (
     os.strerror(errno.ECONNREFUSED),
     os.strerror(errno.ENETUNREACH),
@@ -21,29 +20,30 @@ _NO_NETWORK: Final = (
     "Could not resolve host",
     "Failed to connect to",
 )
-#: As coreutils, dash and busybox say it: folders that a program does not see are missing for it.
+"""Errors for unreachable local and remote services, including those of DNS, curl and ssh."""
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
+"""Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
 
 
 def missing_right(said: str, entry: Entry, *, shut_in: bool, own_user: bool) -> str | None:
-    """Return what the owner did not allow and how to allow it; None: nothing points to that.
+    """Return a hint on the missing permission and how to grant it, or None if none fits.
 
     Args:
         said: The last line that the program wrote to standard error.
-        entry: What its owner allows it.
+        entry: The approved program.
         shut_in: Whether it runs in a sandbox.
-        own_user: Whether it runs as a user that nobody named.
+        own_user: Whether it runs as an automatically assigned user.
     """
     if shut_in:
         if _wrote_in_vain(said) and not _may_write_there(said, entry):
             return _write(own_user=own_user)
-        if not entry.network and any(each in said for each in _NO_NETWORK):
+        if not entry.network and any(phrase in said for phrase in _NO_NETWORK):
             return "it reaches the network only if `roost program allow` has --network"
         if os.strerror(errno.ENOENT) in said and "/dev/" in said:
             return _device(said, entry)
         if os.strerror(errno.ENOENT) in said and _ROOT not in {entry.folder, *entry.read}:
-            # Whether the file is there is not looked up: that would tell of files it may not see.
+            # Do not check whether the file exists: that would reveal files outside the sandbox.
             return (
                 "if it is there: a program sees its folder, and what `roost program allow` names "
                 "with --read"
@@ -60,23 +60,25 @@ def _denied(entry: Entry, *, own_user: bool) -> str | None:
 
 
 def _device(said: str, entry: Entry) -> str:
-    if any(each in said for each in entry.devices if each.startswith("/dev/")):
+    if any(device in said for device in entry.devices if device.startswith("/dev/")):
         return "its owner allows that device, and it is not there: is it plugged in?"
     return "it uses only devices that `roost program allow` names with --device"
 
 
 def _wrote_in_vain(said: str) -> bool:
-    created = any(each in said for each in _NEW_FILE) and any(each in said for each in _NO_FOLDER)
+    created = any(phrase in said for phrase in _NEW_FILE) and any(
+        phrase in said for phrase in _NO_FOLDER
+    )
     return created or os.strerror(errno.EROFS) in said
 
 
 def _may_write_there(said: str, entry: Entry) -> bool:
-    """Tell whether the owner allowed it: then the disk is read-only, or gone."""
+    """Return whether the path is approved for writing, so the disk is read-only or missing."""
     return _ROOT in entry.write or any(path in said for path in entry.write)
 
 
 def _write(*, own_user: bool) -> str:
-    if own_user:  # both at once: else the next run would fail for want of the other
+    if own_user:  # name both options, or the next run would fail for lack of the other
         return (
             "it may change files only if `roost program allow` names their owner with --user, "
             "and them with --write"

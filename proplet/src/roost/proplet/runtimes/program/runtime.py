@@ -1,4 +1,4 @@
-"""The runtime of programs: from a name to an outcome."""
+"""The program runtime, which resolves a program's name and runs it."""
 
 import os
 import stat
@@ -42,19 +42,19 @@ _NEEDED: Final = (
 
 @dataclass(frozen=True)
 class Programs:
-    """The runtime of the commands that the device's owner allowed.
+    """The runtime for commands that the device owner has approved.
 
     Attributes:
-        files: Where the owner says it.
-        folder: For everything that programs write.
-        hidden: Folders that no program sees, but for what is its own there.
-        bytecode: For compiled Python files.
-        loaded: Processes that wait for a task.
-        threads: With how many a program computes, unless its owner says so; None: its own choice.
-        shard: Which part of this machine's data is this proplet's, where it plays several.
-        site_keys: Whose signature a script needs; None: this site has no authority that could sign.
-        own: Programs that come with Roost, by name; the owner's settings say whether they may run.
-        guarded: Mounts whose rules a script that a task brings must not get around.
+        files: The files that list the approved programs.
+        folder: The directory for everything that programs write.
+        hidden: Directories hidden from programs, except for their own files inside them.
+        bytecode: The directory for Python bytecode.
+        loaded: The pool of idle processes.
+        threads: The default number of compute threads, or None to let the program choose.
+        shard: This proplet's share of the data, if the machine simulates several proplets.
+        site_keys: Returns the keys trusted to sign scripts, or None if the site has no CA.
+        own: Roost's built-in programs by name, which the owner's settings enable.
+        guarded: Returns the mounts whose rules a task-supplied script must not bypass.
     """
 
     files: ProgramFiles
@@ -69,7 +69,7 @@ class Programs:
     guarded: Callable[[], Sequence[str]] = tuple
 
     def presence(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """Return the names of what is allowed, and what runs it, for the proplet's presence."""
+        """Return the program names and runtimes to advertise in the proplet's presence."""
         entries = self.files.now().entries
         names = tuple(sorted({*entries, *self.own}))
         if not entries:
@@ -78,26 +78,26 @@ class Programs:
         return names, (PROGRAM, *([] if sandbox is None else [f"bubblewrap-{sandbox.version}"]))
 
     def tidy(self) -> None:
-        """End processes that wait although the owner's file changed, or for too long."""
+        """Stop idle processes that have waited too long or whose entry has changed."""
         if self.loaded.waiting:
             self.loaded.tidy(self.files.now().entries)
 
     def sweep(self) -> None:
-        """Remove what processes left whose proplet was killed, but for their checkpoints."""
+        """Remove the process directories left by a killed proplet, saving their checkpoints."""
         try:
             for root in self.folder.glob(f"{RUNNING}*"):
                 return_checkpoint(root)
             sweep(self.folder, RUNNING, shared=False)
-        except OSError as error:  # one may still be ending: the next start sweeps it
+        except OSError as error:  # a process may still be exiting; the next start retries
             get_logger().warning("files.left", folder=str(self.folder), why=str(error))
 
     def find(self, reference: str, _left_s: float, _interrupt: Interrupt | None = None) -> Runnable:
-        """Look a program up; see ``Runtime``.
+        """Look up a program by name. See ``Runtime``.
 
         Raises:
-            ImageRefused: the owner does not allow it.
-            ImageUnavailable: its files are gone.
-            DataRefused: it runs what tasks bring, and nothing keeps that from guarded data.
+            ImageRefused: If the owner has not approved the program.
+            ImageUnavailable: If its executable or directory no longer exists.
+            DataRefused: If it runs task-supplied scripts, and no sandbox protects guarded data.
         """
         name = reference.removeprefix(PROGRAM_SCHEME)
         if name in self.own:
@@ -107,19 +107,19 @@ class Programs:
             raise ImageRefused(f"no program runs until the owner mends the file: {allowed.broken}")
         entry = allowed.entries.get(name)
         if entry is None:
-            has = ", ".join(allowed.entries) or "none"
+            names = ", ".join(allowed.entries) or "none"
             raise ImageRefused(
-                f"program '{name}' is not allowed on this device; allowed: {has}. Its owner may "
+                f"program '{name}' is not allowed on this device; allowed: {names}. Its owner may "
                 f"say there: roost program allow {name} -- COMMAND"
             )
         for path in (entry.folder, entry.command[0]):
-            if not os.path.exists(path):  # noqa: PTH110 - texts
+            if not os.path.exists(path):  # noqa: PTH110 - the paths are strings
                 raise ImageUnavailable(
                     f"program '{name}': {path} is not there any more: put it back, or allow the "
                     f"program from where it is now with `roost program allow {name}`"
                 )
-        is_open = entry.script and (entry.unconfined or bubblewrap() is None)
-        if is_open and (guarded := self.guarded()):
+        is_unsandboxed_script = entry.script and (entry.unconfined or bubblewrap() is None)
+        if is_unsandboxed_script and (guarded := self.guarded()):
             raise DataRefused(
                 f"program '{name}' runs scripts that tasks bring, and no sandbox keeps these from "
                 f"the guarded mount {', '.join(guarded)} here",
@@ -130,11 +130,11 @@ class Programs:
 
 @dataclass(frozen=True)
 class Program:
-    """A program that may run.
+    """An approved program that is ready to run.
 
     Attributes:
-        name: Its name.
-        entry: What the owner allows it.
+        name: The program's name.
+        entry: Its command, permissions and limits.
         programs: The runtime.
     """
 
@@ -144,29 +144,29 @@ class Program:
 
     @property
     def identity(self) -> str:
-        """``program:NAME``."""
+        """The name used in the owner's data rules: ``program:NAME``."""
         return f"{PROGRAM_SCHEME}{self.name}"
 
     @property
     def keeps_apart(self) -> bool:
-        """Whether it is shut in, and reaches nothing where another of its tasks could look."""
+        """Whether the program is sandboxed and cannot leave data where its other tasks look."""
         entry = self.entry
         if entry.unconfined or entry.network or set(entry.devices) - {GPU} or bubblewrap() is None:
             return False
         return not changes_shared(self.entry, self.programs.folder)
 
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
-        """Return those that the owner gives it, or else those that the task wants."""
-        given = self.entry.mounts
-        if given is None:
+        """Return the mounts that the owner assigned, or ``wanted`` if the entry has no list."""
+        assigned = self.entry.mounts
+        if assigned is None:
             return wanted
-        for mark in wanted:
-            if not mark.endswith("?") and mark not in given:
-                has = ", ".join(given) or "none"
+        for requested in wanted:
+            if not requested.endswith("?") and requested not in assigned:
+                names = ", ".join(assigned) or "none"
                 raise MountUnknown(
-                    f"program '{self.name}' has no mount '{mark}' here; it has: {has}"
+                    f"program '{self.name}' has no mount '{requested}' here; it has: {names}"
                 )
-        return given
+        return assigned
 
     def run(self, run: Run, stopper: Stopper, on_progress: OnProgress | None) -> GuestOutcome:
         """Run an attempt; see ``Runnable``."""
@@ -196,27 +196,27 @@ class Program:
         return Verdict(self.entry, run.limits, limit_s, run.out, ended, output).outcome()
 
     def _begin(self, run: Run) -> tuple[Worker, Task]:
-        """Give an attempt to a process that waits for one, or else to a new one."""
-        loaded, seen = self.programs.loaded, state_of(self.entry)
+        """Assign an attempt to an idle process, or start a new one."""
+        loaded, fingerprint = self.programs.loaded, state_of(self.entry)
         while (
-            # One that waits already has a standard input, an empty one.
+            # An idle process cannot take piped input: its stdin is already set to empty.
             run.piped is None
             and (worker := loaded.take(self.name, self.entry, run.mounts)) is not None
         ):
-            if worker.seen != seen:
+            if worker.seen != fingerprint:
                 worker.end(at_once=False)
                 continue
             worker.tasks += 1
             task = worker.place.take_in(run, worker.tasks)
             if worker.process.give(task.told):
                 return worker, task
-            task.inputs.rename(run.inputs)  # it ended while it waited
+            task.inputs.rename(run.inputs)  # the process exited while idle
             return_checkpoint(worker.place.root)
             worker.end()
         user = user_of(self.name, self.entry)
         place = Place.make(self.programs.folder, self.name, user, run.mounts)
         try:
-            task, seen = place.take_in(run, 1), state_of(self.entry)
+            task, fingerprint = place.take_in(run, 1), state_of(self.entry)
             command = self._command(place, run, task)
             if run.piped is not None:
                 command = replace(command, stdin=run.piped.stdin, stay=False)
@@ -224,23 +224,23 @@ class Program:
         except BaseException:
             place.remove()
             raise
-        return Worker(self.name, self.entry, run.mounts, place, process, seen), task
+        return Worker(self.name, self.entry, run.mounts, place, process, fingerprint), task
 
     def _command(self, place: Place, run: Run, task: Task) -> Command:
         entry, threads, mounts = self.entry, self.programs.threads, run.mounts
         if entry.script:
             entry = running_script(entry, task.inputs, run.args)
         sandbox = None if entry.unconfined else bubblewrap()
-        seen = place.show(mounts, linked=sandbox is None)
-        real = (self.programs.folder, *mounts.values())
-        overlays = overlays_of(entry, place.changes, place.root, real)
+        binds = place.show(mounts, linked=sandbox is None)
+        direct_paths = (self.programs.folder, *mounts.values())
+        overlays = overlays_of(entry, place.changes, place.root, direct_paths)
         name = login_name() if place.user is None else place.user.name
         env = {
             **_systems(Path(entry.command[0]).parent),
             "HOME": str(place.home),
             "USER": name,
             "LOGNAME": name,
-            "PYTHONUNBUFFERED": "1",  # else progress comes late
+            "PYTHONUNBUFFERED": "1",  # otherwise progress reports are delayed
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
             **(without_roost() if entry.unconfined else {}),
@@ -249,20 +249,20 @@ class Program:
         }
         if sandbox is None:
             self._check_way(place)
-            words = list(entry.command)
-            where, user = entry.folder, place.user
+            argv = list(entry.command)
+            cwd, user = entry.folder, place.user
         else:
             view = View(
-                self.programs.hidden, place.root, (place.out, place.home), place.temporary, seen
+                self.programs.hidden, place.root, (place.out, place.home), place.temporary, binds
             )
-            words, where, user = sandbox.wrap(entry, place.user, view), "/", None
-        return Command(words, env, where, entry.memory_mb, user, stay=entry.stay, overlays=overlays)
+            argv, cwd, user = sandbox.wrap(entry, place.user, view), "/", None
+        return Command(argv, env, cwd, entry.memory_mb, user, stay=entry.stay, overlays=overlays)
 
     def _check_way(self, place: Place) -> None:
-        """Make sure that a user of its own can come to its files.
+        """Check that the program's user can reach its working directories.
 
         Raises:
-            ImageRefused: a folder on the way is closed to others.
+            ImageRefused: If a parent directory cannot be traversed by other users.
         """
         if place.user is None or place.user.uid == 0:
             return
@@ -275,10 +275,10 @@ class Program:
 
 
 def _systems(first: Path) -> dict[str, str]:
-    """Return the variables without which no program runs on this system, or finds its GPU.
+    """Return the variables that programs need on this platform to run and find the GPU.
 
     Args:
-        first: Where commands are looked for first.
+        first: The directory to put first in ``PATH``.
     """
     if sys.platform == "linux":
         return {"PATH": f"{first}:{_PATH}", "LANG": "C.UTF-8"}
@@ -286,5 +286,5 @@ def _systems(first: Path) -> dict[str, str]:
         **{name: os.environ[name] for name in _NEEDED if name in os.environ},
         "PATH": os.pathsep.join([str(first), os.environ.get("PATH", os.defpath)]),
         "LANG": "en_US.UTF-8",
-        "PYTHONUTF8": "1",  # else Windows prints in its code page, and fails at other letters
+        "PYTHONUTF8": "1",  # otherwise Windows fails on characters outside its code page
     }

@@ -1,8 +1,8 @@
-"""Bubblewrap, which shuts programs in: whether it works here, and its command line.
+"""The bubblewrap sandbox for programs: probing whether it works, and building its command line.
 
-A program of a proplet that is root has another user. Inside the sandbox root becomes that user; but
-some systems take all rights from what bubblewrap starts, as Ubuntu does from 25.04 on. There
-bubblewrap itself is started as that user.
+When the proplet is root, programs run as another user. Normally root switches to that user inside
+the sandbox. Some systems, such as Ubuntu 25.04 and later, strip all capabilities from processes
+that bubblewrap starts. On those, bubblewrap itself is started as that user.
 """
 
 import json
@@ -25,8 +25,8 @@ _PROBE_S: Final = 10.0
 _MB: Final = 1024 * 1024
 _BINDS: Final = ("--bind", "--ro-bind", "--dev-bind")
 _NO_SIZE: Final = "--size"
-#: For what bubblewrap says where Ubuntu 24.04 lets only root make namespaces.
 _DENIED: Final = ("uid map", "RTM_NEWADDR")
+"""Parts of bubblewrap's errors when Ubuntu 24.04 allows only root to create namespaces."""
 _CURE: Final = (
     "on Ubuntu 24.04 this allows it: `sudo apt install apparmor-profiles && sudo cp "
     "/usr/share/apparmor/extra-profiles/bwrap-userns-restrict /etc/apparmor.d/ && "
@@ -36,13 +36,13 @@ _CURE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Bubblewrap:
-    """A bubblewrap that works here.
+    """A working bubblewrap installation.
 
     Attributes:
-        path: The program.
-        version: What it says of itself.
-        early: Whether root changes the user before it, since that fails inside.
-        sized: Whether it can limit the size of shared memory, which 0.6 cannot.
+        path: The executable.
+        version: The version that it reports.
+        early: Whether root must switch users before starting it, because that fails inside.
+        sized: Whether it can limit the size of shared memory, which version 0.6 cannot.
     """
 
     path: str
@@ -51,19 +51,19 @@ class Bubblewrap:
     sized: bool = True
 
     def wrap(self, entry: Entry, user: User | None, view: View) -> list[str]:
-        """Return the command that runs an entry's inside a sandbox."""
+        """Return the command line that runs an entry's command inside a sandbox."""
         steps = [*self._system(entry.memory_mb), *files(entry, view)]
         options = [*_isolation(network=entry.network), "--chdir", entry.folder]
         return self._command(steps, options, user, entry.command)
 
     def probe(self) -> list[str]:
-        """Return the command that does nothing as programs are run."""
+        """Return a command line that runs ``true`` in the same kind of sandbox as programs."""
         nobody = User("nobody", 65534, 65534) if is_root() else None
         return self._command([*self._system(1)], [*_isolation(network=False)], nobody, ["true"])
 
     def _system(self, shared_mb: int) -> Iterator[Step]:
         yield from system()
-        # Shared memory takes memory as well.
+        # Shared memory uses RAM too, so limit its size.
         size = ("--size", str(shared_mb * _MB)) if self.sized else ()
         yield Path("/dev/shm"), (*size, "--perms", "1777", "--tmpfs", "/dev/shm")  # noqa: S108
 
@@ -72,27 +72,27 @@ class Bubblewrap:
     ) -> list[str]:
         if user is None or not self.early:
             return [self.path, *in_order(steps), *options, *_as_user(user), *command]
-        steps = [(seen, _resolved(words)) for seen, words in steps]
-        order = {
+        steps = [(target, _resolved(args)) for target, args in steps]
+        config = {
             "user": (user.uid, user.gid, user.groups),
-            "needed": [self.path, *(words[1] for _, words in steps if words[0] in _BINDS)],
-            "covered": [str(seen) for seen, words in steps if words[0] == "--tmpfs"],
+            "needed": [self.path, *(args[1] for _, args in steps if args[0] in _BINDS)],
+            "covered": [str(target) for target, args in steps if args[0] == "--tmpfs"],
         }
-        become = [sys.executable, "-I", "-S", "-B", _OTHER_USER, json.dumps(order)]
-        alone = ["--unshare-user", "--cap-drop", "ALL", "--"]
-        return [*become, self.path, *in_order(steps), *options, *alone, *command]
+        switch_user = [sys.executable, "-I", "-S", "-B", _OTHER_USER, json.dumps(config)]
+        unprivileged = ["--unshare-user", "--cap-drop", "ALL", "--"]
+        return [*switch_user, self.path, *in_order(steps), *options, *unprivileged, *command]
 
 
 def bubblewrap() -> Bubblewrap | None:
-    """Return the bubblewrap of this device, if it is there and may do its work."""
-    found = _look()
-    return found if isinstance(found, Bubblewrap) else None
+    """Return this device's bubblewrap if it is installed and works, otherwise None."""
+    result = _look()
+    return result if isinstance(result, Bubblewrap) else None
 
 
 def missing() -> str | None:
-    """Say why programs are not shut in here, and what to do about it; None: they are."""
-    found = _look()
-    return found if isinstance(found, str) else None
+    """Return why programs are not sandboxed here and how to fix that, or None if they are."""
+    result = _look()
+    return result if isinstance(result, str) else None
 
 
 def _look() -> Bubblewrap | str:
@@ -104,56 +104,56 @@ def _look() -> Bubblewrap | str:
 
 @cache
 def _try(path: str) -> Bubblewrap | str:
-    """Run something harmless as programs are run; the answer is what works, or why it does not."""
-    found = Bubblewrap(path)
-    refusals = [_run(found.probe())]
-    if _NO_SIZE in (refusals[0] or ""):
-        found = replace(found, sized=False)
-        refusals = [_run(found.probe())]
-    if refusals[0] is not None and is_root():
-        found = replace(found, early=True)
-        refusals.append(_run(found.probe()))
-    if refusals[-1] is None:
-        said = subprocess.run([path, "--version"], capture_output=True, check=False).stdout  # noqa: S603
-        return replace(found, version=said.decode(errors="replace").strip().rpartition(" ")[2])
-    denied = any(mark in (said or "") for said in refusals for mark in _DENIED)
-    return f"bubblewrap does not work here ({refusals[0]}){f'; {_CURE}' if denied else ''}"
+    """Probe bubblewrap, and return a working configuration or the reason that none works."""
+    sandbox = Bubblewrap(path)
+    errors = [_run(sandbox.probe())]
+    if _NO_SIZE in (errors[0] or ""):
+        sandbox = replace(sandbox, sized=False)
+        errors = [_run(sandbox.probe())]
+    if errors[0] is not None and is_root():
+        sandbox = replace(sandbox, early=True)
+        errors.append(_run(sandbox.probe()))
+    if errors[-1] is None:
+        output = subprocess.run([path, "--version"], capture_output=True, check=False).stdout  # noqa: S603
+        return replace(sandbox, version=output.decode(errors="replace").strip().rpartition(" ")[2])
+    denied = any(phrase in (error or "") for error in errors for phrase in _DENIED)
+    return f"bubblewrap does not work here ({errors[0]}){f'; {_CURE}' if denied else ''}"
 
 
 def _run(command: Sequence[str]) -> str | None:
-    """Run a command as a keeper does; return what it says if it fails."""
-    # A bubblewrap that is root's by its set-uid bit gets no rights then.
-    alone = ["setpriv", "--no-new-privs", "--"] if shutil.which("setpriv") else []
+    """Run a command as a keeper would. Return its error message, or None on success."""
+    # With no_new_privs, a setuid-root bubblewrap gains no privileges.
+    prefix = ["setpriv", "--no-new-privs", "--"] if shutil.which("setpriv") else []
     try:
-        done = subprocess.run(  # noqa: S603 - bubblewrap
-            [*alone, *command], capture_output=True, timeout=_PROBE_S, check=False
+        result = subprocess.run(  # noqa: S603 - bubblewrap
+            [*prefix, *command], capture_output=True, timeout=_PROBE_S, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return str(error)
-    if done.returncode == 0:
+    if result.returncode == 0:
         return None
-    said = done.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
-    return f"{said[0]:.200}"
+    lines = result.stderr.decode(errors="replace").strip().splitlines() or ["it failed"]
+    return f"{lines[0]:.200}"
 
 
 def _isolation(*, network: bool) -> list[str]:
-    alone = ["--unshare-pid", "--unshare-ipc", "--unshare-uts", "--unshare-cgroup-try"]
-    return [*alone, *([] if network else ["--unshare-net"]), "--die-with-parent"]
+    namespaces = ["--unshare-pid", "--unshare-ipc", "--unshare-uts", "--unshare-cgroup-try"]
+    return [*namespaces, *([] if network else ["--unshare-net"]), "--die-with-parent"]
 
 
 def _resolved(words: tuple[str, ...]) -> tuple[str, ...]:
-    """Return a step whose source needs no links: the user may not be able to follow them."""
+    """Return a step with its source's symlinks resolved, since the user may not follow them."""
     option, *others = words
     return (option, os.path.realpath(others[0]), *others[1:]) if option in _BINDS else words
 
 
 def _as_user(user: User | None) -> list[str]:
-    """Return what turns root inside the sandbox into somebody else, for good."""
+    """Return the arguments that permanently switch from root to ``user`` inside the sandbox."""
     if user is None:
         return ["--"]
     groups = f"--groups={','.join(map(str, user.groups))}" if user.groups else "--clear-groups"
-    may = [
-        word for name in ("SETUID", "SETGID", "SETPCAP") for word in ("--cap-add", f"CAP_{name}")
+    capabilities = [
+        arg for name in ("SETUID", "SETGID", "SETPCAP") for arg in ("--cap-add", f"CAP_{name}")
     ]
-    who = [f"--reuid={user.uid}", f"--regid={user.gid}", groups]
-    return [*may, "--", "setpriv", *who, "--bounding-set=-all", "--inh-caps=-all", "--"]
+    ids = [f"--reuid={user.uid}", f"--regid={user.gid}", groups]
+    return [*capabilities, "--", "setpriv", *ids, "--bounding-set=-all", "--inh-caps=-all", "--"]

@@ -1,4 +1,4 @@
-"""Scripts that come with a task, for devices whose owner allowed that once."""
+"""Task-supplied scripts, for devices whose owner has approved a script runner."""
 
 import shlex
 from collections.abc import Sequence
@@ -15,15 +15,15 @@ _FIRST_LINE: Final = 1024
 
 
 def demand_script(inputs: Path, keys: Sequence[TrustedKey] | None) -> None:
-    """Look at a task's script before it runs.
+    """Check that a task's script exists and is properly signed.
 
     Args:
-        inputs: The task's files.
-        keys: Whose signature it needs; None: this site has no authority, and everybody who may give
-            orders may send scripts.
+        inputs: The task's input directory.
+        keys: The keys trusted to sign scripts. If None, the site has no CA, and anyone who may
+            submit tasks may send scripts.
 
     Raises:
-        ImageRefused: there is none, or it is not signed as it must be.
+        ImageRefused: If the script is missing or lacks a required signature.
     """
     script = inputs / SCRIPT_FILE
     if not script.is_file():
@@ -36,9 +36,9 @@ def demand_script(inputs: Path, keys: Sequence[TrustedKey] | None) -> None:
 
 
 def running_script(entry: Entry, inputs: Path, args: Sequence[str]) -> Entry:
-    """Return what the owner allowed with this script as its command."""
+    """Return a copy of the entry whose command runs the task's script."""
     script = inputs / SCRIPT_FILE
     with script.open("rb") as file:
-        first = file.readline(_FIRST_LINE).decode(errors="replace")
-    interpreter = shlex.split(first[2:]) if first.startswith("#!") else entry.command
+        first_line = file.readline(_FIRST_LINE).decode(errors="replace")
+    interpreter = shlex.split(first_line[2:]) if first_line.startswith("#!") else entry.command
     return entry.model_copy(update={"command": (*interpreter, str(script), *args)})

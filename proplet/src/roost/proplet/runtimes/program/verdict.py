@@ -1,4 +1,4 @@
-"""How a program's task ended, in the words of a report."""
+"""Classification of a program's result as a task outcome."""
 
 import signal
 from collections.abc import Mapping
@@ -23,31 +23,31 @@ from roost.protocol.task.request import Limits
 
 _MB: Final = 1024 * 1024
 _SIGNALLED: Final = 128
-_SIGKILL: Final = 9  # Windows has no name for it
+_SIGKILL: Final = 9  # `signal.SIGKILL` does not exist on Windows
 _LINE_CHARS: Final = 300
 
 _Judged = tuple[FailureReason | None, str]
 
 
 def excess(out: Path, most_mb: int) -> str | None:
-    """Return why a folder for outputs is too full, or None."""
-    found = measure(out)
-    if found.excess is None and found.size > most_mb * _MB:
+    """Return how an output directory exceeds its limits, or None if it does not."""
+    usage = measure(out)
+    if usage.excess is None and usage.size > most_mb * _MB:
         return f"it holds more than {most_mb} MiB"
-    return found.excess
+    return usage.excess
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Names the end of a task.
+    """The classification of a finished program run.
 
     Attributes:
-        entry: What the owner allows the program.
-        limits: The task's own.
-        wall_s: How long it might run.
-        out: Where its outputs are.
-        ended: What became of the process.
-        output: What it printed.
+        entry: The program's command, permissions and limits.
+        limits: The task's limits.
+        wall_s: The time limit that applied, in seconds.
+        out: The output directory.
+        ended: The result of the process.
+        output: The captured output.
     """
 
     entry: Entry
@@ -58,19 +58,19 @@ class Verdict:
     output: Output
 
     def outcome(self) -> GuestOutcome:
-        """Return the outcome."""
-        news = self.ended.news or {}
+        """Return the run's outcome, including its resource usage."""
+        result = self.ended.news or {}
         stopped = self.ended.killed == "stopped"
-        reason, message = (None, "stopped") if stopped else self._judge(news)
+        reason, message = (None, "stopped") if stopped else self._judge(result)
         usage = Usage(
             wall_s=self.ended.wall_s,
-            cpu_s=news.get("cpu_s"),
-            memory_mb=news["peak_kb"] / 1024 if "peak_kb" in news else None,
+            cpu_s=result.get("cpu_s"),
+            memory_mb=result["peak_kb"] / 1024 if "peak_kb" in result else None,
             out_bytes=measure(self.out).size,
         )
-        code = news.get("code")
+        code = result.get("code")
         by_signal = reason is FailureReason.EXIT_CODE and code == _SIGNALLED + _SIGKILL
-        killed = by_signal or (self.ended.killed is None and not news)
+        killed = by_signal or (self.ended.killed is None and not result)
         return GuestOutcome(reason, message, code, self.output.tail(), stopped, usage, killed)
 
     def _judge(self, news: Mapping[str, Any]) -> _Judged:
@@ -79,11 +79,13 @@ class Verdict:
         if not news:
             return FailureReason.INTERNAL, "the process that kept it was killed"
         if news["kind"] == "refused":
-            said = f"it cannot be started: {news['message']}"
-            return FailureReason.IMAGE_UNAVAILABLE, _with(said, bad_first_line(self.entry, said))
-        too_much = excess(self.out, self.limits.out_mb)
-        if too_much is not None:
-            return FailureReason.OUTPUT_LIMIT, self._full(too_much)
+            message = f"it cannot be started: {news['message']}"
+            return FailureReason.IMAGE_UNAVAILABLE, _with(
+                message, bad_first_line(self.entry, message)
+            )
+        overflow = excess(self.out, self.limits.out_mb)
+        if overflow is not None:
+            return FailureReason.OUTPUT_LIMIT, self._full(overflow)
         return (None, "") if news["kind"] == DONE else self._exited(news)
 
     def _killed(self, cause: str) -> _Judged:
@@ -97,8 +99,8 @@ class Verdict:
             case "output":
                 return FailureReason.OUTPUT_LIMIT, self._full(excess(self.out, self.limits.out_mb))
             case "stdout" | "stderr":
-                over = f"it wrote more than {self.limits.stdout_mb} MiB to {cause}"
-                return FailureReason.STDOUT_LIMIT, f"{over}: raise stdout_mb or print less"
+                problem = f"it wrote more than {self.limits.stdout_mb} MiB to {cause}"
+                return FailureReason.STDOUT_LIMIT, f"{problem}: raise stdout_mb or print less"
             case _:
                 return FailureReason.INTERNAL, "its process did not start within a minute"
 
@@ -109,8 +111,8 @@ class Verdict:
     def _exited(self, news: Mapping[str, Any]) -> _Judged:
         if news["memory_refused"]:
             used = f"it used {news['memory_refused'] / _MB:.0f} MiB of memory"
-            most = f"the device's owner allows {self.entry.memory_mb} (memory_mb)"
-            return FailureReason.MEMORY_LIMIT, f"{used}, {most}"
+            limit = f"the device's owner allows {self.entry.memory_mb} (memory_mb)"
+            return FailureReason.MEMORY_LIMIT, f"{used}, {limit}"
         if news.get("device_full"):
             return (
                 FailureReason.MEMORY_LIMIT,
@@ -119,18 +121,18 @@ class Verdict:
         code = news["code"]
         if code == 0:
             return None, ""
-        how = f"it ended with exit code {format_exit_code(code)}"
+        summary = f"it ended with exit code {format_exit_code(code)}"
         if code > _SIGNALLED and code - _SIGNALLED in set(signal.Signals):
-            how = f"it was ended by {signal.Signals(code - _SIGNALLED).name} (exit code {code})"
-        why = complaint(self.output.tail())
-        if not why:
-            return FailureReason.EXIT_CODE, how
+            summary = f"it was ended by {signal.Signals(code - _SIGNALLED).name} (exit code {code})"
+        error_line = complaint(self.output.tail())
+        if not error_line:
+            return FailureReason.EXIT_CODE, summary
         own_user = is_root() and self.entry.user is None
-        shut_in = not self.entry.unconfined and bubblewrap() is not None
-        cure = bad_first_line(self.entry, why) or missing_right(
-            why, self.entry, shut_in=shut_in, own_user=own_user
+        sandboxed = not self.entry.unconfined and bubblewrap() is not None
+        hint = bad_first_line(self.entry, error_line) or missing_right(
+            error_line, self.entry, shut_in=sandboxed, own_user=own_user
         )
-        return FailureReason.EXIT_CODE, _with(f"{how}: {why[:_LINE_CHARS]}", cure)
+        return FailureReason.EXIT_CODE, _with(f"{summary}: {error_line[:_LINE_CHARS]}", hint)
 
 
 def _with(said: str, cure: str | None) -> str:

@@ -1,4 +1,4 @@
-"""What a program sees of this device, as steps that make it inside a sandbox."""
+"""The file system that a program sees, expressed as steps that build it inside a sandbox."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -12,28 +12,28 @@ SYSTEM: Final = (
     "bin", "etc", "gnu", "lib", "lib32", "lib64", "libx32", "nix", "opt", "sbin", "sys", "usr",
 )  # fmt: skip
 SYSTEM_FOLDERS: Final = frozenset({Path("/"), *(Path("/", name) for name in SYSTEM)})
-"""What no program can do without."""
+"""The system directories that every program needs."""
 _RESOLVER: Final = "/etc/resolv.conf"
-#: Where files of /etc lead that tell of name servers and authorities; the last two: on openSUSE.
 _FOR_NETWORK: Final = (
     "/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", "/run/netconfig",
     "/var/lib/ca-certificates",
 )  # fmt: skip
+"""Targets of the DNS and CA certificate symlinks in /etc. The last two are for openSUSE."""
 
 Step = tuple[Path, tuple[str, ...]]
-"""A path inside the sandbox, and the options of bubblewrap that make it."""
+"""A path inside the sandbox, and the bubblewrap options that create it."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What a process sees beside the system.
+    """The directories that a process sees in addition to the system directories.
 
     Attributes:
-        hidden: Folders of the proplet, which holds others' data and passwords.
-        place: Folder with the process' tasks, at the same path inside.
-        writable: Those folders of the place that it may write to.
-        temporary: Folder that becomes ``/tmp``.
-        mounts: Folders with data, and where they are to be seen.
+        hidden: The proplet's directories, which hold other tasks' data and passwords.
+        place: The directory with the process's tasks, mounted at the same path.
+        writable: The process's directories that it may write to.
+        temporary: The directory that is mounted as ``/tmp``.
+        mounts: Pairs of a data directory and its path inside the sandbox.
     """
 
     hidden: Sequence[Path]
@@ -44,7 +44,7 @@ class View:
 
 
 def system() -> Iterator[Step]:
-    """Yield what shows the system's programs, read-only, and no device that does harm."""
+    """Yield the steps that mount the system directories read-only, with only safe devices."""
     for name in SYSTEM:
         path = Path("/", name)
         if path.is_symlink():
@@ -56,8 +56,8 @@ def system() -> Iterator[Step]:
 
 
 def files(entry: Entry, view: View) -> Iterator[Step]:
-    """Yield what shows the files of a program, and hides those of the proplet among them."""
-    shown: list[tuple[str, Path, Path]] = [
+    """Yield the steps that mount a program's files and hide the proplet's directories."""
+    binds: list[tuple[str, Path, Path]] = [
         ("--bind", view.temporary, Path("/tmp")),  # noqa: S108
         ("--ro-bind", Path(entry.folder), Path(entry.folder)),
         *(("--ro-bind", path, path) for path in _there(entry.read)),
@@ -65,37 +65,37 @@ def files(entry: Entry, view: View) -> Iterator[Step]:
         *(("--dev-bind", Path(path), Path(path)) for path in device_files(entry)),
         ("--ro-bind", view.place, view.place),
         *(("--bind", folder, folder) for folder in view.writable),
-        *(("--ro-bind", source, seen) for source, seen in view.mounts),
+        *(("--ro-bind", source, target) for source, target in view.mounts),
     ]
     if entry.network:
-        shown += [("--ro-bind", path, path) for path in _there(_FOR_NETWORK)]
-        resolver = Path(_RESOLVER).resolve()  # WSL has it elsewhere
+        binds += [("--ro-bind", path, path) for path in _there(_FOR_NETWORK)]
+        resolver = Path(_RESOLVER).resolve()  # on WSL, the link points elsewhere
         if resolver.is_file() and resolver.parts[1] not in SYSTEM:
-            shown.append(("--ro-bind", resolver, resolver))
-    for option, source, seen in shown:
-        yield seen, (option, str(source), str(seen))
-    named = {seen for _, _, seen in shown}
+            binds.append(("--ro-bind", resolver, resolver))
+    for option, source, target in binds:
+        yield target, (option, str(source), str(target))
+    targets = {target for _, _, target in binds}
     for path in view.hidden:
-        if path not in named:
+        if path not in targets:
             yield path, ("--tmpfs", str(path))
 
 
 def _there(paths: Iterable[str]) -> Iterator[Path]:
-    """Yield those that exist: a program says itself which one it misses."""
+    """Yield the paths that exist. A program reports missing ones itself."""
     return (path for path in map(Path, paths) if path.exists())
 
 
 def in_order(steps: Iterable[Step]) -> Iterator[str]:
-    """Yield the options, those for outer folders first: what is shown inside them stands."""
-    found = sorted(steps, key=lambda step: len(step[0].parts))
-    whole = found[0][0] == Path("/")
-    made = {Path("/")}
-    for path, words in found:
-        if whole and words[0] == "--symlink":
-            continue  # it is there
-        # Else bubblewrap closes the folders around one that is closed to others.
-        for outer in reversed([each for each in path.parents if each not in made]):
+    """Yield the options with outer paths first, so that they do not cover nested mounts."""
+    by_depth = sorted(steps, key=lambda step: len(step[0].parts))
+    mounts_root = by_depth[0][0] == Path("/")
+    created = {Path("/")}
+    for path, options in by_depth:
+        if mounts_root and options[0] == "--symlink":
+            continue  # the link is already part of the mounted root
+        # Otherwise bubblewrap gives the parents of a private directory a private mode too.
+        for outer in reversed([parent for parent in path.parents if parent not in created]):
             yield from ("--perms", "0755", "--dir", str(outer))
-            made.add(outer)
-        made.add(path)
-        yield from words
+            created.add(outer)
+        created.add(path)
+        yield from options
