@@ -1,8 +1,8 @@
-"""Makes iPhones and iPads look like proplets to everyone else (specs/phone.md).
+"""The iOS bridge: presents iPhones and iPads to the fleet as proplets (specs/phone.md).
 
-Error tree of this package::
+Exception hierarchy of this package::
 
     BridgeError
-    ├── NotToBeHad      an image or an input could not be had, or may not be used here
-    └── GuardRefused    a phone sent to the broker what a phone may not
+    ├── NotToBeHad      an image or input is unavailable or not allowed here
+    └── GuardRefused    a phone sent the broker a packet that phones may not send
 """

@@ -1,4 +1,4 @@
-"""``python -m roost.ios_bridge``: the bridge as one process, configured by the environment."""
+"""Entry point of ``python -m roost.ios_bridge``, configured by environment variables."""
 
 import sys
 import uuid
@@ -41,15 +41,15 @@ TICK_S: Final = 5.0
 
 
 def goodbye(card: BridgeCard) -> Publish:
-    """Return the card that says offline: the last will, and a clean end's last word."""
+    """Return the bridge's offline status message, used as last will and on clean shutdown."""
     offline = card.model_copy(update={"status": BridgeStatus.OFFLINE})
     return Publish(topics.CARD.template, offline.encode(), retain=True, durable=False)
 
 
 def build(settings: BridgeSettings, boot_id: str, context: Context) -> Wiring:
-    """Put the bridge's parts together."""
-    listening = bind(settings)
-    url = settings.url(listening.getsockname()[1])
+    """Wire together the bridge's core, adapters and background tasks."""
+    listener = bind(settings)
+    url = settings.url(listener.getsockname()[1])
     trust, servers = trusting(settings, url)
     card = BridgeCard(
         status=BridgeStatus.ONLINE,
@@ -67,31 +67,31 @@ def build(settings: BridgeSettings, boot_id: str, context: Context) -> Wiring:
         performers=performers(settings, context, web),
         workers=_WORKERS,
         background=(
-            WebServer(web.application(), listening, settings.certificate),
+            WebServer(web.application(), listener, settings.certificate),
             *servers,
-            Advertised(settings, url, listening.getsockname()[:2]),
+            Advertised(settings, url, listener.getsockname()[:2]),
             Every(TICK_S, "ticker", lambda: context.post(Tick(context.clock()))),
         ),
     )
 
 
 def serving(settings: BridgeSettings, context: Context, boot_id: str, trust: Trust | None) -> Web:
-    """Return what phones reach, with the folders behind it; what was left half done goes."""
+    """Build the web application and its file stores, removing leftover temporary files."""
     cache = FileCache(settings.state_dir / "files", settings.files_max_mb * _MB)
-    handed_in = HandedIn(settings.state_dir / "outputs")
+    uploads = HandedIn(settings.state_dir / "outputs")
     cache.sweep()
-    handed_in.sweep()
+    uploads.sweep()
     questions = Questions(context.post, boot_id)
     password = settings.phone_password
     secret = None if password is None else password.get_secret_value()
-    names = (settings.phone_username, secret)
+    credentials = (settings.phone_username, secret)
     return Web(
         questions,
         context.post,
         context.clock,
         cache,
-        handed_in,
-        Pipes(settings, questions, context.clock, names, lambda: context.session.peer),
+        uploads,
+        Pipes(settings, questions, context.clock, credentials, lambda: context.session.peer),
         settings.topic_prefix,
         settings.output_max_mb * _MB,
         trust=trust,
@@ -101,7 +101,7 @@ def serving(settings: BridgeSettings, context: Context, boot_id: str, trust: Tru
 def performers(
     settings: BridgeSettings, context: Context, web: Web
 ) -> Mapping[type[Any], Performer]:
-    """Return what does each of the core's effects."""
+    """Map each effect type of the core to the function that performs it."""
     transport = MqttTransport(context.session, context.fetcher)
     registry = Registry(settings.registry_access, settings.max_image_bytes)
     vouching = Vouching(context.clock, settings.registrar_file, settings.phone_ca_file)
@@ -128,10 +128,10 @@ def performers(
 
 
 def trusting(settings: BridgeSettings, url: str) -> tuple[Trust | None, list[WebServer]]:
-    """Return how phones come to trust our authority, if it is ours, and what serves that.
+    """Return the CA setup pages and their plain HTTP server, or ``(None, [])`` without a CA.
 
     Raises:
-        ChassisError: the authority cannot be read, or the address not be had.
+        ChassisError: If the CA certificate cannot be read or the address cannot be bound.
     """
     if settings.phone_ca_file is None:
         return None, []
@@ -143,7 +143,7 @@ def trusting(settings: BridgeSettings, url: str) -> tuple[Trust | None, list[Web
 
 
 def main() -> int:
-    """Run the bridge until it is told to end."""
+    """Run the bridge until it is stopped, and return the exit code."""
     settings = load_settings(BridgeSettings)
     boot_id = uuid.uuid4().hex
     card = BridgeCard(status=BridgeStatus.ONLINE, boot_id=boot_id)

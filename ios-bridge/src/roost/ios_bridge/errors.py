@@ -1,17 +1,17 @@
-"""The error tree of the bridge; drawn in the package's docstring."""
+"""Exceptions of the bridge. The package docstring shows the hierarchy."""
 
 from roost.protocol.task.report import FailureReason
 
 
 class BridgeError(Exception):
-    """Something cannot go on; the message says why and what to do."""
+    """Base class of bridge errors. The message gives the cause and the fix."""
 
 
 class NotToBeHad(BridgeError):  # noqa: N818 - names an outcome
-    """An image or an input could not be had, or may not be used here.
+    """An image or input is unavailable or not allowed here.
 
     Attributes:
-        reason: The name of the task's failure.
+        reason: Failure reason to report for the task.
     """
 
     def __init__(self, reason: FailureReason, message: str) -> None:
@@ -20,4 +20,4 @@ class NotToBeHad(BridgeError):  # noqa: N818 - names an outcome
 
 
 class GuardRefused(BridgeError):  # noqa: N818 - names an outcome
-    """A phone sent to the broker what a phone may not."""
+    """A phone sent the broker a packet that phones may not send."""

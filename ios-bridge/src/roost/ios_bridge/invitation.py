@@ -1,4 +1,4 @@
-"""Invitations of phones: an order that has the digest of a token, and a link with the token."""
+"""Phone invitations: the request holds a token's digest, and the URL holds the token."""
 
 from pathlib import Path
 
@@ -7,27 +7,31 @@ from roost.protocol.phone.messages import InvitePhone
 
 
 def invite(token: str, device: str, expires_s: float) -> InvitePhone:
-    """Return the order that makes a token good for one phone; the token itself is not in it."""
-    kept = digest(token)
+    """Build the request that makes a token valid for one phone. It holds only the digest."""
+    token_sha256 = digest(token)
     return InvitePhone(
-        invite_id=f"i-{kept[:16]}", token_sha256=kept, device=device, expires_s=expires_s
+        invite_id=f"i-{token_sha256[:16]}",
+        token_sha256=token_sha256,
+        device=device,
+        expires_s=expires_s,
     )
 
 
 def made_here(registrar: Path, token_sha256: str) -> Path:
-    """Return the file by which a site's registrar knows that its own machine invited a phone.
+    """Return the path of the marker file proving that a phone was invited on the site's machine.
 
-    Whoever may give orders can invite phones, too, and so could invent devices of a private sum.
+    The registrar needs this proof because anyone who may submit requests can also invite phones,
+    and could otherwise add fake devices to a secure sum.
     """
     return registrar.with_name(f"phone-{token_sha256}")
 
 
 def link(url: str, token: str) -> str:
-    """Return the link of an invitation; what follows ``#`` is not sent to any server."""
+    """Return the invitation URL. The token is in the fragment, which is not sent to servers."""
     return f"{url}/#t={token}"
 
 
 def fingerprint(sha256: str) -> str:
-    """Return a digest as iOS shows it, for people who compare: pairs of capital digits."""
+    """Format a digest as iOS displays it, in uppercase hex pairs, for visual comparison."""
     digits = sha256.upper()
-    return " ".join(digits[at : at + 2] for at in range(0, len(digits), 2))
+    return " ".join(digits[i : i + 2] for i in range(0, len(digits), 2))

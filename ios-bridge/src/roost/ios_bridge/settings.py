@@ -18,7 +18,7 @@ def _paths(value: Any) -> Any:
 
 
 class BridgeSettings(RegistrySettings, ServiceSettings):
-    """What the bridge can be told."""
+    """Settings of the iOS bridge."""
 
     state_dir: Path = Field(
         default=Path(".roost/ios-bridge"), description="folder of the bridge's own state"
@@ -88,18 +88,18 @@ class BridgeSettings(RegistrySettings, ServiceSettings):
 
     @property
     def certificate(self) -> tuple[Path, Path] | None:
-        """Return the files of certificate and key, or None for plain HTTP."""
+        """The paths of the certificate and its key, or None for plain HTTP."""
         if self.phone_cert_file is None or self.phone_key_file is None:
             return None
         return self.phone_cert_file, self.phone_key_file
 
     def trust_url(self, port: int) -> str:
-        """Return where a phone that does not trust the certificate yet begins."""
+        """Return the URL of the setup page for phones that do not trust the certificate yet."""
         host = urlsplit(self.url(0)).hostname or self.phone_host
         return f"http://{_bracketed(host)}:{port}/trust"
 
     def url(self, port: int) -> str:
-        """Return how phones write where the bridge is."""
+        """Return the base URL at which phones reach the bridge."""
         if self.phone_url is not None:
             return self.phone_url.rstrip("/")
         scheme = "http" if self.phone_cert_file is None else "https"

@@ -1,1 +1,1 @@
-"""Messages, files and HTTP around the bridge's core."""
+"""Adapters that connect the bridge's core to MQTT, files and HTTP."""

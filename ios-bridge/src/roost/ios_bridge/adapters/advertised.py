@@ -1,7 +1,7 @@
-"""Says on the local network that the bridge is there, for what looks for it there.
+"""Advertises the bridge on the local network over mDNS.
 
-A phone's browser cannot look: it is told the address by a QR code. `roost doctor` can, and so can
-an app.
+`roost doctor` and native apps can discover the bridge this way. A phone's browser cannot, so it
+gets the address from a QR code.
 """
 
 import ipaddress
@@ -13,7 +13,7 @@ from roost.ios_bridge.settings import BridgeSettings
 
 
 def sighting(settings: BridgeSettings, url: str, at: tuple[str, int]) -> Sighting | None:
-    """Return what is told of a bridge; None where only this machine reaches it."""
+    """Return the bridge's mDNS record, or None if it listens on a loopback address."""
     host, port = at
     address = ipaddress.ip_address(host)
     if address.is_loopback:
@@ -24,30 +24,30 @@ def sighting(settings: BridgeSettings, url: str, at: tuple[str, int]) -> Sightin
 
 
 class Advertised(Background):
-    """Tells of the bridge while it runs."""
+    """A background task that advertises the bridge while it runs."""
 
     def __init__(self, settings: BridgeSettings, url: str, at: tuple[str, int]) -> None:
-        """Prepare; ``start`` begins.
+        """Prepare the record. Advertising begins with ``start``.
 
         Args:
-            settings: The name of the site, and which networks are told.
-            url: What phones call it.
-            at: Address and port where it listens.
+            settings: Provides the site name and the interfaces to advertise on.
+            url: Base URL that phones use.
+            at: Address and port on which the bridge listens.
         """
         self._told = sighting(settings, url, at)
         self._interfaces = settings.mdns
 
     def start(self) -> None:
-        """Begin, where others reach it."""
+        """Start advertising, unless the bridge listens on a loopback address."""
         if self._told is None:
             return
         from roost.chassis.discovery import Advertiser  # noqa: PLC0415 - a large library
 
-        told = self._told
-        self._advertiser = Advertiser(lambda: told, self._interfaces)
+        record = self._told
+        self._advertiser = Advertiser(lambda: record, self._interfaces)
         self._advertiser.start()
 
     def stop(self) -> None:
-        """Say that it is gone."""
+        """Withdraw the advertisement."""
         if self._told is not None:
             self._advertiser.stop()

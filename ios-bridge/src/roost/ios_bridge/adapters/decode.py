@@ -1,4 +1,4 @@
-"""Messages as they arrive, turned into events."""
+"""Decodes incoming MQTT messages into events."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -36,36 +36,36 @@ PHONE_NEWS: Final = (phones.STATE, phones.REPORT, phones.ASLEEP, phones.ANSWER)
 SUM_SERVER: Final = (SUM_AGREE, SUM_OPEN)
 OPERATORS: Final = (phones.INVITE, phones.REVOKE)
 _CHARGING: Final = {1: False, 2: True, 3: True}
-"""OwnTracks' battery status; 0 is unknown."""
+"""Whether the phone is on power, by OwnTracks battery status. Status 0 means unknown."""
 
 
 def subscriptions(*, owntracks: bool) -> list[str]:
-    """Return the filters of all that the bridge takes in."""
+    """Return all topic filters that the bridge subscribes to."""
     return [*orders(), *((phones.OWNTRACKS.filter,) if owntracks else ())]
 
 
 def orders() -> list[str]:
-    """Return those filters that carry orders or news, of which none may be retained."""
-    return [row.filter for row in (*ORDERS, *SUM_SERVER, *PHONE_NEWS, *OPERATORS)]
+    """Return the topic filters for requests and events, which must not be retained."""
+    return [topic.filter for topic in (*ORDERS, *SUM_SERVER, *PHONE_NEWS, *OPERATORS)]
 
 
 def decode(received: Received, at: float) -> Any:
-    """Turn a message into its event.
+    """Decode a message into an event, or return None if the message is to be ignored.
 
     Raises:
-        Refused: it is retained, malformed, or on a topic with a bad id.
+        Refused: If the message is retained or malformed, or its topic has an invalid id.
     """
-    for row, read in _READERS.items():
-        ids = row.match(received.topic)
+    for topic, decoder in _READERS.items():
+        ids = topic.match(received.topic)
         if ids is None:
             continue
-        if row is phones.OWNTRACKS:
-            # The app has its words retained, and says when by a clock that we do not share.
-            return None if received.retain else read(received.payload, ids, at)
+        if topic is phones.OWNTRACKS:
+            # OwnTracks retains its messages and timestamps them with a clock we do not share.
+            return None if received.retain else decoder(received.payload, ids, at)
         if not received.retain:
-            return _checked(row, read, received, ids, at)
+            return _checked(topic, decoder, received, ids, at)
         refusal = Refused(RETAINED_ORDER, f"an order on {received.topic} came retained")
-        if row in OPERATORS:
+        if topic in OPERATORS:
             return OperatorRefused(at, refusal.refusal, refusal.detail)
         raise refusal
     raise Refused(BAD_TOPIC, f"{received.topic} is no topic of the bridge")
@@ -74,7 +74,7 @@ def decode(received: Received, at: float) -> Any:
 def _checked(
     row: Topic, read: "_Read", received: Received, ids: Mapping[str, str], at: float
 ) -> Any:
-    """Read a message; what is wrong with an operator's is shown to operators."""
+    """Decode a message, turning an invalid operator request into an event for operators."""
     try:
         return read(received.payload, ids, at)
     except Refused as error:
@@ -84,7 +84,7 @@ def _checked(
 
 
 def _order(row: Topic) -> "_Read":
-    """Return what reads an order of the manager: the proplet that it names is a phone."""
+    """Return the decoder for a request from the manager, whose target proplet is a phone."""
     return lambda payload, ids, at: ORDERS[row](payload, at, ids["task_id"], ids["proplet_id"])
 
 
@@ -123,21 +123,21 @@ def _revoke(_payload: bytes, ids: Mapping[str, str], at: float) -> RevokeArrived
 
 
 def _owntracks(payload: bytes, ids: Mapping[str, str], at: float) -> ReadingCame | None:
-    """Read ``batt`` and ``bs``; other messages of the app say nothing of the battery."""
+    """Decode the ``batt`` and ``bs`` fields. Return None if there is no battery level."""
     try:
-        found = read_json(payload)
+        fields = read_json(payload)
     except NotJson as error:
         raise Refused(MALFORMED, f"OwnTracks: {error}") from None
-    if not isinstance(found, dict) or not isinstance(found.get("batt"), (int, float)):
+    if not isinstance(fields, dict) or not isinstance(fields.get("batt"), (int, float)):
         return None
-    battery = float(min(100, max(0, found["batt"])))
-    reading = Reading(battery=battery, on_power=_CHARGING.get(found.get("bs", 0)))
+    battery = float(min(100, max(0, fields["batt"])))
+    reading = Reading(battery=battery, on_power=_CHARGING.get(fields.get("bs", 0)))
     return ReadingCame(at, ids["device"], reading)
 
 
 _Read = Callable[[bytes, Mapping[str, str], float], Any]
 _READERS: Final[Mapping[Topic, _Read]] = {
-    **{row: _order(row) for row in ORDERS},
+    **{topic: _order(topic) for topic in ORDERS},
     phones.STATE: _state,
     phones.REPORT: _report,
     phones.ASLEEP: _asleep,

@@ -1,4 +1,4 @@
-"""Files on the bridge's disk: what phones fetch by digest, and what they hand in."""
+"""The bridge's file stores: a download cache keyed by digest, and uploads from phones."""
 
 import os
 import shutil
@@ -19,11 +19,11 @@ _LIST: Final = ".offered"
 
 @dataclass(frozen=True)
 class FileCache:
-    """Files by digest, the most recently used ones first.
+    """An LRU cache of files, keyed by SHA-256 digest.
 
     Attributes:
-        folder: Where they lie.
-        max_bytes: Above it the files that were used longest ago go.
+        folder: Directory that holds the files.
+        max_bytes: Total size above which the least recently used files are evicted.
     """
 
     folder: Path
@@ -32,7 +32,7 @@ class FileCache:
 
     @contextmanager
     def temporary(self) -> Iterator[Path]:
-        """Yield a path for a new file; what is left there afterwards is removed."""
+        """Yield a temporary path for a new file, and remove whatever is left there on exit."""
         self.folder.mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix=_TEMPORARY, dir=self.folder))
         try:
@@ -41,14 +41,14 @@ class FileCache:
             shutil.rmtree(folder)
 
     def keep(self, path: Path) -> tuple[str, int]:
-        """Put a file into the cache and return its digest and size."""
+        """Move a file into the cache and return its digest and size."""
         sha256, size = file_sha256(path), path.stat().st_size
         path.replace(self.folder / sha256)
         self._shrink(sha256)
         return sha256, size
 
     def find(self, sha256: str) -> Path | None:
-        """Return where a file lies, or None; it then counts as used."""
+        """Return the path of a cached file and mark it as used, or None on a cache miss."""
         path = self.folder / sha256
         try:
             os.utime(path)
@@ -57,16 +57,16 @@ class FileCache:
         return path
 
     def sweep(self) -> None:
-        """Remove what a fetch left that was killed."""
+        """Remove temporary files left by interrupted downloads."""
         if self.folder.is_dir():
             for path in self.folder.glob(f"{_TEMPORARY}*"):
                 shutil.rmtree(path)
 
     def _shrink(self, keep: str) -> None:
         with self._lock:
-            found = [(path, path.stat()) for path in self.folder.iterdir() if path.is_file()]
-            size = sum(status.st_size for _, status in found)
-            for path, status in sorted(found, key=lambda item: item[1].st_mtime_ns):
+            entries = [(path, path.stat()) for path in self.folder.iterdir() if path.is_file()]
+            size = sum(status.st_size for _, status in entries)
+            for path, status in sorted(entries, key=lambda item: item[1].st_mtime_ns):
                 if size > self.max_bytes and path.name != keep:
                     path.unlink(missing_ok=True)
                     size -= status.st_size
@@ -74,10 +74,10 @@ class FileCache:
 
 @dataclass(frozen=True, slots=True)
 class HandedIn:
-    """What phones hand in: ``{device}/{task_id}/{attempt}/{file}``.
+    """Outputs uploaded by phones, stored as ``{device}/{task_id}/{attempt}/{file}``.
 
     Attributes:
-        folder: Where it lies.
+        folder: Root directory of the store.
     """
 
     folder: Path
@@ -88,7 +88,7 @@ class HandedIn:
 
     @contextmanager
     def incoming(self) -> Iterator[Path]:
-        """Yield a path for a file that comes in; what is left there afterwards is removed."""
+        """Yield a temporary path for an upload, and remove whatever is left there on exit."""
         self.folder.mkdir(parents=True, exist_ok=True)
         handle, name = tempfile.mkstemp(prefix=_TEMPORARY, dir=self.folder)
         os.close(handle)
@@ -98,38 +98,38 @@ class HandedIn:
             Path(name).unlink(missing_ok=True)
 
     def put(self, path: Path, device: str, task_id: str, attempt: int, file: str) -> None:
-        """Give a file that came in its place; it survives the loss of power from then on."""
+        """Move an upload to its final path and sync it, so that it survives a power loss."""
         folder = self.attempt(device, task_id, attempt)
         sync(path)
         while path.exists():
             folder.mkdir(parents=True, exist_ok=True)
-            with suppress(FileNotFoundError):  # removed just now with the phone's last other output
+            with suppress(FileNotFoundError):  # a concurrent `remove` deleted the empty folder
                 path.replace(folder / file)
                 sync(folder)
 
     def sweep(self) -> None:
-        """Remove what came in halfway when the process ended."""
+        """Remove partial uploads left by a previous process."""
         if self.folder.is_dir():
             for path in self.folder.glob(f"{_TEMPORARY}*"):
                 path.unlink()
 
     def listed(self, device: str, task_id: str, attempt: int) -> Path:
-        """Return the list of the blobs that an attempt offers, whether or not it exists."""
+        """Return the path of the file that lists an attempt's blobs, whether or not it exists."""
         return self.attempt(device, task_id, attempt) / _LIST
 
     def lists(self) -> Iterator[Path]:
-        """Yield the lists of all attempts."""
+        """Yield the path of every attempt's blob list."""
         return self.folder.glob(f"*/*/*/{_LIST}")
 
     def attempts(self, device: str, task_id: str) -> list[int]:
-        """Return the attempts of a task that are on disk."""
+        """Return the numbers of a task's attempts that are on disk, in ascending order."""
         folder = self.folder / device / task_id
         return sorted(int(path.name) for path in folder.iterdir()) if folder.is_dir() else []
 
     def remove(self, device: str, task_id: str, attempt: int) -> None:
-        """Remove an attempt, and the folders above it once they are empty."""
+        """Remove an attempt's folder, and its parent folders if they become empty."""
         folder = self.attempt(device, task_id, attempt)
         shutil.rmtree(folder, ignore_errors=True)
-        with suppress(OSError):  # not empty, or not there
+        with suppress(OSError):  # not empty, or already removed
             folder.parent.rmdir()
             folder.parent.parent.rmdir()

@@ -1,4 +1,4 @@
-"""Beside the core: the HTTP server."""
+"""The bridge's HTTP server, which runs in a background thread."""
 
 import asyncio
 import socket
@@ -17,49 +17,50 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 _CLOSE_S: Final = 2
 _PATIENCE_S: Final = 2.0
 HEAD_S: Final = 10.0
-"""A request's head comes within this time."""
+"""Timeout in seconds for receiving the head of a request."""
 _MAX_FRAME_BYTES: Final = 2 * MAX_PACKET
 
 
 def bind(settings: BridgeSettings) -> socket.socket:
-    """Return the socket on which phones reach the bridge.
+    """Bind and return the socket on which phones reach the bridge.
 
     Raises:
-        ChassisError: the address cannot be had, or is public and there is no certificate.
+        ChassisError: If the address cannot be bound, or is public and there is no certificate.
     """
-    listening = listen("phones", settings.phone_host, settings.phone_port, "ROOST_PHONE_PORT")
-    if settings.certificate is None and is_public(listening.getsockname()[0]):
-        listening.close()
+    listener = listen("phones", settings.phone_host, settings.phone_port, "ROOST_PHONE_PORT")
+    if settings.certificate is None and is_public(listener.getsockname()[0]):
+        listener.close()
         raise ChassisError(
             f"{settings.phone_host} is a public address, and plain HTTP is for private networks: "
             "give ROOST_PHONE_CERT_FILE and ROOST_PHONE_KEY_FILE, or another ROOST_PHONE_HOST"
         )
-    return listening
+    return listener
 
 
 def bind_trust(settings: BridgeSettings) -> socket.socket:
-    """Return the socket on which phones get the authority's certificate.
+    """Bind and return the socket on which phones download the CA certificate.
 
     Raises:
-        ChassisError: the address cannot be had.
+        ChassisError: If the address cannot be bound.
     """
     port = settings.phone_trust_port
     return listen("phones", settings.phone_host, port, "ROOST_PHONE_TRUST_PORT")
 
 
 class Impatient(H11Protocol):
-    """Ends a connection that does not say in time what it wants: strangers could hold any number.
+    """An HTTP protocol that closes connections that send no request within ``HEAD_S``.
 
-    h11, whichever other parsers are installed: it limits a request's head to 64 KiB.
+    Otherwise, unauthenticated clients could hold any number of connections open. It uses h11 even
+    if other parsers are installed, because h11 limits the request head to 64 KiB.
     """
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
-        """Begin to wait for the first request."""
+        """Start the timeout for the first request."""
         super().connection_made(transport)
         self._await_request()
 
     def on_response_complete(self) -> None:
-        """Begin to wait for the next one."""
+        """Start the timeout for the next request."""
         super().on_response_complete()
         self._await_request()
 
@@ -69,24 +70,24 @@ class Impatient(H11Protocol):
     def _end_if_idle(self, last: object) -> None:
         if self.transport.is_closing():
             return
-        is_mine = self.transport.get_protocol() is self  # a WebSocket has one of its own
+        is_mine = self.transport.get_protocol() is self  # a WebSocket upgrade replaces it
         is_idle = self.cycle is None or self.cycle.response_complete
         if is_mine and is_idle and self.cycle is last:
             self.transport.close()
 
 
 class WebServer(ServerThread):
-    """Serves the application to phones."""
+    """A server thread that serves an ASGI application to phones."""
 
     def __init__(
         self, application: ASGIApp, listening: socket.socket, tls: tuple[Path, Path] | None = None
     ) -> None:
-        """Serve, in private networks alone where nothing is encrypted.
+        """Configure the server. Without TLS, it serves private networks only.
 
         Args:
-            application: What answers.
-            listening: Where.
-            tls: Files of the certificate and its key; None: plain HTTP.
+            application: ASGI application to serve.
+            listening: Listening socket.
+            tls: Paths of the certificate and its key, or None for plain HTTP.
         """
         certificate, key = tls or (None, None)
         config = uvicorn.Config(
@@ -102,15 +103,15 @@ class WebServer(ServerThread):
             ssl_keyfile=key,
             timeout_graceful_shutdown=_CLOSE_S,
             ws_per_message_deflate=False,
-            # MQTT has pings of its own, and paho answers these in a way that ends the connection.
+            # MQTT has its own pings, and paho's reply to a WebSocket ping breaks the connection.
             ws_ping_interval=None,
-            # Strangers reach this before any password.
+            # Limit the frame size, since clients send frames before they authenticate.
             ws_max_size=_MAX_FRAME_BYTES,
         )
         super().__init__(uvicorn.Server(config), listening, _CLOSE_S + _PATIENCE_S)
 
     @property
     def port(self) -> int:
-        """The port on which it listens."""
-        found: int = self._socket.getsockname()[1]
-        return found
+        """The port on which the server listens."""
+        port: int = self._socket.getsockname()[1]
+        return port

@@ -1,7 +1,7 @@
-"""``/mqtt``: a phone's WebSocket, guarded, piped to the broker's TCP port.
+"""The ``/mqtt`` endpoint: a filtering proxy from a phone's WebSocket to the broker's TCP port.
 
-Not the broker's own WebSocket listener: mosquitto 2.0's sends at about 42 KB/s, and would let
-phones in with all that a broker's user may do.
+The broker's own WebSocket listener is not used: in mosquitto 2.0 it sends at about 42 KB/s, and it
+would give phones all the permissions of a broker user.
 """
 
 import asyncio
@@ -25,12 +25,12 @@ POLICY_VIOLATION, GOING_AWAY = 1008, 1001
 _READ_BYTES: Final = 65_536
 _FIRST_S: Final = 10.0
 PACKETS_A_SECOND: Final = 100
-"""Of one phone; it says something every ten seconds."""
+"""Rate limit per phone. A phone normally sends one message every ten seconds."""
 _AT_ONCE: Final = 20
 
 
 class Pipes:
-    """The connections of all phones; each phone has one."""
+    """The proxied MQTT connections of all phones, at most one per phone."""
 
     def __init__(
         self,
@@ -40,56 +40,56 @@ class Pipes:
         names: tuple[str | None, str | None],
         found: Callable[[], tuple[str, int] | None] = lambda: None,
     ) -> None:
-        """Pipe to a broker.
+        """Set up proxying to a broker.
 
         Args:
-            settings: Where the broker is.
-            questions: Ask whether a password is right.
-            clock: Seconds, as in the events.
-            names: User name and password that phones have at the broker.
-            found: Tells where the bridge itself is connected to it now, if it is.
+            settings: Address and TLS settings of the broker.
+            questions: Used to ask the core whether a password is correct.
+            clock: Returns the time in seconds, on the same clock as events.
+            names: User name and password that all phones share at the broker.
+            found: Returns the broker address that the bridge is connected to, or None.
 
         Raises:
-            TrustUnusable: a certificate or key file of the settings cannot be used.
+            TrustUnusable: If a certificate or key file in the settings cannot be used.
         """
         self._settings, self._questions, self._clock = settings, questions, clock
         self._names, self._found = names, found
-        # One for all connections: authorities that come later are added to those that live.
+        # All connections share one TLS context: new CAs are added to contexts that are still alive.
         self._trust = tls_context(settings) if settings.tls else None
         self._open: dict[str, tuple[asyncio.AbstractEventLoop, asyncio.Task[Any]]] = {}
 
     async def serve(self, socket: WebSocket) -> None:
-        """Carry one connection from its begin to its end."""
+        """Authenticate a phone and proxy its connection until it closes."""
         if SUBPROTOCOL not in socket.scope.get("subprotocols", []):
             await socket.close(POLICY_VIOLATION, "speak the subprotocol mqtt")
             return
         await socket.accept(SUBPROTOCOL)
-        framer, end = Framer(), (GOING_AWAY, "the connection ended")
+        framer, close_args = Framer(), (GOING_AWAY, "the connection ended")
         try:
             guard = await asyncio.wait_for(self._enter(socket, framer), _FIRST_S)
             await self._carry(socket, framer, guard)
         except GuardRefused as refused:
             get_logger().warning("phone.refused", why=str(refused))
-            end = POLICY_VIOLATION, str(refused)[:100]
+            close_args = POLICY_VIOLATION, str(refused)[:100]
         except (OSError, TimeoutError) as error:
             get_logger().info("pipe.broke", why=repr(error))
-            end = GOING_AWAY, "the broker is away"
+            close_args = GOING_AWAY, "the broker is away"
         except WebSocketDisconnect:
             pass
         finally:
-            await _close(socket, *end)
+            await _close(socket, *close_args)
 
     def cut(self, device: str) -> None:
-        """End a phone's connection, from any thread."""
-        found = self._open.get(device)
-        if found is not None:
-            loop, task = found
+        """Close a phone's connection. Safe to call from any thread."""
+        connection = self._open.get(device)
+        if connection is not None:
+            loop, task = connection
             loop.call_soon_threadsafe(task.cancel)
 
     async def _enter(self, socket: WebSocket, framer: Framer) -> Guard:
-        """Read a phone's CONNECT and return its guard.
+        """Read a phone's CONNECT packet, authenticate it and return its guard.
 
-        Nothing else of what came is looked at before the password: it could be a million packets.
+        No other packet is parsed before the password is checked, since there could be a million.
         """
         packet = next(framer.feed(await _bytes(socket)), None)
         while packet is None:
@@ -99,14 +99,14 @@ class Pipes:
         return Guard(login, self._settings.topic_prefix)
 
     async def _require(self, login: Login) -> None:
-        """Make sure that this is a phone of ours now.
+        """Check that the login belongs to a currently paired phone.
 
         Raises:
-            GuardRefused: it is none, or the password is another one.
+            GuardRefused: If the phone is unknown or the password is wrong.
         """
-        secret = hashlib.sha256(login.password).hexdigest()
+        secret_sha256 = hashlib.sha256(login.password).hexdigest()
         answer = await self._questions.ask(
-            lambda request: EntryAsked(self._clock(), request, login.device, secret)
+            lambda request: EntryAsked(self._clock(), request, login.device, secret_sha256)
         )
         if answer.refusal is not None:
             raise GuardRefused(f"{answer.refusal}: {login.device:.64}")
@@ -115,7 +115,7 @@ class Pipes:
         reader, writer = await self._dial()
         try:
             async with self._only(socket, guard):
-                # From here on `cut` finds it; it may have been revoked just before.
+                # `cut` can find the connection now. Check again in case of a recent revocation.
                 await self._require(guard.login)
                 writer.write(guard.connect(*self._names))
                 up = asyncio.create_task(_upwards(socket, framer, guard, writer))
@@ -125,15 +125,15 @@ class Pipes:
             writer.close()
 
     async def _dial(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Connect to the broker where the bridge is connected to it.
+        """Connect to the broker at the address that the bridge itself is connected to.
 
         Raises:
-            OSError: it is not there, not known yet, or another one.
+            OSError: If the broker is unreachable, not yet discovered, or fails TLS verification.
         """
-        settings, found = self._settings, self._found()
-        if found is None and settings.is_looked_for:
+        settings, address = self._settings, self._found()
+        if address is None and settings.is_looked_for:
             raise ConnectionError("the broker has not been found yet")
-        host, port = found or (settings.host, settings.port)
+        host, port = address or (settings.host, settings.port)
         if self._trust is None:
             return await asyncio.open_connection(host, port)
         name = host if settings.is_looked_for else settings.host
@@ -143,39 +143,39 @@ class Pipes:
 
     @contextlib.asynccontextmanager
     async def _only(self, socket: WebSocket, guard: Guard) -> AsyncIterator[None]:
-        """Let the newest connection of a phone be its only one, and tell the one before."""
+        """Register the phone's connection and cancel its previous one, which gets a notice."""
         device = guard.login.device
         task = asyncio.current_task()
         assert task is not None
-        old = self._open.get(device)
-        self._open[device] = mine = (asyncio.get_running_loop(), task)
-        if old is not None:
-            old[1].cancel()
+        previous = self._open.get(device)
+        self._open[device] = current = (asyncio.get_running_loop(), task)
+        if previous is not None:
+            previous[1].cancel()
         try:
             yield
         except asyncio.CancelledError:
             get_logger().info("pipe.cut", device=device)
-            if self._open.get(device, mine) is not mine:
+            if self._open.get(device, current) is not current:
                 with contextlib.suppress(RuntimeError, WebSocketDisconnect):
                     await socket.send_bytes(guard.taken_over())
-                    # Said twice: Swift's Foundation may drop a message right before the end.
+                    # Repeat the reason: Swift's Foundation may drop a message just before a close.
                     await socket.close(GOING_AWAY, "session taken over")
         finally:
-            if self._open.get(device) is mine:
+            if self._open.get(device) is current:
                 del self._open[device]
 
 
 async def _upwards(
     socket: WebSocket, framer: Framer, guard: Guard, writer: asyncio.StreamWriter
 ) -> None:
-    data = b""  # packets may have come with the first one
+    data = b""  # more packets may have arrived with the CONNECT
     while True:
         packets = framer.feed(data)
-        while some := [guard.check(packet) for packet in islice(packets, _AT_ONCE)]:
-            writer.write(b"".join(some))
+        while batch := [guard.check(packet) for packet in islice(packets, _AT_ONCE)]:
+            writer.write(b"".join(batch))
             await writer.drain()
-            # One frame holds half a million pings: others have their turn, and the broker its rest.
-            await asyncio.sleep(len(some) / PACKETS_A_SECOND)
+            # One frame can hold half a million pings: yield to other phones and spare the broker.
+            await asyncio.sleep(len(batch) / PACKETS_A_SECOND)
         data = await _bytes(socket)
 
 
@@ -192,7 +192,7 @@ async def _bytes(socket: WebSocket) -> bytes:
 
 
 async def _first_of(*tasks: "asyncio.Task[None]") -> None:
-    """Wait until one ends, end the others, and raise what ended it."""
+    """Wait for the first task to finish, cancel the others, and propagate its exception."""
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

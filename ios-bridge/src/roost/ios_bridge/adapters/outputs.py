@@ -1,4 +1,4 @@
-"""Carries out ``SendOutputs`` and ``Discard``: what a phone handed in, to where it is wanted."""
+"""Performs ``SendOutputs`` and ``Discard``: publishes and removes outputs uploaded by phones."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -18,12 +18,12 @@ from roost.protocol.task.topics import SUM_PART
 
 @dataclass(frozen=True, slots=True)
 class Outputs:
-    """Publishes outputs, and withdraws the blobs that carried large ones.
+    """A publisher of outputs, which also withdraws the blobs that carried large ones.
 
     Attributes:
-        handed_in: What phones handed in.
-        offers: Sends files.
-        clock: Seconds, as in the events.
+        handed_in: Store of uploaded outputs.
+        offers: Publishes files, inline or as blobs.
+        clock: Returns the time in seconds, on the same clock as events.
     """
 
     handed_in: HandedIn
@@ -32,33 +32,38 @@ class Outputs:
 
     def send(self, effect: SendOutputs) -> Iterable[Any]:
         """Publish every output of an attempt: inline, or as a blob above ``INLINE_LIMIT``."""
-        device, who = effect.device, (effect.task_id, effect.attempt)
-        folder, listed = self.handed_in.attempt(device, *who), self.handed_in.listed(device, *who)
+        device, key = effect.device, (effect.task_id, effect.attempt)
+        folder, blob_list = (
+            self.handed_in.attempt(device, *key),
+            self.handed_in.listed(device, *key),
+        )
         files = [(folder / output.file, output) for output in effect.spec.outputs]
         if not all(path.is_file() for path, _ in files):
-            return (OutputsMissing(self.clock(), *who, device=device),)
-        refused, left_s = None, effect.until - self.clock()
+            return (OutputsMissing(self.clock(), *key, device=device),)
+        failure, remaining_s = None, effect.until - self.clock()
         try:
             for path, output in files:
                 topic, keep_s = output.topic, output.keep_s
                 if output.sum is not None:
                     ids = {"sum_id": output.sum.id or "", "proplet_id": device}
                     topic, keep_s = SUM_PART.format(**ids), None
-                self.offers.send(path, topic, device, listed, left_s, keep_s=keep_s)
+                self.offers.send(path, topic, device, blob_list, remaining_s, keep_s=keep_s)
         except PacketTooLarge as error:
-            refused = Outcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
+            failure = Outcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
         except BrokerRefused as error:
-            refused = Outcome(FailureReason.INTERNAL, f"{error}: may the bridge write there?")
+            failure = Outcome(FailureReason.INTERNAL, f"{error}: may the bridge write there?")
         except ChassisError as error:
             get_logger().warning("outputs.delayed", task=effect.task_id, why=str(error))
-            return (OutputsDelayed(self.clock(), *who, device=device),)
-        return (OutputsSent(self.clock(), *who, refused, device=device),)
+            return (OutputsDelayed(self.clock(), *key, device=device),)
+        return (OutputsSent(self.clock(), *key, failure, device=device),)
 
     def discard(self, effect: Discard) -> None:
-        """Remove the files of attempts, and the blobs that no other attempt offers."""
+        """Remove attempts numbered below ``effect.below``, and blobs that only they offer."""
         device, task_id = effect.device, effect.task_id
-        found = self.handed_in.attempts(device, task_id)
-        going = [attempt for attempt in found if attempt < effect.below]
-        self.offers.withdraw([self.handed_in.listed(device, task_id, each) for each in going])
-        for attempt in going:
+        attempts = self.handed_in.attempts(device, task_id)
+        obsolete = [attempt for attempt in attempts if attempt < effect.below]
+        self.offers.withdraw(
+            [self.handed_in.listed(device, task_id, attempt) for attempt in obsolete]
+        )
+        for attempt in obsolete:
             self.handed_in.remove(device, task_id, attempt)

@@ -1,4 +1,4 @@
-"""Carries out ``Prepare``: image and inputs, to where a phone can fetch them by digest."""
+"""Performs ``Prepare``: caches a task's image and inputs for a phone to download by digest."""
 
 import re
 import shutil
@@ -28,20 +28,20 @@ from roost.wire.refusal import Refused
 _NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
 _LONGEST_NAME: Final = 128
 _PART: Final = 0.8
-"""Of the time that is left: a failure must still be heard."""
+"""Fraction of the remaining time that a fetch may use, leaving time to report a failure."""
 
 
 @dataclass(frozen=True, slots=True)
 class Preparer:
-    """Fetches what a task needs.
+    """A fetcher of the files that a task needs.
 
     Attributes:
-        cache: Where phones fetch it.
-        transport: The broker.
-        clock: Seconds, as in the events.
-        timeout_s: How long to wait for any one piece.
-        registry: Brings what lies in OCI registries.
-        vouching: Judges the keys of a sum's devices.
+        cache: Cache from which phones download the files.
+        transport: Connection to the broker.
+        clock: Returns the time in seconds, on the same clock as events.
+        timeout_s: Timeout for each piece of a transfer.
+        registry: Client for OCI registries.
+        vouching: Verifies the keys of the devices in a secure sum.
         file_folders: Folders whose files the operator allows as ``file:`` images.
     """
 
@@ -54,16 +54,18 @@ class Preparer:
     file_folders: tuple[Path, ...] = ()
 
     def prepare(self, effect: Prepare) -> Iterable[Any]:
-        """Fetch image and inputs, or tell by name what could not be had."""
-        who = (effect.task_id, effect.attempt)
+        """Fetch the image and inputs, and return ``Prepared``, or ``Unprepared`` with a reason."""
+        key = (effect.task_id, effect.attempt)
         try:
             image = self._image(effect)
-            inputs = tuple(self._input(wanted, effect.until) for wanted in effect.spec.inputs)
-            hidden = self._sum(effect)
+            inputs = tuple(
+                self._input(task_input, effect.until) for task_input in effect.spec.inputs
+            )
+            secure_sum = self._sum(effect)
         except NotToBeHad as error:
             outcome = Outcome(error.reason, str(error))
-            return (Unprepared(self.clock(), *who, outcome, device=effect.device),)
-        return (Prepared(self.clock(), *who, image, inputs, hidden, device=effect.device),)
+            return (Unprepared(self.clock(), *key, outcome, device=effect.device),)
+        return (Prepared(self.clock(), *key, image, inputs, secure_sum, device=effect.device),)
 
     def _patience_s(self, until: float) -> float:
         return min(self.timeout_s, max(0.0, until - self.clock()) * _PART)
@@ -79,15 +81,15 @@ class Preparer:
         return self._registry_image(name, effect.spec.image, effect.until - self.clock())
 
     def _registry_image(self, name: str, reference: str, left_s: float) -> PhoneFile:
-        """Pull as a proplet does; phones get the program by its own digest, as from a blob."""
+        """Pull an image as a proplet does, and cache its module by digest like a blob."""
         try:
-            where = parse(reference)
-            with self.registry.within(max(0.0, left_s) * _PART).visit(where) as visit:
-                layer = visit.manifest().layer
+            image_ref = parse(reference)
+            with self.registry.within(max(0.0, left_s) * _PART).visit(image_ref) as client:
+                layer = client.manifest().layer
                 if self.cache.find(layer.sha256) is not None:
                     return PhoneFile(name=name, sha256=layer.sha256, size=layer.size)
                 with self.cache.temporary() as path:
-                    visit.pull(layer, path)
+                    client.pull(layer, path)
                     return self._shelved(name, path)
         except ImageUnavailable as error:
             raise NotToBeHad(FailureReason.IMAGE_UNAVAILABLE, str(error)) from error
@@ -95,9 +97,9 @@ class Preparer:
             raise NotToBeHad(FailureReason.IMAGE_REFUSED, str(error)) from error
 
     def _blob_image(self, name: str, owner: str, sha256: str, patience_s: float) -> PhoneFile:
-        here = self.cache.find(sha256) if re.fullmatch("[0-9a-f]{64}", sha256) else None
-        if here is not None:
-            return PhoneFile(name=name, sha256=sha256, size=here.stat().st_size)
+        cached = self.cache.find(sha256) if re.fullmatch("[0-9a-f]{64}", sha256) else None
+        if cached is not None:
+            return PhoneFile(name=name, sha256=sha256, size=cached.stat().st_size)
         with self.cache.temporary() as path:
             try:
                 self.transport.fetch_blob(owner, sha256, path, patience_s, self.cache.max_bytes)
@@ -110,15 +112,15 @@ class Preparer:
         allowed = [folder.resolve() for folder in self.file_folders]
         source = place.resolve()
         if not any(source.is_relative_to(folder) for folder in allowed):
-            named = ", ".join(map(str, allowed)) or "no folder"
-            text = f"file:{place}: the bridge allows files of {named} (ROOST_FILE_IMAGES)"
-            raise NotToBeHad(FailureReason.IMAGE_REFUSED, text)
+            folder_list = ", ".join(map(str, allowed)) or "no folder"
+            message = f"file:{place}: the bridge allows files of {folder_list} (ROOST_FILE_IMAGES)"
+            raise NotToBeHad(FailureReason.IMAGE_REFUSED, message)
         with self.cache.temporary() as path:
             try:
                 shutil.copyfile(source, path)
             except OSError as error:
-                text = f"file:{place}: {error.strerror}"
-                raise NotToBeHad(FailureReason.IMAGE_UNAVAILABLE, text) from error
+                message = f"file:{place}: {error.strerror}"
+                raise NotToBeHad(FailureReason.IMAGE_UNAVAILABLE, message) from error
             return self._shelved(name, path)
 
     def _input(self, wanted: TaskInput, until: float) -> PhoneFile:
@@ -126,12 +128,12 @@ class Preparer:
             try:
                 self._fetch(wanted, path, self._patience_s(until))
             except (ChassisError, Refused, ValueError) as error:
-                text = f"input '{wanted.name}': {error}"
-                raise NotToBeHad(FailureReason.INPUT_UNAVAILABLE, text) from error
+                message = f"input '{wanted.name}': {error}"
+                raise NotToBeHad(FailureReason.INPUT_UNAVAILABLE, message) from error
             return self._shelved(wanted.name, path)
 
     def _sum(self, effect: Prepare) -> PhoneSum | None:
-        """Fetch what the phone needs to mask an output that leaves it only inside a sum."""
+        """Fetch the plan and masking program, or return None if no output is in a secure sum."""
         summed = (output for output in effect.spec.outputs if output.sum is not None)
         output = next(summed, None)
         if output is None or output.sum is None:
@@ -150,15 +152,15 @@ class Preparer:
         )
 
     def _require_true(self, plan: PhoneFile) -> None:
-        """Let a phone take part with devices alone whose keys somebody vouches for."""
-        place = self.cache.find(plan.sha256)
+        """Reject a sum's plan unless the keys of all its devices are certified."""
+        path = self.cache.find(plan.sha256)
         try:
-            why = None if place is None else self.vouching.why_untrue(place)
-        except (OSError, Refused, ValueError) as problem:
-            why = str(problem)
-        if why is not None:
-            text = f"the plan of this sum cannot be trusted: {why}"
-            raise NotToBeHad(FailureReason.DATA_REFUSED, text)
+            problem = None if path is None else self.vouching.why_untrue(path)
+        except (OSError, Refused, ValueError) as error:
+            problem = str(error)
+        if problem is not None:
+            message = f"the plan of this sum cannot be trusted: {problem}"
+            raise NotToBeHad(FailureReason.DATA_REFUSED, message)
 
     def _fetch(self, wanted: TaskInput, into: Path, timeout_s: float) -> None:
         content = wanted.brought()

@@ -1,4 +1,4 @@
-"""Questions that come over HTTP and are answered by the core, in its own time."""
+"""Request-response calls from HTTP handlers to the core, which answers asynchronously."""
 
 import asyncio
 import itertools
@@ -11,23 +11,24 @@ PATIENCE_S: Final = 10.0
 
 
 class Questions:
-    """Hands a question to the core, and the core's answer to who asked."""
+    """A dispatcher that posts requests to the core and routes each answer to its caller."""
 
     def __init__(self, post: Callable[[Any], None], nonce: str) -> None:
-        """Ask a core.
+        """Start with no pending requests.
 
         Args:
-            post: Hands an event to it, from any thread.
-            nonce: Text that no earlier process had: answers to its questions are nobody's.
+            post: Posts an event to the core, from any thread.
+            nonce: Request id prefix unique to this process, so that answers to the requests of an
+                earlier process are ignored.
         """
         self._post, self._nonce, self._count = post, nonce, itertools.count(1)
         self._open: dict[str, tuple[asyncio.AbstractEventLoop, asyncio.Future[Answer]]] = {}
 
     async def ask(self, event: Callable[[str], Any]) -> Answer:
-        """Return the core's answer to the event that this function makes of a request's name.
+        """Post the event that ``event`` builds from a new request id, and return the answer.
 
         Raises:
-            TimeoutError: the core is busy, or ends.
+            TimeoutError: If the core is busy or shutting down.
         """
         loop = asyncio.get_running_loop()
         request = f"{self._nonce}-{next(self._count)}"
@@ -40,7 +41,7 @@ class Questions:
             del self._open[request]
 
     def answer(self, effect: Answer) -> None:
-        """Tell who asked; a question of an earlier process, or a stale one, is nobody's."""
+        """Deliver an answer to its caller. Ignore it if the request is no longer pending."""
         waiting = self._open.get(effect.request)
         if waiting is not None:
             loop, future = waiting

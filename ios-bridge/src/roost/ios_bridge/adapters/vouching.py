@@ -1,6 +1,6 @@
-"""Vouches for the keys of phones, and judges those of other devices for them.
+"""Certifies the keys of phones, and verifies the keys of other devices on their behalf.
 
-A page is what its bridge serves, so a phone trusts the bridge in any case.
+This requires no extra trust: a phone already runs the page that its bridge serves.
 """
 
 import time
@@ -20,13 +20,14 @@ from roost.sums.plan import Plan, why_not_vouched
 
 @dataclass(frozen=True, slots=True)
 class Vouching:
-    """The site's registrar, where it is at hand.
+    """Key certification and verification through the site's registrar, if one is configured.
 
     Attributes:
-        clock: Seconds, as in the events.
-        registrar: Its file; None: nobody vouches, and phones ask for no cards of others.
-        authority: The certificate of the site's authority.
-        now: Unix seconds.
+        clock: Returns the time in seconds, on the same clock as events.
+        registrar: Path of the registrar file. If None, no keys are certified, and phones do not
+            require key certificates from other devices.
+        authority: Path of the site's CA certificate.
+        now: Returns the Unix time in seconds.
     """
 
     clock: Callable[[], float]
@@ -35,34 +36,36 @@ class Vouching:
     now: Callable[[], float] = time.time
 
     def vouch(self, effect: Vouch) -> Iterable[Any]:
-        """Sign that keys are a phone's."""
+        """Issue a key certificate for a phone if possible, and return ``KeysVouched``."""
         return (KeysVouched(self.clock(), effect.device, effect.keys, self._card(effect)),)
 
     def _card(self, effect: Vouch) -> Card | None:
         if self.registrar is None:
             return None
         try:
-            invited = made_here(self.registrar, effect.token_sha256).read_text("utf-8")
+            invited_device = made_here(self.registrar, effect.token_sha256).read_text("utf-8")
         except FileNotFoundError:
-            invited = None
-        if invited != effect.device:
-            cure = "revoke it, and invite it on the broker's machine"
-            get_logger().info("card.refused", device=effect.device, cure=cure)
+            invited_device = None
+        if invited_device != effect.device:
+            fix = "revoke it, and invite it on the broker's machine"
+            get_logger().info("card.refused", device=effect.device, cure=fix)
             return None
         try:
             registrar = Registrar.decode(self.registrar.read_bytes())
-        except (OSError, ValueError) as problem:
-            get_logger().warning("card.refused", device=effect.device, why=str(problem))
+        except (OSError, ValueError) as error:
+            get_logger().warning("card.refused", device=effect.device, why=str(error))
             return None
         return issue(registrar, effect.device, effect.keys.sign, self.now() + GOOD_S)
 
     def why_untrue(self, plan: Path) -> str | None:
-        """Say whose keys in a plan nobody vouches for, or None.
+        """Describe the uncertified keys in a plan, or return None if the plan is acceptable.
+
+        Every plan is acceptable if no registrar or CA is configured.
 
         Raises:
-            OSError: the authority's certificate cannot be read.
-            roost.wire.refusal.Refused: the plan cannot be read.
-            ValueError: the certificate is none.
+            OSError: If the CA certificate cannot be read.
+            roost.wire.refusal.Refused: If the plan is malformed.
+            ValueError: If the CA certificate is invalid.
         """
         if self.registrar is None or self.authority is None:
             return None

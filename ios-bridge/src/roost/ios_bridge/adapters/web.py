@@ -1,4 +1,4 @@
-"""What phones reach over HTTP: pairing, files by digest, readings, outputs, MQTT."""
+"""The HTTP API for phones: pairing, downloads by digest, sensor readings, uploads and MQTT."""
 
 import asyncio
 import base64
@@ -49,7 +49,7 @@ from starlette.routing import Route, WebSocketRoute
 SECRET_BYTES: Final = 16
 _SMALL_BODY: Final = 65_536
 BODY_S: Final = 10.0
-"""A body of JSON comes within this time."""
+"""Timeout in seconds for receiving a JSON body."""
 _STATUS: Final = {
     UNKNOWN_TOKEN: HTTPStatus.FORBIDDEN,
     UNKNOWN_PHONE: HTTPStatus.UNAUTHORIZED,
@@ -63,31 +63,31 @@ _FOR_EVER: Final = "private, max-age=31536000, immutable"
 
 MAX_UPLOADS: Final = 4
 STALL_S: Final = 60.0
-"""An output's next bytes come within this time."""
+"""Timeout in seconds for receiving the next chunk of an upload."""
 
 Handler = Callable[[Request], Awaitable[Response]]
 
 
 class ReadingMessage(Message, Reading):
-    """What is posted to ``/status``."""
+    """The body of ``POST /status``."""
 
 
 @dataclass(frozen=True)
 class Web:
-    """The bridge's HTTP side.
+    """The bridge's HTTP request handlers.
 
     Attributes:
-        questions: Ask the core.
-        post: Hands an event to the core.
-        clock: Seconds, as in the events.
-        cache: Files that phones fetch.
-        handed_in: Files that phones hand in.
-        pipes: Their MQTT connections.
-        prefix: Goes before all topics.
-        output_max_bytes: Largest file that is taken.
-        page: What a phone's browser shows.
-        trust: How a phone comes to trust an authority of our own, if there is one.
-        uploads: How many outputs each phone hands in just now.
+        questions: Sends requests to the core and awaits the answers.
+        post: Posts an event to the core.
+        clock: Returns the time in seconds, on the same clock as events.
+        cache: Files that phones download.
+        handed_in: Files that phones have uploaded.
+        pipes: The phones' MQTT connections.
+        prefix: Prefix of all topics.
+        output_max_bytes: Maximum size of an uploaded file.
+        page: The web app served to a phone's browser.
+        trust: Setup pages for the site's own CA, or None if there is no such CA.
+        uploads: Number of uploads in progress, by phone.
     """
 
     questions: Questions
@@ -121,11 +121,11 @@ class Web:
         )
 
     async def pair(self, request: Request) -> Response:
-        """Make a phone of whoever has a good token."""
+        """Exchange a valid invitation token for a phone's credentials."""
         token = PairRequest.decode(await _small_body(request)).token
         secret = secrets.token_urlsafe(SECRET_BYTES)
         answer = await self.questions.ask(
-            lambda name: PairAsked(self.clock(), name, digest(token), digest(secret))
+            lambda request_id: PairAsked(self.clock(), request_id, digest(token), digest(secret))
         )
         if answer.refusal is not None:
             raise Refused(_BY_NAME[answer.refusal], "no phone is invited by this token")
@@ -133,20 +133,20 @@ class Web:
         return Response(reply.encode(), media_type="application/json", headers=_NO_STORE)
 
     async def leave(self, request: Request) -> Response:
-        """Forget the phone that asks for it, as if it were revoked."""
+        """Unpair the calling phone, as if it had been revoked."""
         device = await self._enter(request)
         self.post(RevokeArrived(self.clock(), device))
         return Response(status_code=204)
 
     async def status(self, request: Request) -> Response:
-        """Take a reading from something else than the phone's program."""
+        """Accept a sensor reading from a source other than the phone's Roost app."""
         device = await self._enter(request, reading=True)
         reading = ReadingMessage.decode(await _small_body(request))
         self.post(ReadingCame(self.clock(), device, reading))
         return Response(status_code=204)
 
     async def fetch(self, request: Request) -> Response:
-        """Send a file by its digest: whole, a range of it, or word that it is the same."""
+        """Serve a cached file by digest, with support for range and conditional requests."""
         await self._enter(request)
         sha256 = request.path_params["sha256"]
         etag = f'"{sha256}"'
@@ -160,10 +160,10 @@ class Web:
         return FileResponse(path, headers=headers, media_type="application/octet-stream")
 
     async def hand_in(self, request: Request) -> Response:
-        """Take an output of the attempt that the phone's order names."""
-        where = request.path_params
-        attempt = int(where["attempt"]) if _ATTEMPT.fullmatch(where["attempt"]) else 0
-        output = (where["task_id"], attempt, where["file"])
+        """Store an uploaded output of the attempt that is assigned to the phone."""
+        params = request.path_params
+        attempt = int(params["attempt"]) if _ATTEMPT.fullmatch(params["attempt"]) else 0
+        output = (params["task_id"], attempt, params["file"])
         device = await self._enter(request, output)
         with self._turn(device), self.handed_in.incoming() as path:
             size = 0
@@ -172,23 +172,24 @@ class Web:
                     size += len(chunk)
                     if size > 2 * self.output_max_bytes:
                         break
-                    if size <= self.output_max_bytes:  # else read on: who sends hears no answer
+                    # Keep reading past the limit: a client that is still sending misses the reply.
+                    if size <= self.output_max_bytes:
                         file.write(chunk)
             if size > self.output_max_bytes:
                 return self._too_large(device, output)
-            # On threads: a slow disk takes seconds for it, and all phones are served by this one.
+            # Use threads: a slow disk can take seconds, and this event loop serves all phones.
             sha256 = await run_in_threadpool(file_sha256, path)
-            await self._enter(request, output)  # it may have been revoked while it sent
+            await self._enter(request, output)  # the phone may have been revoked during the upload
             await run_in_threadpool(self.handed_in.put, path, device, *output)
         get_logger().info("output.taken", device=device, task=output[0], bytes=size)
         return Response(status_code=204, headers={"etag": f'"{sha256}"'})
 
     @contextmanager
     def _turn(self, device: str) -> Iterator[None]:
-        """Let a phone hand in a few outputs at once.
+        """Hold one of a phone's ``MAX_UPLOADS`` concurrent upload slots.
 
         Raises:
-            TimeoutError: it does already: the next one has to wait.
+            TimeoutError: If all slots are in use, so the phone must retry later.
         """
         if self.uploads[device] >= MAX_UPLOADS:
             raise TimeoutError
@@ -199,36 +200,39 @@ class Web:
             self.uploads[device] -= 1
 
     def _too_large(self, device: str, output: tuple[str, int, str]) -> Response:
-        """Refuse an output and end its attempt: to hand it in again would not make it smaller."""
+        """Reject an oversized output and fail its attempt, since a retry cannot succeed."""
         task_id, attempt, name = output
         limit = self.output_max_bytes
-        why = (
+        message = (
             f"{name} is over {limit} bytes: write less, or raise ROOST_OUTPUT_MAX_MB of the bridge"
         )
-        failed = PhoneReport(
+        report = PhoneReport(
             task_id=task_id,
             attempt=attempt,
             status=PhoneReportStatus.FAILED,
             reason=FailureReason.OUTPUT_TOO_LARGE,
-            message=why,
+            message=message,
         )
-        response = _refusal(Refused(TOO_LARGE, why), HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-        # After the answer: an order that names the attempt no longer must not come before it.
-        event = PhoneReported(self.clock(), device, failed)
+        response = _refusal(Refused(TOO_LARGE, message), HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+        # Post it after the response, so the phone gets the error before the task is withdrawn.
+        event = PhoneReported(self.clock(), device, report)
         response.background = BackgroundTask(self.post, event)
         return response
 
     async def _enter(
         self, request: Request, output: tuple[str, int, str] | None = None, *, reading: bool = False
     ) -> str:
-        """Return the phone that a request comes from.
+        """Authenticate a request and return the phone's device id.
 
         Raises:
-            Refused: unknown_phone, or not_wanted for an output that no order names.
+            Refused: If the credentials are wrong (unknown_phone), or ``output`` does not belong to
+                the assigned attempt (not_wanted).
         """
         device, secret = _credentials(request)
         answer = await self.questions.ask(
-            lambda name: EntryAsked(self.clock(), name, device, digest(secret), output, reading)
+            lambda request_id: EntryAsked(
+                self.clock(), request_id, device, digest(secret), output, reading
+            )
         )
         if answer.refusal is not None:
             raise Refused(_BY_NAME[answer.refusal], f"{device:.64}")
@@ -252,10 +256,10 @@ def _credentials(request: Request) -> tuple[str, str]:
 
 
 async def _steady(request: Request) -> AsyncIterator[bytes]:
-    """Yield a body as it comes.
+    """Yield the chunks of a request body as they arrive.
 
     Raises:
-        TimeoutError: nothing comes any more; a phone that lost its network says no goodbye.
+        TimeoutError: If the upload stalls. A phone that loses its network does not disconnect.
     """
     chunks = aiter(request.stream())
     while True:
@@ -284,7 +288,7 @@ async def _refused(_request: Request, error: Exception) -> Response:
 def _refusal(error: Refused, status: HTTPStatus) -> Response:
     refusal = error.refusal
     body = {"code": refusal.code, "name": refusal.name, "reason": str(error)}
-    # Swift's Foundation on Linux crashes on a bare "Basic", and waits for ever after a realm.
+    # Swift's Foundation on Linux crashes on a bare "Basic", and hangs if there is a realm.
     headers = {"www-authenticate": 'Basic charset="UTF-8"'} if refusal is UNKNOWN_PHONE else {}
     return JSONResponse(body, status, {**_NO_STORE, **headers})
 
@@ -294,5 +298,5 @@ async def _busy(_request: Request, _error: Exception) -> Response:
 
 
 async def _gone(_request: Request, _error: Exception) -> Response:
-    """Nobody hears this: the phone went away in the middle of its request."""
+    """Return a placeholder response for a phone that disconnected mid-request."""
     return Response(status_code=400)

@@ -1,4 +1,4 @@
-"""The page for phones: files of one folder, read once, served under a strict policy."""
+"""Serves the phone web app: static files, loaded once, under a strict Content Security Policy."""
 
 import hashlib
 import re
@@ -11,7 +11,7 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 
 FOLDER: Final = Path(__file__).parents[1] / "page"
-"""Where the build of ``web/phone`` puts it."""
+"""Output directory of the ``web/phone`` build."""
 
 TYPES: Final[Mapping[str, str]] = {
     ".css": "text/css; charset=utf-8",
@@ -25,7 +25,7 @@ TYPES: Final[Mapping[str, str]] = {
     ".wasm": "application/wasm",
     ".webmanifest": "application/manifest+json",
 }
-"""What is served, as what; a file of another kind is none of the page."""
+"""Media types by file suffix. Files with other suffixes are not served."""
 
 _POLICY: Final = (
     "default-src 'none'",
@@ -47,12 +47,12 @@ _NOT_BUILT: Final = (
 
 @dataclass(frozen=True, slots=True)
 class PageFile:
-    """One file of the page.
+    """A static file of the web app.
 
     Attributes:
-        content: Its bytes.
-        kind: Its media type.
-        etag: Its digest in quotes.
+        content: File contents.
+        kind: Media type.
+        etag: SHA-256 digest of the contents, in double quotes.
     """
 
     content: bytes
@@ -62,10 +62,10 @@ class PageFile:
 
 @dataclass(frozen=True)
 class Page:
-    """The files of a folder by their address; nothing else on the disk can be asked for.
+    """The web app's files, keyed by URL path. No other file on disk can be requested.
 
     Attributes:
-        folder: Where they lie; it need not exist.
+        folder: Directory to load the files from. It need not exist.
     """
 
     folder: Path = FOLDER
@@ -75,22 +75,22 @@ class Page:
         object.__setattr__(self, "files", _read(self.folder))
 
     async def serve(self, request: Request) -> Response:
-        """Answer with a file of the page, or with word that there is none."""
+        """Respond with the requested file, or with 404 if there is none."""
         path = request.path_params.get("path", "") or "index.html"
-        found = self.files.get(path)
-        if found is None:
-            why = f"There is no {path!r:.80} here." if self.files else _NOT_BUILT
-            return PlainTextResponse(why, 404, guarded(request))
-        headers = {**guarded(request), "etag": found.etag, "cache-control": "no-cache"}
-        if found.etag in request.headers.get("if-none-match", ""):
+        file = self.files.get(path)
+        if file is None:
+            message = f"There is no {path!r:.80} here." if self.files else _NOT_BUILT
+            return PlainTextResponse(message, 404, guarded(request))
+        headers = {**guarded(request), "etag": file.etag, "cache-control": "no-cache"}
+        if file.etag in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
-        return Response(found.content, headers={**headers, "content-type": found.kind})
+        return Response(file.content, headers={**headers, "content-type": file.kind})
 
 
 def guarded(request: Request) -> dict[str, str]:
-    """Return headers that let a page load from this origin, and talk to it, and nothing else.
+    """Return security headers that restrict a page to loading from and connecting to this origin.
 
-    ``'self'`` covers WebSockets in new browsers only, so the host that was called is named too.
+    Only recent browsers apply ``'self'`` to WebSockets, so the request's host is listed as well.
     """
     host = request.headers.get("host", "")
     sockets = f" ws://{host} wss://{host}" if _HOST.fullmatch(host) else ""
@@ -105,9 +105,9 @@ def guarded(request: Request) -> dict[str, str]:
 def _read(folder: Path) -> dict[str, PageFile]:
     files = {}
     for path in sorted(folder.rglob("*")):
-        kind = TYPES.get(path.suffix)
-        if kind is not None and path.is_file() and not path.is_symlink():
+        media_type = TYPES.get(path.suffix)
+        if media_type is not None and path.is_file() and not path.is_symlink():
             content = path.read_bytes()
             etag = f'"{hashlib.sha256(content).hexdigest()}"'
-            files[path.relative_to(folder).as_posix()] = PageFile(content, kind, etag)
+            files[path.relative_to(folder).as_posix()] = PageFile(content, media_type, etag)
     return files

@@ -1,4 +1,4 @@
-"""Plain HTTP is for private networks: whoever comes from elsewhere, or to elsewhere, is refused."""
+"""Restricts plain HTTP to private networks by rejecting public client or server addresses."""
 
 import ipaddress
 from dataclasses import dataclass
@@ -14,26 +14,26 @@ _WHY = (
 
 
 def is_public(address: str) -> bool:
-    """Tell whether an IP address is reached from the whole internet."""
-    found = ipaddress.ip_address(address.partition("%")[0])
-    if isinstance(found, ipaddress.IPv6Address) and found.ipv4_mapped is not None:
-        return found.ipv4_mapped.is_global
-    return found.is_global
+    """Return whether an IP address is globally routable."""
+    ip = ipaddress.ip_address(address.partition("%")[0])
+    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped is not None:
+        return ip.ipv4_mapped.is_global
+    return ip.is_global
 
 
 @dataclass(frozen=True, slots=True)
 class PrivateOnly:
-    """Lets through what comes from a private address, and came to one.
+    """ASGI middleware that admits a request only if its client and server addresses are private.
 
     Attributes:
-        application: What answers then.
+        application: The wrapped application.
     """
 
     application: ASGIApp
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve one request or connection."""
-        if not any(_is_public(scope.get(end)) for end in ("client", "server")):
+        if not any(_is_public(scope.get(side)) for side in ("client", "server")):
             await self.application(scope, receive, send)
         elif scope["type"] == "websocket":
             await send({"type": "websocket.close", "code": 1008, "reason": "plain HTTP"})

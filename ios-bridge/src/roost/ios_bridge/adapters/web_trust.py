@@ -1,7 +1,7 @@
-"""``/trust``: how an iPhone comes to trust the bridge's own authority, and the profile for it.
+"""The ``/trust`` page and configuration profile that install the bridge's CA on an iPhone.
 
-Also over plain HTTP: a phone that does not trust the certificate yet can get it no other way. So
-nothing secret is here, and the page asks the person to compare the fingerprint.
+Both are also served over plain HTTP, because a phone that does not trust the certificate yet cannot
+get them any other way. They contain no secrets, and the page asks the user to compare fingerprints.
 """
 
 import base64
@@ -68,11 +68,11 @@ shows (<code>roost phone invite</code> prints it), do not install.</p>
 
 @dataclass(frozen=True)
 class Trust:
-    """An authority, and how to come to trust it.
+    """A CA certificate and the pages that help a user install it.
 
     Attributes:
-        certificate: Of the authority (DER).
-        url: Where the bridge is, in HTTPS.
+        certificate: The CA certificate, DER-encoded.
+        url: The bridge's HTTPS URL.
     """
 
     certificate: bytes
@@ -80,15 +80,15 @@ class Trust:
 
     @classmethod
     def of(cls, ca_file: Path, url: str) -> "Trust":
-        """Read the first certificate of a file.
+        """Load the first certificate in a PEM file.
 
         Raises:
-            ValueError: there is none in it.
+            ValueError: If the file contains no certificate.
         """
-        found = _ONE.search(ca_file.read_text(encoding="ascii", errors="replace"))
-        if found is None:
+        match = _ONE.search(ca_file.read_text(encoding="ascii", errors="replace"))
+        if match is None:
             raise ValueError(f"{ca_file}: no certificate in PEM")
-        return cls(ssl.PEM_cert_to_DER_cert(found[0]), url)
+        return cls(ssl.PEM_cert_to_DER_cert(match[0]), url)
 
     @property
     def sha256(self) -> str:
@@ -97,19 +97,19 @@ class Trust:
 
     @property
     def host(self) -> str:
-        """The bridge, as a person reads it."""
+        """The bridge's URL without the scheme, for display."""
         return self.url.partition("://")[2]
 
     def routes(self) -> list[Route]:
-        """Return where the walk-through and the profile are."""
+        """Return the routes of the setup page and the profile."""
         return [Route("/trust", self.walk), Route(PROFILE, self.profile)]
 
     def application(self) -> Starlette:
-        """Return what is served in plain HTTP: this and nothing else."""
+        """Return the plain HTTP application, which serves only the setup page and the profile."""
         return Starlette(routes=[Route("/", _to_walk), *self.routes()])
 
     async def walk(self, request: Request) -> Response:
-        """Show the steps."""
+        """Serve the page with the installation steps."""
         text = _PAGE.format(
             style=_STYLE,
             host=html.escape(self.host),
@@ -121,7 +121,7 @@ class Trust:
         return HTMLResponse(text, headers=headers)
 
     async def profile(self, request: Request) -> Response:
-        """Hand the certificate over as iOS takes it."""
+        """Serve the certificate as an iOS configuration profile."""
         return Response(
             mobileconfig(self.certificate, self.host),
             media_type=PROFILE_TYPE,
@@ -133,14 +133,14 @@ _NO_STORE: Final = {"cache-control": "no-store"}
 
 
 def mobileconfig(certificate: bytes, host: str) -> bytes:
-    """Return a configuration profile with one trusted root; the same one for the same input.
+    """Build a deterministic iOS configuration profile with one trusted root certificate.
 
-    Format: Apple, Device Management, "TopLevel" and "CertificateRoot". A profile with the same
-    identifier takes the place of an earlier one on the phone.
+    The format is described in Apple's Device Management documentation under "TopLevel" and
+    "CertificateRoot". On the phone, a profile replaces an earlier one with the same identifier.
 
     Args:
-        certificate: Of the authority (DER).
-        host: Whose it is, for the person who installs it.
+        certificate: The CA certificate, DER-encoded.
+        host: The bridge's host, shown to the user who installs the profile.
     """
     digest = hashlib.sha256(certificate).hexdigest()
 
@@ -171,7 +171,7 @@ def mobileconfig(certificate: bytes, host: str) -> bytes:
 
 
 def _policy() -> str:
-    """Allow the page its own style, by digest, and nothing else."""
+    """Return a Content Security Policy that allows only the page's inline style, by digest."""
     digest = base64.b64encode(hashlib.sha256(_STYLE.encode()).digest()).decode()
     return f"default-src 'none'; style-src 'sha256-{digest}'; base-uri 'none'; form-action 'none'"
 

@@ -1,14 +1,14 @@
-"""All decisions of the bridge, without clock or I/O; what any agent decides is in ``roost.agent``.
+"""The bridge's decision logic, without clock or I/O. Shared agent logic is in ``roost.agent``.
 
-=============  ===============================================
-``handle``     many phones: the connection, the lists
-``events``     what can happen
-``effects``    what can be wanted
-``states``     what is remembered of phones, invitations and tasks
-``changes``    what is gathered while one event is decided
-``lifecycle``  the table of one task's transitions on one phone
-``phones``     what a phone says: its sleep, its readings, its orders
+=============  =========================================================
+``handle``     event dispatch, the broker connection, the list of phones
+``events``     inputs of the core
+``effects``    actions that the core requests
+``states``     state of phones, invitations and tasks
+``changes``    changes collected while one event is handled
+``lifecycle``  state machine of one task on one phone
+``phones``     sleep, sensor readings and task assignment
 ``pairing``    invitations, secrets, revocation
-``guard``      what a phone may send to the broker
-=============  ===============================================
+``guard``      filter for the packets that a phone sends to the broker
+=============  =========================================================
 """

@@ -1,4 +1,4 @@
-"""What the bridge wants done; the adapters do it. Doing any of it twice does no harm."""
+"""Effects that the core requests and the adapters perform. All of them are idempotent."""
 
 from dataclasses import dataclass
 
@@ -9,12 +9,12 @@ from roost.protocol.task.request import TaskSpec
 
 @dataclass(frozen=True, slots=True)
 class Prepare(TaskEffect):
-    """Fetch image and inputs; comes back as Prepared or Unprepared.
+    """An effect that fetches a task's image and inputs. Results in Prepared or Unprepared.
 
     Attributes:
-        attempt: Which.
-        spec: What it names.
-        until: When the task's time is over.
+        attempt: Attempt number.
+        spec: Task spec that lists the image and inputs.
+        until: The task's deadline.
     """
 
     attempt: int
@@ -24,24 +24,24 @@ class Prepare(TaskEffect):
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """Cut the connection of a phone that is none any more."""
+    """An effect that closes the connection of a revoked phone."""
 
     device: str
 
     @property
     def lane(self) -> str:
-        """Each by itself."""
+        """The execution lane: one per phone."""
         return f"cut:{self.device}"
 
 
 @dataclass(frozen=True, slots=True)
 class Vouch:
-    """Vouch for the keys of a phone; comes back as KeysVouched.
+    """An effect that certifies a phone's keys. Results in KeysVouched.
 
     Attributes:
-        device: The phone.
-        keys: Its public keys.
-        token_sha256: Digest of the token by which it was paired.
+        device: The phone's id.
+        keys: The phone's public keys.
+        token_sha256: Digest of the token that the phone was paired with.
     """
 
     device: str
@@ -50,18 +50,18 @@ class Vouch:
 
     @property
     def lane(self) -> str:
-        """One after the other for one phone."""
+        """The execution lane: one per phone, so its keys are certified in order."""
         return f"vouch:{self.device}"
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Answer a question that came over HTTP.
+    """An effect that answers a request from an HTTP handler.
 
     Attributes:
-        request: Which.
-        device: The phone it is about.
-        refusal: Name of the refusal; None: yes.
+        request: Request id.
+        device: Id of the phone concerned.
+        refusal: Name of the refusal, or None if the request is granted.
     """
 
     request: str
@@ -70,7 +70,7 @@ class Answer:
 
     @property
     def lane(self) -> str:
-        """Each by itself."""
+        """The execution lane: one per request."""
         return f"answer:{self.request}"
 
 

@@ -1,4 +1,4 @@
-"""What can happen to the bridge. Each event carries its time, in seconds, as ``at``."""
+"""Events that the bridge's core handles. Each event has its time, in seconds, in ``at``."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -23,7 +23,7 @@ from roost.wire.refusal import Refusal
 
 @dataclass(frozen=True, slots=True)
 class PhoneTold(Event):
-    """A phone that is awake says how it is."""
+    """An awake phone published its state."""
 
     device: str
     state: PhoneState
@@ -31,12 +31,12 @@ class PhoneTold(Event):
 
 @dataclass(frozen=True, slots=True)
 class KeysVouched(Event):
-    """The keys of a phone may be shown to others.
+    """A phone's keys are ready to be published.
 
     Attributes:
-        device: The phone.
-        keys: Its public keys.
-        card: What proves that they are its own; None: nobody vouches here.
+        device: The phone's id.
+        keys: The phone's public keys.
+        card: Certificate for the keys, or None if none could be issued.
     """
 
     device: str
@@ -46,7 +46,7 @@ class KeysVouched(Event):
 
 @dataclass(frozen=True, slots=True)
 class SumAsked(Event):
-    """The sum server wants a phone's help."""
+    """The sum server asked a phone to help unmask a sum."""
 
     device: str
     ask: PhoneAsk
@@ -54,7 +54,7 @@ class SumAsked(Event):
 
 @dataclass(frozen=True, slots=True)
 class SumAnswered(Event):
-    """A phone helps to open a sum, or says why not."""
+    """A phone answered a request to help unmask a sum, or refused it with a reason."""
 
     device: str
     answer: PhoneAnswer
@@ -62,7 +62,7 @@ class SumAnswered(Event):
 
 @dataclass(frozen=True, slots=True)
 class PhoneReported(Event):
-    """A phone has news of an attempt."""
+    """A phone reported the status of an attempt."""
 
     device: str
     report: PhoneReport
@@ -70,7 +70,7 @@ class PhoneReported(Event):
 
 @dataclass(frozen=True, slots=True)
 class PhoneSlept(Event):
-    """A connection of a phone ended."""
+    """A phone's connection ended."""
 
     device: str
     connection_id: str
@@ -78,7 +78,7 @@ class PhoneSlept(Event):
 
 @dataclass(frozen=True, slots=True)
 class ReadingCame(Event):
-    """Something else than the phone's program knows how the phone is."""
+    """A sensor reading arrived from a source other than the phone's Roost app."""
 
     device: str
     reading: Reading
@@ -86,21 +86,21 @@ class ReadingCame(Event):
 
 @dataclass(frozen=True, slots=True)
 class InviteArrived(Event):
-    """An operator invites a phone."""
+    """An operator invited a phone."""
 
     invite: InvitePhone
 
 
 @dataclass(frozen=True, slots=True)
 class RevokeArrived(Event):
-    """An operator wants a phone to be forgotten."""
+    """An operator asked to revoke a phone."""
 
     device: str
 
 
 @dataclass(frozen=True, slots=True)
 class OperatorRefused(Event):
-    """An operator's order could not be read."""
+    """An operator's request was invalid."""
 
     refusal: Refusal
     detail: str
@@ -108,12 +108,12 @@ class OperatorRefused(Event):
 
 @dataclass(frozen=True, slots=True)
 class PairAsked(Event):
-    """Somebody shows a token and wants to be a phone; answered by ``Answer``.
+    """A client presented an invitation token to pair. The core replies with ``Answer``.
 
     Attributes:
-        request: Names the question.
+        request: Request id.
         token_sha256: Digest of the token.
-        secret_sha256: Digest of the password that the phone gets if the token is good.
+        secret_sha256: Digest of the password that the phone gets if the token is valid.
     """
 
     request: str
@@ -123,14 +123,14 @@ class PairAsked(Event):
 
 @dataclass(frozen=True, slots=True)
 class EntryAsked(Event):
-    """Somebody shows a phone's password; answered by ``Answer``.
+    """A client presented a phone's password. The core replies with ``Answer``.
 
     Attributes:
-        request: Names the question.
-        device: Who it says it is.
+        request: Request id.
+        device: The device id that the client claims.
         secret_sha256: Digest of the password.
-        output: Task, attempt and file that it wants to hand in; None: it only comes in.
-        reading: Whether it only wants to say a reading.
+        output: Task id, attempt and file name of an upload, or None to authenticate only.
+        reading: Whether the client only wants to submit a sensor reading.
     """
 
     request: str
@@ -141,7 +141,7 @@ class EntryAsked(Event):
 
 
 class PhoneTrigger(StrEnum):
-    """What events mean to a task that only a phone's can have."""
+    """State machine triggers that apply only to tasks on phones."""
 
     PREPARED = "prepared"
     UNPREPARED = "image or inputs not to be had"
@@ -151,7 +151,7 @@ class PhoneTrigger(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Prepared(AttemptEvent):
-    """Image and inputs lie where the phone can get them, and so do those of a sum."""
+    """The image, the inputs and any secure sum files are ready for the phone to download."""
 
     image: PhoneFile
     inputs: tuple[PhoneFile, ...]
@@ -162,7 +162,7 @@ class Prepared(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class Unprepared(AttemptEvent):
-    """Image or inputs could not be had."""
+    """The image or an input could not be fetched."""
 
     outcome: Outcome
 
@@ -171,7 +171,7 @@ class Unprepared(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class PhonePaused(AttemptEvent):
-    """The phone rests, and the task is not over."""
+    """The phone paused an unfinished task."""
 
     why: str
 
@@ -180,11 +180,11 @@ class PhonePaused(AttemptEvent):
 
 @dataclass(frozen=True, slots=True)
 class OutputsMissing(AttemptEvent):
-    """The phone reported success, and a file that it should have handed in is not here."""
+    """The phone reported success, but an output that it should have uploaded is missing."""
 
     trigger = PhoneTrigger.MISSING
 
 
 @dataclass(frozen=True, slots=True)
 class Tick(Event):
-    """Some seconds went by."""
+    """The periodic timer fired, as it does every few seconds."""

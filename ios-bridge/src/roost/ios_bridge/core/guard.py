@@ -1,10 +1,10 @@
-"""What a phone may send to the broker: MQTT 3.1.1 and 5, as far as a guard must read it.
+"""Filters the MQTT 3.1.1 and 5 packets that a phone sends to the broker.
 
-The bridge hands a phone's bytes on to the broker under the phones' own user, so that the broker
-needs no account for each. The guard therefore lets a phone speak on its own topics only. It reads
-packets' headers and topics, nothing else; payloads go through as they are.
+The bridge forwards a phone's packets under a broker user that all phones share, so that the broker
+needs no account per phone. The guard therefore restricts each phone to its own topics. It parses
+only packet headers and topics; payloads are forwarded unchanged.
 
-Sections are those of the MQTT 5.0 specification; 3.1.1 differs by its properties, which it lacks.
+Section numbers refer to the MQTT 5.0 specification. MQTT 3.1.1 differs in having no properties.
 """
 
 from collections.abc import Iterator
@@ -25,17 +25,17 @@ _USER, _PASSWORD, _WILL_RETAIN, _WILL, _CLEAN = 0x80, 0x40, 0x20, 0x04, 0x02
 _RETAIN: Final = 0x01
 _PACKET_ID: Final = 2
 _TAKEN_OVER: Final = b"\x8e\x00"
-"""The reason "session taken over", and no properties."""
+"""The reason code "session taken over", followed by an empty property list."""
 
 
 @dataclass(frozen=True, slots=True)
 class Packet:
-    """One control packet.
+    """An MQTT control packet.
 
     Attributes:
-        kind: Its type (2.1.2).
-        flags: The lower four bits of its first byte (2.1.3).
-        body: All after the fixed header.
+        kind: Packet type (2.1.2).
+        flags: Lower four bits of the first byte (2.1.3).
+        body: Everything after the fixed header.
     """
 
     kind: int
@@ -43,22 +43,22 @@ class Packet:
     body: bytes
 
     def encode(self) -> bytes:
-        """Return its bytes."""
+        """Serialize the packet."""
         return bytes([self.kind << 4 | self.flags]) + _length(len(self.body)) + self.body
 
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """Who a phone says it is.
+    """The credentials and connection options in a phone's CONNECT packet.
 
     Attributes:
-        device: User name.
-        password: Its password.
+        device: User name, which is the device id.
+        password: The phone's password.
         level: Protocol level: 4 or 5.
-        keep: The variable header's flags that are not about names (clean start, will).
-        middle: Keep-alive and properties, as they came.
-        will: The will's properties, topic and payload, as they came.
-        will_topic: The will's topic; empty: there is none.
+        keep: Connect flags other than the user name and password flags (clean start, will).
+        middle: Raw bytes of the keep-alive and the properties.
+        will: Raw bytes of the will's properties, topic and payload.
+        will_topic: The will's topic, or an empty string if there is no will.
     """
 
     device: str
@@ -71,16 +71,16 @@ class Login:
 
 
 class Framer:
-    """Cuts a stream of bytes into packets."""
+    """An incremental parser that splits a byte stream into packets."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[Packet]:
-        """Yield the packets that are whole by now.
+        """Buffer ``data`` and yield every complete packet.
 
         Raises:
-            GuardRefused: a packet is longer than a phone's may be.
+            GuardRefused: If a packet exceeds ``MAX_PACKET`` or its length field is malformed.
         """
         self._buffer += data
         while (packet := self._take()) is not None:
@@ -88,27 +88,27 @@ class Framer:
 
     def _take(self) -> Packet | None:
         buffer, size, shift = self._buffer, 0, 0
-        for at in range(1, 1 + _LENGTH_BYTES):
-            if at >= len(buffer):
+        for index in range(1, 1 + _LENGTH_BYTES):
+            if index >= len(buffer):
                 return None
-            size |= (buffer[at] & 0x7F) << shift
+            size |= (buffer[index] & 0x7F) << shift
             shift += 7
-            if not buffer[at] & 0x80:
+            if not buffer[index] & 0x80:
                 break
         else:
             raise GuardRefused("a packet's length has more than four bytes")
         if size > MAX_PACKET:
             raise GuardRefused(f"a packet has {size} bytes, a phone's have {MAX_PACKET} at most")
-        end = at + 1 + size
+        end = index + 1 + size
         if len(buffer) < end:
             return None
-        packet = Packet(buffer[0] >> 4, buffer[0] & 0x0F, bytes(buffer[at + 1 : end]))
+        packet = Packet(buffer[0] >> 4, buffer[0] & 0x0F, bytes(buffer[index + 1 : end]))
         del buffer[:end]
         return packet
 
 
 class _Reader:
-    """Reads a packet's body from its begin."""
+    """A sequential reader of the fields in a packet body."""
 
     def __init__(self, body: bytes) -> None:
         self._body, self.at = body, 0
@@ -121,8 +121,8 @@ class _Reader:
         end = self.at + size
         if end > len(self._body):
             raise GuardRefused("a packet ends before its fields do")
-        found, self.at = self._body[self.at : end], end
-        return found
+        chunk, self.at = self._body[self.at : end], end
+        return chunk
 
     def binary(self) -> bytes:
         return self.take(int.from_bytes(self.take(2), "big"))
@@ -151,31 +151,31 @@ class _Reader:
 
 
 def read_connect(packet: Packet) -> Login:
-    """Read who wants to connect (3.1).
+    """Parse a CONNECT packet (3.1).
 
     Raises:
-        GuardRefused: it is no CONNECT that a phone may send.
+        GuardRefused: If the packet is not a CONNECT that a phone may send.
     """
     if packet.kind != CONNECT:
         raise GuardRefused("the first packet is not CONNECT")
-    read = _Reader(packet.body)
-    name, level, flags = read.text(), read.take(1)[0], read.take(1)[0]
+    reader = _Reader(packet.body)
+    name, level, flags = reader.text(), reader.take(1)[0], reader.take(1)[0]
     if name != "MQTT" or level not in _LEVELS:
         raise GuardRefused("this is neither MQTT 3.1.1 nor 5")
     if not flags & _CLEAN:
         raise GuardRefused("a phone connects with a clean start: old orders are no orders")
-    begin = read.at
-    read.take(2)
+    start = reader.at
+    reader.take(2)
     if level == max(_LEVELS):
-        read.properties()
-    middle = read.since(begin)
-    read.binary()
-    will, will_topic = _read_will(read, level, flags)
+        reader.properties()
+    middle = reader.since(start)
+    reader.binary()
+    will, will_topic = _read_will(reader, level, flags)
     if not (flags & _USER and flags & _PASSWORD):
         raise GuardRefused("a phone connects with its device as user name, and its password")
-    device, password = read.text(), read.binary()
-    keep = flags & ~(_USER | _PASSWORD)
-    return Login(device, password, level, keep, middle, will, will_topic)
+    device, password = reader.text(), reader.binary()
+    other_flags = flags & ~(_USER | _PASSWORD)
+    return Login(device, password, level, other_flags, middle, will, will_topic)
 
 
 def _read_will(read: _Reader, level: int, flags: int) -> tuple[bytes, str]:
@@ -183,62 +183,62 @@ def _read_will(read: _Reader, level: int, flags: int) -> tuple[bytes, str]:
         return b"", ""
     if flags & _WILL_RETAIN:
         raise GuardRefused("a phone's last will is not retained")
-    begin = read.at
+    start = read.at
     if level == max(_LEVELS):
         read.properties()
     topic = read.text()
     read.binary()
-    return read.since(begin), topic
+    return read.since(start), topic
 
 
 class Guard:
-    """Lets one phone speak on its own topics, and on no others.
+    """A packet filter that restricts one phone to its own topics.
 
     Attributes:
-        login: Who it is.
-        client_id: Its client id at the broker.
+        login: The phone's parsed CONNECT packet.
+        client_id: The phone's client id at the broker.
     """
 
     def __init__(self, login: Login, prefix: str) -> None:
-        """Guard a phone whose password was found right.
+        """Create the filter for an authenticated phone.
 
         Args:
-            login: What it sent.
-            prefix: Goes before all topics.
+            login: The phone's parsed CONNECT packet.
+            prefix: Prefix of all topics.
 
         Raises:
-            GuardRefused: its last will is on a topic that is not its own.
+            GuardRefused: If the last will is on any topic but the phone's ``ASLEEP`` topic.
         """
         device = login.device
-        # With a colon, which no service's name has (WIRE-002).
+        # The client id contains a colon, so it cannot collide with a service name (WIRE-002).
         self.login, self.client_id = login, f"ios{DERIVED_SEPARATOR}{device}"
         self._level = login.level
         asleep = prefix + topics.ASLEEP.format(device=device)
         if login.will_topic not in ("", asleep):
             raise GuardRefused(f"{device}: a last will on {login.will_topic:.100}")
-        own = (topics.STATE, topics.REPORT, topics.ASLEEP, topics.ANSWER)
-        self._writes = {prefix + row.format(device=device) for row in own}
-        self._reads = {prefix + row.format(device=device) for row in (topics.ORDER, topics.ASK)}
+        writable = (topics.STATE, topics.REPORT, topics.ASLEEP, topics.ANSWER)
+        self._writes = {prefix + topic.format(device=device) for topic in writable}
+        self._reads = {prefix + topic.format(device=device) for topic in (topics.ORDER, topics.ASK)}
 
     def connect(self, user: str | None, password: str | None) -> bytes:
-        """Return the CONNECT that goes to the broker, with the phones' own user."""
+        """Build the CONNECT packet for the broker, using the credentials that all phones share."""
         flags = self.login.keep
-        names = b""
+        credentials = b""
         if user is not None:
             flags |= _USER
-            names += _field(user.encode())
+            credentials += _field(user.encode())
         if user is not None and password is not None:
             flags |= _PASSWORD
-            names += _field(password.encode())
+            credentials += _field(password.encode())
         head = _field(b"MQTT") + bytes([self._level, flags]) + self.login.middle
-        body = head + _field(self.client_id.encode()) + self.login.will + names
+        body = head + _field(self.client_id.encode()) + self.login.will + credentials
         return Packet(CONNECT, 0, body).encode()
 
     def check(self, packet: Packet) -> bytes:
-        """Return the bytes of a packet that may pass.
+        """Validate a packet and return its bytes for forwarding.
 
         Raises:
-            GuardRefused: it may not.
+            GuardRefused: If the phone may not send this packet.
         """
         if packet.kind == PUBLISH:
             self._check_publish(packet)
@@ -249,29 +249,29 @@ class Guard:
         return packet.encode()
 
     def taken_over(self) -> bytes:
-        """Return what a phone hears when another connection takes the place of this one (3.14).
+        """Return the DISCONNECT packet for a connection that a newer one has replaced (3.14).
 
-        MQTT 3.1.1 has no word for it.
+        The result is empty for MQTT 3.1.1, in which servers cannot send DISCONNECT.
         """
         return Packet(DISCONNECT, 0, _TAKEN_OVER).encode() if self._level == max(_LEVELS) else b""
 
     def _check_publish(self, packet: Packet) -> None:
         topic = _Reader(packet.body).text()
-        # MQTT 5: an empty topic stands for one of this connection that was looked at before.
-        known = not topic and self._level == max(_LEVELS)
-        if not known and topic not in self._writes:
+        # MQTT 5: an empty topic is an alias for one already checked on this connection.
+        is_alias = not topic and self._level == max(_LEVELS)
+        if not is_alias and topic not in self._writes:
             raise GuardRefused(f"{self.login.device}: a message on {topic:.100}")
         if packet.flags & _RETAIN:
             raise GuardRefused(f"{self.login.device}: a retained message")
 
     def _check_subscribe(self, packet: Packet) -> None:
-        read = _Reader(packet.body)
-        read.take(_PACKET_ID)
+        reader = _Reader(packet.body)
+        reader.take(_PACKET_ID)
         if self._level == max(_LEVELS):
-            read.properties()
-        while read.left:
-            topic_filter = read.text()
-            read.take(1)
+            reader.properties()
+        while reader.left:
+            topic_filter = reader.text()
+            reader.take(1)
             if topic_filter not in self._reads:
                 raise GuardRefused(f"{self.login.device}: a subscription to {topic_filter:.100}")
 
@@ -281,10 +281,10 @@ def _field(content: bytes) -> bytes:
 
 
 def _length(size: int) -> bytes:
-    """Return a variable byte integer (1.5.5)."""
-    found = bytearray()
+    """Encode a variable byte integer (1.5.5)."""
+    encoded = bytearray()
     while True:
         size, byte = size >> 7, size & 0x7F
-        found.append(byte | (0x80 if size else 0))
+        encoded.append(byte | (0x80 if size else 0))
         if not size:
-            return bytes(found)
+            return bytes(encoded)

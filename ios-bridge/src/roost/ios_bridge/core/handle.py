@@ -1,4 +1,4 @@
-"""The bridge's core: many phones, each a proplet to everyone else."""
+"""The bridge's core, which presents each paired phone to the fleet as a proplet."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -41,13 +41,13 @@ from roost.protocol.phone.messages import BridgeCard, InviteLine, PhoneLine, Pho
 from roost.wire.refusal import SET_ASIDE
 
 MAX_HELD: Final = 100
-"""Tasks that are held for one phone."""
+"""Maximum number of tasks held for one phone."""
 _NO_SUMS: Final = (
     "private sums: Safari has keys on HTTPS pages only. Give the bridge a certificate, or run "
     "`roost up --listen 0.0.0.0 --phones`"
 )
 LARGEST_MB: Final = 4096
-"""What `out_mb` can be at most."""
+"""Maximum value of `out_mb`."""
 _PHONES: Final[Mapping[type[Any], Any]] = {
     PhoneTold: phones.told,
     PhoneReported: phones.reported,
@@ -67,11 +67,11 @@ _OTHERS: Final[Mapping[type[Any], Any]] = {
 
 @dataclass
 class BridgeCore:
-    """All decisions of the bridge.
+    """The bridge's event handler, free of I/O.
 
     Attributes:
-        card: Its own card.
-        output_max_mb: Largest output that it takes; by default the most that a task may allow.
+        card: The bridge's own status message.
+        output_max_mb: Maximum size of an output. Defaults to the highest limit a task may set.
     """
 
     card: BridgeCard
@@ -83,7 +83,7 @@ class BridgeCore:
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def handle(self, event: Any, view: View) -> Decision:
-        """Decide what one event changes."""
+        """Return the state changes and effects that result from one event."""
         changes = Changes(view, self.card.boot_id, self.output_max_mb)
         match event:
             case Started():
@@ -107,9 +107,9 @@ class BridgeCore:
         return changes.decision()
 
     def _dispatch(self, event: Any, changes: Changes) -> None:
-        other = _OTHERS.get(type(event))
-        if other is not None:
-            other(changes, event)
+        handler = _OTHERS.get(type(event))
+        if handler is not None:
+            handler(changes, event)
             return
         if isinstance(event, TimerFired):
             changes.step(due(event))
@@ -119,13 +119,13 @@ class BridgeCore:
         elif type(event) in _PHONES:
             _PHONES[type(event)](changes, event)
         elif isinstance(event, StartArrived) and self._full(event, changes):
-            why = f"phone {event.device} has {MAX_HELD} tasks already: wait until some are over"
-            changes.say(*no_room(event, Identity(event.device, changes.boot_id), why))
+            message = f"phone {event.device} has {MAX_HELD} tasks already: wait until some are over"
+            changes.say(*no_room(event, Identity(event.device, changes.boot_id), message))
         else:
             changes.step(event)
 
     def _connected(self, at: float, changes: Changes) -> None:
-        """Say what the broker may have lost, and what could not be said without it."""
+        """Republish what the broker may have lost and what was dropped while disconnected."""
         changes.bridge = replace(changes.bridge, connected=True)
         changes.is_news = True
         card = Publish(topics.CARD.template, self.card.encode(), retain=True, durable=False)
@@ -155,21 +155,21 @@ class BridgeCore:
 
     @staticmethod
     def _show_phones(at: float, changes: Changes) -> None:
-        """Publish the list of phones if it is news; every connection begins with it."""
-        lines = dict(changes.bridge.lines)
+        """Publish the list of phones if it changed or the bridge has just connected."""
+        entries = dict(changes.bridge.lines)
         for device in changes.touched:
-            lines.pop(device, None)
+            entries.pop(device, None)
             if changes.phone(device) is not None:
-                lines[device] = _line(changes, device, at)
-        if lines != changes.bridge.lines:
-            changes.bridge, changes.is_news = replace(changes.bridge, lines=lines), True
+                entries[device] = _line(changes, device, at)
+        if entries != changes.bridge.lines:
+            changes.bridge, changes.is_news = replace(changes.bridge, lines=entries), True
         if not changes.is_news:
             return
         message = PhonesState(
-            phones=tuple(lines[device] for device in sorted(lines)),
+            phones=tuple(entries[device] for device in sorted(entries)),
             invites=tuple(
-                InviteLine(invite_id=each.invite_id, device=each.device)
-                for each in changes.invites().values()
+                InviteLine(invite_id=invite.invite_id, device=invite.device)
+                for invite in changes.invites().values()
             ),
             refusals=dict(changes.bridge.refusals),
             last_refusal=changes.bridge.last_refusal,

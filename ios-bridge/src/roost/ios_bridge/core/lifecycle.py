@@ -1,6 +1,6 @@
-"""The life of one task for one phone: what any agent does, and what the phone does in between.
+"""State machine of a task on a phone: the common agent lifecycle plus phone-specific steps.
 
-The rules are TASK-030 ff. and PHONE-030 ff.
+It implements the rules from TASK-030 and from PHONE-030 onward.
 """
 
 from dataclasses import replace
@@ -27,10 +27,10 @@ from roost.protocol.task.report import ReportStatus
 
 
 def _prepare(held: HeldForPhone, _event: Any, _me: Identity) -> Step:
-    """The phone is this task's: fetch what it needs."""
+    """Reserve the phone for this task and request the task's files."""
     assert held.spec is not None
-    what = (held.task_id, held.attempt, held.spec, held.deadline)
-    return Step(replace(held, phase=Phase.PREPARING), (Prepare(*what, device=held.device),))
+    args = (held.task_id, held.attempt, held.spec, held.deadline)
+    return Step(replace(held, phase=Phase.PREPARING), (Prepare(*args, device=held.device),))
 
 
 def _ready(held: HeldForPhone, event: Prepared, _me: Identity) -> Step:
@@ -39,14 +39,14 @@ def _ready(held: HeldForPhone, event: Prepared, _me: Identity) -> Step:
 
 
 def _tell_pause(held: HeldForPhone, event: PhonePaused, me: Identity) -> Step:
-    said = note("task.paused", **about(held.task_id, held.device), why=event.why)
-    return Step(held, (report(held, me, ReportStatus.PROGRESS, {"paused": event.why}), said))
+    log_entry = note("task.paused", **about(held.task_id, held.device), why=event.why)
+    return Step(held, (report(held, me, ReportStatus.PROGRESS, {"paused": event.why}), log_entry))
 
 
 def _missing(held: HeldForPhone, _event: Any, _me: Identity) -> Step:
-    """Let the phone's order name the task again: it hands in once more what it still has."""
-    said = note("outputs.missing", "warning", **about(held.task_id, held.device))
-    return Step(replace(held, phase=Phase.RUNNING, outcome=None), (said,))
+    """Assign the task to the phone again, so that it re-uploads the outputs it still has."""
+    log_entry = note("outputs.missing", "warning", **about(held.task_id, held.device))
+    return Step(replace(held, phase=Phase.RUNNING, outcome=None), (log_entry,))
 
 
 LIFE: Final = Lifecycle(
@@ -67,4 +67,4 @@ LIFE: Final = Lifecycle(
         }
     ),
 )
-"""Every transition of a task that the bridge holds for a phone."""
+"""The transition table of a task that the bridge holds for a phone."""

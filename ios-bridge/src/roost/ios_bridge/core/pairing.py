@@ -1,4 +1,4 @@
-"""Invitations, passwords, revocation. Only digests of secrets come here."""
+"""Invitations, authentication and revocation of phones, using only digests of secrets."""
 
 import hashlib
 import hmac
@@ -32,7 +32,7 @@ _READINGS: Final = b"roost readings"
 
 
 def invited(changes: Changes, event: InviteArrived) -> None:
-    """An operator invites a phone; another open invitation of that device is void."""
+    """Record an invitation, replacing any open invitation for the same device."""
     invite = event.invite
     if changes.phone(invite.device) is not None:
         changes.refuse(DEVICE_TAKEN, f"there is a phone {invite.device}")
@@ -42,28 +42,28 @@ def invited(changes: Changes, event: InviteArrived) -> None:
         changes.refuse(TOO_MANY_INVITES, f"{MAX_INVITES} invitations are open")
         return
     until = event.at + min(invite.expires_s, LONGEST_INVITE_S)
-    made = Invite(invite.invite_id, invite.token_sha256, invite.device, until)
-    changes.put_invite(invite.invite_id, made)
+    stored = Invite(invite.invite_id, invite.token_sha256, invite.device, until)
+    changes.put_invite(invite.invite_id, stored)
     changes.say(note("phone.invited", device=invite.device, invite=invite.invite_id))
 
 
 def take_back(changes: Changes, device: str) -> bool:
-    """Void the open invitations of a device; tell whether there was one."""
-    found = [id_ for id_, invite in changes.invites().items() if invite.device == device]
-    for id_ in found:
+    """Cancel a device's open invitations, and return whether there were any."""
+    invite_ids = [id_ for id_, invite in changes.invites().items() if invite.device == device]
+    for id_ in invite_ids:
         changes.put_invite(id_, None)
-    return bool(found)
+    return bool(invite_ids)
 
 
 def expire_invites(changes: Changes, at: float) -> None:
-    """Forget invitations whose time is over."""
+    """Delete expired invitations."""
     for id_, invite in changes.invites().items():
         if invite.until <= at:
             changes.put_invite(id_, None)
 
 
 def paired(changes: Changes, event: PairAsked) -> None:
-    """Somebody shows a token: a good one makes a phone of it, once."""
+    """Pair a phone if its token matches an open invitation. Each token works only once."""
     expire_invites(changes, event.at)
     for id_, invite in changes.invites().items():
         if invite.token_sha256 == event.token_sha256:
@@ -80,12 +80,12 @@ def paired(changes: Changes, event: PairAsked) -> None:
 
 
 def entered(changes: Changes, event: EntryAsked) -> None:
-    """Somebody shows a phone's password, and perhaps a file to hand in."""
+    """Check a phone's password and, for an upload, that the file is expected."""
     phone = changes.phone(event.device)
     refusal = None
     if phone is None or event.secret_sha256 not in _accepted(phone, event):
         refusal = UNKNOWN_PHONE.name
-        shown = event.device[:LONGEST_SHOWN]  # of a stranger, and of any length
+        shown = event.device[:LONGEST_SHOWN]  # untrusted input of any length
         changes.say(note("entry.refused", "warning", refusal, device=shown))
     elif event.output is not None and not _wanted(changes, event.device, *event.output):
         refusal = NOT_WANTED.name
@@ -93,19 +93,19 @@ def entered(changes: Changes, event: EntryAsked) -> None:
 
 
 def reader_password(secret_sha256: str) -> str:
-    """Return the password that may say a phone's readings, and nothing else.
+    """Derive a password that only allows submitting a phone's sensor readings.
 
-    It is made of the digest that the bridge keeps, so that phones that are paired have one; the
-    phone's own password cannot be found from it.
+    It is derived from the digest that the bridge stores, so phones that are already paired have
+    one too. The phone's own password cannot be recovered from it.
 
     Args:
-        secret_sha256: Digest of the phone's password, in hexadecimal digits.
+        secret_sha256: Hex digest of the phone's password.
     """
     return hmac.new(secret_sha256.encode(), _READINGS, hashlib.sha256).hexdigest()
 
 
 def _accepted(phone: Phone, event: EntryAsked) -> tuple[str, ...]:
-    """Digests of the passwords that open what is asked for."""
+    """Return the digests of the passwords that authorize the request."""
     if not event.reading:
         return (phone.secret_sha256,)
     reader = reader_password(phone.secret_sha256)
@@ -116,33 +116,33 @@ def _wanted(changes: Changes, device: str, task_id: str, attempt: int, file: str
     held = changes.held(device, task_id)
     if held is None or held.attempt != attempt or held.spec is None:
         return False
-    works = held.phase in (Phase.READY, Phase.RUNNING)
-    return works and file in {output.file for output in held.spec.outputs}
+    is_assigned = held.phase in (Phase.READY, Phase.RUNNING)
+    return is_assigned and file in {output.file for output in held.spec.outputs}
 
 
 def revoked(changes: Changes, event: RevokeArrived) -> None:
-    """An operator wants a phone to be forgotten: its tasks fail, its topics are cleared.
+    """Revoke a phone: fail its tasks, clear its retained topics and close its connection.
 
-    Or one that is still to come: its invitation is good no longer.
+    For a phone that has not paired yet, cancel its invitation.
     """
     device = event.device
-    taken_back = take_back(changes, device)
+    had_invite = take_back(changes, device)
     if changes.phone(device) is None:
-        if not taken_back:
+        if not had_invite:
             changes.refuse(UNKNOWN_PHONE, f"there is no phone {device}")
         return
-    me = Identity(device, changes.boot_id)
+    identity = Identity(device, changes.boot_id)
     outcome = Outcome(FailureReason.INTERNAL, f"phone {device} was revoked: ask another one")
     for held in changes.tasks(device):
         if held.phase.present:
-            told = final_report(replace(held, outcome=outcome), me)
-            changes.say(replace(told, durable=True))
+            report = final_report(replace(held, outcome=outcome), identity)
+            changes.say(replace(report, durable=True))
         changes.say(*clear_away(held, held.attempt + 1))
         changes.say(ClearTimer(held.timer(DEADLINE_TIMER)))
         changes.put_task(device, held.task_id, None)
     changes.put(PHONE, device, None)
     changes.put(LINK, device, None)
     changes.touch(device)
-    for row in (topics.TELEMETRY, topics.KEYS, topics.PRESENCE):
-        changes.say(Publish(row.format(proplet_id=device), retain=True))
+    for topic in (topics.TELEMETRY, topics.KEYS, topics.PRESENCE):
+        changes.say(Publish(topic.format(proplet_id=device), retain=True))
     changes.say(Cut(device), note("phone.revoked", device=device))

@@ -1,4 +1,4 @@
-"""What a phone says, and what it is told: its sleep, its readings, its orders."""
+"""Handles messages from phones, and publishes their assignments, presence and telemetry."""
 
 from dataclasses import replace
 from typing import Final
@@ -43,7 +43,7 @@ _STATUS: Final = {
 
 
 def wakefulness(changes: Changes, device: str, at: float) -> Wakefulness:
-    """Tell whether a phone is awake, asleep, or has not been heard of for a day."""
+    """Return whether a phone is awake, asleep, or gone (not seen for a day)."""
     link, phone = changes.link(device), changes.phone(device)
     if link.awake:
         return Wakefulness.AWAKE
@@ -52,22 +52,22 @@ def wakefulness(changes: Changes, device: str, at: float) -> Wakefulness:
 
 
 def told(changes: Changes, event: PhoneTold) -> None:
-    """A phone that is awake says how it is."""
+    """Record a phone's state, resend its assignment if outdated, and publish its telemetry."""
     link = changes.link(event.device)
     senses = link.senses.told(event.state.reading, event.at)
     link = replace(link, awake=True, seen=event.at, told=event.state, senses=senses)
     _learn_keys(changes, event, is_first=link.told is None)
-    follows = link.sent is not None and event.state.order_id == link.sent.order_id
+    is_up_to_date = link.sent is not None and event.state.order_id == link.sent.order_id
     changes.put_link(event.device, link)
     changes.touch(event.device)
     judged(changes, event.device, event.at)
-    if link.sent is not None and not follows:
+    if link.sent is not None and not is_up_to_date:
         _order(changes, event.device, event.at)
     changes.say(_telemetry(changes, event.device, event.at))
 
 
 def _learn_keys(changes: Changes, event: PhoneTold, *, is_first: bool) -> None:
-    """Take note of a phone's keys; others hear of new ones once they are vouched for."""
+    """Request certification of new or expiring keys, or drop keys that the phone no longer has."""
     phone, keys = changes.phone(event.device), event.state.keys
     if phone is None:
         return
@@ -79,15 +79,15 @@ def _learn_keys(changes: Changes, event: PhoneTold, *, is_first: bool) -> None:
 
 
 def vouched(changes: Changes, event: KeysVouched) -> None:
-    """The keys of a phone may be shown to others, with what proves that they are its own."""
-    phone, told = changes.phone(event.device), changes.link(event.device).told
-    if phone is not None and told is not None and told.keys == event.keys:
+    """Store a phone's keys and their certificate, unless the keys have changed meanwhile."""
+    phone, state = changes.phone(event.device), changes.link(event.device).told
+    if phone is not None and state is not None and state.keys == event.keys:
         changes.put(PHONE, event.device, replace(phone, keys=event.keys, card=event.card))
         changes.touch(event.device)
 
 
 def asked(changes: Changes, event: SumAsked) -> None:
-    """Hand on what the sum server asks; it asks again, so a phone that sleeps may answer later."""
+    """Forward a sum server request to an awake phone. The server retries for sleeping ones."""
     if changes.link(event.device).awake:
         topic = phone_topics.ASK.format(device=event.device)
         ask = Publish(topic, event.ask.encode(), expiry_s=ORDER_EXPIRY_S, durable=False)
@@ -95,54 +95,58 @@ def asked(changes: Changes, event: SumAsked) -> None:
 
 
 def answered(changes: Changes, event: SumAnswered) -> None:
-    """Hand on what a phone says to that."""
+    """Forward a phone's answer to the sum server."""
     ids = {"sum_id": event.answer.sum_id, "proplet_id": event.device}
-    for row, said in (
+    for topic, reply in (
         (task_topics.SUM_AGREED, event.answer.agreed),
         (task_topics.SUM_OPENED, event.answer.opened),
     ):
-        if said is not None:
-            changes.say(Publish(row.format(**ids), said.encode(), durable=False))
+        if reply is not None:
+            changes.say(Publish(topic.format(**ids), reply.encode(), durable=False))
 
 
 def reported(changes: Changes, event: PhoneReported) -> None:
-    """A phone has news of an attempt; news of another one is answered with its order."""
+    """Apply a phone's report, and resend its assignment if the attempt is not the active one."""
     changes.put_link(event.device, replace(changes.link(event.device), awake=True, seen=event.at))
     before = changes.held(event.device, event.report.task_id)
     changes.step(_news(event))
-    news = before is not None and before.attempt == event.report.attempt and before.active
-    if changes.link(event.device).sent is not None and not news:
+    is_current = before is not None and before.attempt == event.report.attempt and before.active
+    if changes.link(event.device).sent is not None and not is_current:
         _order(changes, event.device, event.at)
 
 
 def _news(event: PhoneReported) -> TaskEvent:
-    """Return what a phone's report means to its task."""
-    told = event.report
-    who = (event.at, told.task_id, told.attempt)
-    match told.status:
+    """Convert a phone's report into a task event."""
+    report = event.report
+    args = (event.at, report.task_id, report.attempt)
+    match report.status:
         case PhoneReportStatus.RUNNING:
-            return GuestStarted(*who, device=event.device)
+            return GuestStarted(*args, device=event.device)
         case PhoneReportStatus.PROGRESS:
-            return GuestProgressed(*who, told.progress or {}, device=event.device)
+            return GuestProgressed(*args, report.progress or {}, device=event.device)
         case PhoneReportStatus.PAUSED:
-            return PhonePaused(*who, told.pause or "unknown", device=event.device)
+            return PhonePaused(*args, report.pause or "unknown", device=event.device)
     outcome = Outcome(
-        told.reason, told.message or "", told.exit_code, told.stderr_tail or "", told.usage
+        report.reason,
+        report.message or "",
+        report.exit_code,
+        report.stderr_tail or "",
+        report.usage,
     )
-    return GuestEnded(*who, outcome, device=event.device)
+    return GuestEnded(*args, outcome, device=event.device)
 
 
 def slept(changes: Changes, event: PhoneSlept) -> None:
-    """A connection ended: the phone sleeps, unless it has another one by now."""
-    now = changes.link(event.device).told
-    if now is None or now.connection_id != event.connection_id:
+    """Mark a phone as asleep when its connection ends, unless it has already reconnected."""
+    state = changes.link(event.device).told
+    if state is None or state.connection_id != event.connection_id:
         changes.say(note("sleep.ignored", "debug", "older_connection", device=event.device))
         return
     fall_asleep(changes, event.device)
 
 
 def fall_asleep(changes: Changes, device: str) -> None:
-    """Take note that a phone sleeps."""
+    """Mark a phone as asleep and persist when it was last seen."""
     link, phone = changes.link(device), changes.phone(device)
     if not link.awake or phone is None:
         return
@@ -153,7 +157,7 @@ def fall_asleep(changes: Changes, device: str) -> None:
 
 
 def felt(changes: Changes, event: ReadingCame) -> None:
-    """Something else than the phone's program knows how the phone is."""
+    """Record a sensor reading from a source other than the phone's Roost app."""
     link = changes.link(event.device)
     senses = link.senses.told(event.reading, event.at)
     changes.put_link(event.device, replace(link, senses=senses))
@@ -161,35 +165,38 @@ def felt(changes: Changes, event: ReadingCame) -> None:
 
 
 def judged(changes: Changes, device: str, at: float) -> Link:
-    """Apply the policy to what is known now."""
+    """Evaluate the policy on the latest readings, and return the phone's updated state."""
     link = changes.link(device)
     verdict = judge(link.senses, at, low=link.verdict.low)
     if verdict != link.verdict:
-        why = {"readiness": verdict.readiness.value, "why": verdict.why.value}
-        changes.say(note("phone.judged", "debug", device=device, **why))
+        log_fields = {"readiness": verdict.readiness.value, "why": verdict.why.value}
+        changes.say(note("phone.judged", "debug", device=device, **log_fields))
         link = replace(link, verdict=verdict)
         changes.put_link(device, link)
     return link
 
 
 def settle(changes: Changes, device: str, at: float) -> None:
-    """Give the phone its next task, its order if that is news, and its presence if that is."""
+    """Start a phone's next task if possible, and publish changed assignment, keys and presence."""
     link = judged(changes, device, at)
     tasks = changes.tasks(device)
-    free = link.awake and not any(held.active for held in tasks)
-    if free and link.verdict.readiness.begins:
-        waiting = [each for each in tasks if each.phase is Phase.QUEUED and each.deadline > at]
+    is_idle = link.awake and not any(held.active for held in tasks)
+    if is_idle and link.verdict.readiness.begins:
+        waiting = [task for task in tasks if task.phase is Phase.QUEUED and task.deadline > at]
         if waiting:
             changes.step(TurnCame(at, waiting[0].task_id, device=device))
     active = _active(changes, device)
-    wanted = None if active is None else (active.task_id, active.attempt)
+    task_key = None if active is None else (active.task_id, active.attempt)
     sent = link.sent
-    stands = sent is not None and (sent.task, sent.verdict.word) == (wanted, link.verdict.word)
-    if link.awake and not stands:
+    is_unchanged = sent is not None and (sent.task, sent.verdict.word) == (
+        task_key,
+        link.verdict.word,
+    )
+    if link.awake and not is_unchanged:
         bridge = changes.bridge
         changes.bridge = replace(bridge, orders=bridge.orders + 1)
         order_id = f"{changes.boot_id}-{bridge.orders + 1}"
-        sent = Sent(order_id, wanted, link.verdict)
+        sent = Sent(order_id, task_key, link.verdict)
         changes.put_link(device, replace(link, sent=sent))
         _order(changes, device, at)
     _keys(changes, device)
@@ -197,16 +204,16 @@ def settle(changes: Changes, device: str, at: float) -> None:
 
 
 def _active(changes: Changes, device: str) -> HeldForPhone | None:
-    """Return the task that the phone's order names: one that runs, or may begin."""
-    begins = changes.link(device).verdict.readiness.begins
+    """Return the task to assign to the phone: one that is running or may start, or None."""
+    may_start = changes.link(device).verdict.readiness.begins
     for held in changes.tasks(device):
-        if held.phase is Phase.RUNNING or (held.phase is Phase.READY and begins):
+        if held.phase is Phase.RUNNING or (held.phase is Phase.READY and may_start):
             return held
     return None
 
 
 def _order(changes: Changes, device: str, at: float) -> None:
-    """Send the order that stands, with the time that is left now."""
+    """Publish the phone's current assignment, with the remaining time recomputed."""
     sent = changes.link(device).sent
     assert sent is not None
     held = None if sent.task is None else changes.held(device, sent.task[0])
@@ -241,18 +248,18 @@ def _phone_task(held: HeldForPhone, at: float, output_max_mb: int) -> PhoneTask:
 
 
 def _limits(limits: Limits, output_max_mb: int) -> Limits:
-    """What a guest may write, and no more than the bridge takes: stdout may be an output too."""
+    """Cap a guest's output limits at the bridge's, including stdout, which may be an output."""
     capped = {name: min(getattr(limits, name), output_max_mb) for name in ("out_mb", "stdout_mb")}
     return limits.model_copy(update=capped)
 
 
 def _keys(changes: Changes, device: str) -> None:
-    """Publish the phone's keys if they are news, before its presence says that it has some."""
+    """Publish the phone's keys if they changed. Call this before the presence announces them."""
     link, phone = changes.link(device), changes.phone(device)
-    own = None if phone is None else phone.keys
+    keys = None if phone is None else phone.keys
     payload = b""
-    if phone is not None and own is not None:
-        payload = DeviceKeys(**own.model_dump(), leaves=True, card=phone.card).encode()
+    if phone is not None and keys is not None:
+        payload = DeviceKeys(**keys.model_dump(), leaves=True, card=phone.card).encode()
     if changes.bridge.connected and payload != link.keys:
         changes.put_link(device, replace(link, keys=payload))
         topic = task_topics.KEYS.format(proplet_id=device)
@@ -260,17 +267,17 @@ def _keys(changes: Changes, device: str) -> None:
 
 
 def _presence(changes: Changes, device: str, at: float) -> None:
-    """Publish the presence of the proplet that this phone is, if it is news."""
+    """Publish the phone's proplet presence if it changed."""
     link, phone = changes.link(device), changes.phone(device)
     state = link.told
-    hides = phone is not None and phone.keys is not None
-    card = Presence(
+    supports_sums = phone is not None and phone.keys is not None
+    presence = Presence(
         proplet_id=device,
         status=_STATUS[wakefulness(changes, device, at)],
         boot_id=changes.boot_id,
         labels={"kind": "phone"},
         resources=_resources(link),
-        runtimes=(WASM, "wasi-preview1", *((SUMS,) if hides else ())),
+        runtimes=(WASM, "wasi-preview1", *((SUMS,) if supports_sums else ())),
         protocols=versions.spoken(),
         mounts=() if state is None else state.mounts,
         running=tuple(
@@ -279,7 +286,7 @@ def _presence(changes: Changes, device: str, at: float) -> None:
             if held.phase.present
         ),
     )
-    payload = card.encode()
+    payload = presence.encode()
     if changes.bridge.connected and payload != link.presence:
         changes.put_link(device, replace(link, presence=payload))
         topic = task_topics.PRESENCE.format(proplet_id=device)

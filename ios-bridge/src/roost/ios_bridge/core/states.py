@@ -1,4 +1,4 @@
-"""What the bridge remembers of phones, invitations and tasks."""
+"""The bridge's state: phones, invitations and tasks."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -11,12 +11,12 @@ from roost.protocol.task.sums import Card
 
 @dataclass(frozen=True, slots=True)
 class HeldForPhone(HeldTask):
-    """One task that the bridge holds for one phone; durable.
+    """A task that the bridge holds for one phone. Persisted.
 
     Attributes:
-        image: The guest as the phone gets it, from ``ready`` on.
-        inputs: Files of ``/in`` as the phone gets them, from ``ready`` on.
-        sum: What leaves the phone only masked, from ``ready`` on.
+        image: The guest module for the phone to download. Set from phase ``ready`` on.
+        inputs: The files of ``/in`` for the phone to download. Set from phase ``ready`` on.
+        sum: The output that leaves the phone only masked, if any. Set from phase ``ready`` on.
     """
 
     image: PhoneFile | None = None
@@ -25,21 +25,21 @@ class HeldForPhone(HeldTask):
 
     @property
     def active(self) -> bool:
-        """Whether it takes its phone: a phone has one such task."""
+        """Whether the task occupies its phone. A phone has at most one active task."""
         return self.phase in (Phase.PREPARING, Phase.READY, Phase.RUNNING)
 
 
 @dataclass(frozen=True, slots=True)
 class Phone:
-    """A paired phone; durable.
+    """A paired phone. Persisted.
 
     Attributes:
-        device: Its id, as device and as proplet.
-        secret_sha256: Digest of its password.
-        seen: When it was last known to be awake; written when it falls asleep.
-        keys: Its public keys for private sums; None: it has none.
-        card: What proves to others that they are its own; None: nobody vouches.
-        token_sha256: Digest of the token by which it was paired; empty: that was before 0.3.
+        device: The phone's id, both as a device and as a proplet.
+        secret_sha256: Digest of the phone's password.
+        seen: When the phone was last known to be awake. Written when it falls asleep.
+        keys: Public keys for secure sums, or None if the phone has none.
+        card: Certificate for the keys, or None if they are not certified.
+        token_sha256: Digest of the pairing token. Empty for phones paired before version 0.3.
     """
 
     device: str
@@ -52,13 +52,13 @@ class Phone:
 
 @dataclass(frozen=True, slots=True)
 class Invite:
-    """An invitation that nobody has used yet; durable.
+    """An unused invitation. Persisted.
 
     Attributes:
-        invite_id: Names it.
+        invite_id: Id of the invitation.
         token_sha256: Digest of the token.
-        device: The id it gives.
-        until: When it is over.
+        device: Id that the invited phone will get.
+        until: Expiry time.
     """
 
     invite_id: str
@@ -69,12 +69,12 @@ class Invite:
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """What the last order said.
+    """A summary of the last assignment (``PhoneOrder``) sent to a phone.
 
     Attributes:
-        order_id: Its id.
-        task: Attempt and id of the task that it named.
-        verdict: Whether the phone could work, and why.
+        order_id: Id of the assignment.
+        task: Id and attempt of the assigned task, or None if there was none.
+        verdict: Whether the policy allowed the phone to work, and why.
     """
 
     order_id: str
@@ -84,17 +84,17 @@ class Sent:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """What is known of a phone just now; volatile.
+    """The current state of a phone and its connection. Not persisted.
 
     Attributes:
-        awake: Whether it is there.
-        seen: When it last said something.
-        told: What it last said of itself.
-        senses: Its sensors, from wherever.
-        verdict: What the policy said last.
-        sent: The last order.
-        presence: The presence last published for it, as bytes.
-        keys: The keys last published for it, as bytes.
+        awake: Whether the phone is connected and responsive.
+        seen: Time of the phone's last message.
+        told: The last state that the phone published.
+        senses: Latest sensor readings from all sources.
+        verdict: The policy's last verdict.
+        sent: The last assignment sent.
+        presence: The last presence payload published for the phone.
+        keys: The last keys payload published for the phone.
     """
 
     awake: bool = False
@@ -109,14 +109,14 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class BridgeState:
-    """The bridge's own connection and lists; volatile.
+    """The bridge's broker connection and list of phones. Not persisted.
 
     Attributes:
-        connected: Whether the broker is there.
-        orders: How many orders were made; their ids count them.
-        refusals: Operators' orders that were refused, by reason.
-        last_refusal: The last of them.
-        lines: What the list says of each phone.
+        connected: Whether the bridge is connected to the broker.
+        orders: Number of assignments created, used to generate their ids.
+        refusals: Number of rejected operator requests, by reason.
+        last_refusal: Description of the most recent rejection.
+        lines: Each phone's entry in the published list.
     """
 
     connected: bool = False

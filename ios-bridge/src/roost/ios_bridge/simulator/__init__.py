@@ -1,6 +1,6 @@
-"""A phone without a phone: for tests, and for demonstrations.
+"""A simulated phone for tests and demonstrations.
 
-``core`` decides what a phone does, as specs/phone.md says, without clock or I/O; ``body`` is a
-battery that drains and charges, and a case that gets warm; ``client`` speaks MQTT and HTTP to a
-bridge; ``life`` puts them together.
+``core`` implements the phone's behavior from specs/phone.md without clock or I/O. ``body`` models
+battery level and temperature. ``client`` connects to a bridge over MQTT and HTTP. ``life`` runs
+them together.
 """

@@ -1,4 +1,4 @@
-"""What a phone needs of HTTP and MQTT, as a page or an app has it."""
+"""The simulator's HTTP and MQTT client, equivalent to that of the web page or a native app."""
 
 import hashlib
 import os
@@ -45,27 +45,27 @@ _TOPICS: Final[dict[type, Topic]] = {
 
 
 class BridgeAway(BridgeError):  # noqa: N818 - names an outcome
-    """The bridge could not be reached; later it may be."""
+    """The bridge is unreachable. A later retry may succeed."""
 
 
 class NotWanted(BridgeError):  # noqa: N818 - names an outcome
-    """The bridge does not want what the phone hands in, or has not what it asks for."""
+    """The bridge rejected a request or upload, or does not have the requested file."""
 
 
 class TooLarge(NotWanted):
-    """The bridge takes no output of that size, whoever hands it in and whenever."""
+    """The output exceeds the bridge's size limit, so a retry cannot succeed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a phone got for its token.
+    """The credentials that a phone received when it paired.
 
     Attributes:
-        url: Of the bridge.
-        device: Who it is.
-        secret: Its password.
-        prefix: Goes before all topics.
-        ca_file: An authority that it trusts beside the system's.
+        url: The bridge's base URL.
+        device: The phone's id.
+        secret: The phone's password.
+        prefix: Prefix of all topics.
+        ca_file: A CA certificate to trust in addition to the system's.
     """
 
     url: str
@@ -76,24 +76,24 @@ class Credentials:
 
 
 def pair(url: str, token: str, ca_file: Path | None = None) -> Credentials:
-    """Show a token and become a phone.
+    """Exchange an invitation token for a phone's credentials.
 
     Args:
-        url: Of the bridge.
-        token: Of an invitation.
-        ca_file: An authority to trust beside the system's.
+        url: The bridge's base URL.
+        token: Invitation token.
+        ca_file: A CA certificate to trust in addition to the system's.
 
     Raises:
-        NotWanted: the token is not good (any more).
-        BridgeAway: nothing answers.
+        NotWanted: If the token is invalid, used or expired.
+        BridgeAway: If the bridge is unreachable.
     """
     reply = _request("POST", f"{url}/pair", json={"token": token}, verify=_trusted(ca_file))
-    found = PairReply.decode(reply.content)
-    return Credentials(url, found.device, found.secret, found.topic_prefix, ca_file)
+    paired = PairReply.decode(reply.content)
+    return Credentials(url, paired.device, paired.secret, paired.topic_prefix, ca_file)
 
 
 def _trusted(ca_file: Path | None) -> ssl.SSLContext:
-    """Whom a phone trusts: the system's authorities, and one that it was given."""
+    """Return a TLS context that trusts the system's CAs and ``ca_file``, if given."""
     context = ssl.create_default_context()
     if ca_file is not None:
         context.load_verify_locations(ca_file)
@@ -101,35 +101,35 @@ def _trusted(ca_file: Path | None) -> ssl.SSLContext:
 
 
 def fetch(who: Credentials, file: PhoneFile, folder: Path) -> Path:
-    """Return where a file of an order lies, fetched if it is not here yet, and verified.
+    """Return the local path of a task's file, downloading and verifying it if it is not cached.
 
     Raises:
-        NotWanted: the bridge has no such file, or another one under its name.
-        BridgeAway: nothing answers.
+        NotWanted: If the bridge does not have the file, or its size or digest is wrong.
+        BridgeAway: If the bridge is unreachable.
     """
-    place = folder / file.sha256
-    if place.is_file():
-        return place
+    path = folder / file.sha256
+    if path.is_file():
+        return path
     content = _request("GET", f"{who.url}/images/{file.sha256}", who).content
     if len(content) != file.size or hashlib.sha256(content).hexdigest() != file.sha256:
         raise NotWanted(f"{file.name}: what came is not {file.sha256}")
     handle, name = tempfile.mkstemp(dir=folder)
-    with os.fdopen(handle, "wb") as into:
-        into.write(content)
-    Path(name).replace(place)
-    return place
+    with os.fdopen(handle, "wb") as stream:
+        stream.write(content)
+    Path(name).replace(path)
+    return path
 
 
 def hand_in(who: Credentials, key: tuple[str, int], name: str, path: Path) -> None:
-    """Hand in one output.
+    """Upload one output file.
 
     Raises:
-        TooLarge: it never takes this one.
-        NotWanted: no order names it any more.
-        BridgeAway: nothing answers.
+        TooLarge: If the file exceeds the bridge's size limit.
+        NotWanted: If the attempt is no longer assigned to the phone.
+        BridgeAway: If the bridge is unreachable.
     """
-    place = f"{who.url}/updates/{quote(key[0], safe='')}/{key[1]}/{quote(name)}"
-    _request("PUT", place, who, content=path.read_bytes())
+    url = f"{who.url}/updates/{quote(key[0], safe='')}/{key[1]}/{quote(name)}"
+    _request("PUT", url, who, content=path.read_bytes())
 
 
 def _request(method: str, url: str, who: Credentials | None = None, **more: Any) -> httpx.Response:
@@ -150,7 +150,7 @@ def _request(method: str, url: str, who: Credentials | None = None, **more: Any)
 
 
 class Line:
-    """One MQTT connection through the bridge; it does not come back by itself."""
+    """An MQTT connection through the bridge. It does not reconnect automatically."""
 
     def __init__(
         self,
@@ -163,16 +163,16 @@ class Line:
         on_end: Callable[[], None],
         on_taken: Callable[[], None],
     ) -> None:
-        """Prepare a connection; ``open`` opens it.
+        """Configure the connection. Call ``open`` to connect.
 
         Args:
-            who: The phone.
-            connection_id: New for each connection.
-            on_ready: Called when the phone is connected and subscribed to its orders.
-            on_order: Called for each order that can be read.
-            on_ask: Called for each wish of a sum server that can be read.
-            on_end: Called once, at the end or instead of a begin.
-            on_taken: Called instead, when another program has become this phone.
+            who: The phone's credentials.
+            connection_id: An id unique to this connection.
+            on_ready: Called once the phone is connected and subscribed to its assignments.
+            on_order: Called for each valid assignment.
+            on_ask: Called for each valid request from a sum server.
+            on_end: Called once, when the connection ends or cannot be established.
+            on_taken: Called instead of ``on_end`` if another client connects as this phone.
         """
         self._who, self._on_order, self._on_ask = who, on_order, on_ask
         client = paho.Client(
@@ -201,10 +201,10 @@ class Line:
         return self._who.prefix + row.format(device=self._who.device)
 
     def open(self) -> None:
-        """Connect.
+        """Connect to the bridge and start the network thread.
 
         Raises:
-            BridgeAway: nothing answers.
+            BridgeAway: If the bridge is unreachable.
         """
         parts = urlsplit(self._who.url)
         port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -224,30 +224,30 @@ class Line:
         self._client.loop_start()
 
     def say(self, message: PhoneState | PhoneReport | PhoneAsleep | PhoneAnswer) -> None:
-        """Publish a message of the phone's."""
+        """Publish a message on the phone's topic for that message type."""
         self._client.publish(self._topic(_TOPICS[type(message)]), message.encode(), qos=1)
 
     def close(self) -> None:
-        """Say goodbye and end; ``on_end`` is not called any more."""
+        """Disconnect cleanly, without calling ``on_end``."""
         self._client.on_disconnect = None
         self._client.disconnect()
         self._client.loop_stop()
         self._let_go()
 
     def break_off(self) -> None:
-        """Lose the connection without a word, as a phone out of reach does."""
+        """Drop the connection without a DISCONNECT, as if the phone had lost its network."""
         self._client.on_disconnect = None
-        self._client._sock_close()  # noqa: SLF001 - there is no polite way to be impolite
+        self._client._sock_close()  # noqa: SLF001 - paho has no public way to drop a connection
         self._client.loop_stop()
         self._let_go()
 
     def _let_go(self) -> None:
-        """Close what wakes the client's thread: it would lie about until somebody collects it."""
+        """Close paho's wake-up sockets, which would otherwise stay open until collected."""
         self._client._reset_sockets()  # noqa: SLF001 - as above
 
     def _on_connect(self, client: paho.Client, *args: Any) -> None:
         if not args[2].is_failure:
-            client.subscribe([(self._topic(each), 1) for each in (topics.ORDER, topics.ASK)])
+            client.subscribe([(self._topic(topic), 1) for topic in (topics.ORDER, topics.ASK)])
 
     def _on_message(self, _client: Any, _userdata: Any, message: paho.MQTTMessage) -> None:
         payload = bytes(message.payload)

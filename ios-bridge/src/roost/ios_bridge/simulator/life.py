@@ -1,4 +1,4 @@
-"""One simulated phone from its start to its end, on a real clock."""
+"""Runs a simulated phone in real time."""
 
 import itertools
 import queue
@@ -40,17 +40,17 @@ _NEVER: Final = float("inf")
 
 @dataclass(frozen=True, slots=True)
 class Habits:
-    """What a simulated phone goes through; times in real seconds, 0 for never.
+    """The conditions that a simulated phone experiences. Durations are in real seconds.
 
     Attributes:
-        battery: Percent at the begin.
-        plugged: Whether it hangs on a charger.
-        minute: Its local time at the begin, in minutes since midnight.
-        speed: How many seconds its battery, its warmth and its day take for one of ours.
-        sleeps_every_s: Mean time until it sleeps.
-        sleeps_for_s: Mean time until it wakes.
-        loses_every_s: Mean time until it loses the network.
-        loses_for_s: Mean time until it has it again.
+        battery: Initial battery level in percent.
+        plugged: Whether the phone is connected to a charger.
+        minute: Initial local time, in minutes since midnight.
+        speed: Simulated seconds per real second, for battery, temperature and time of day.
+        sleeps_every_s: Mean time until the phone sleeps, or 0 for never.
+        sleeps_for_s: Mean duration of a sleep.
+        loses_every_s: Mean time until the phone loses its network, or 0 for never.
+        loses_for_s: Mean duration of a network outage.
     """
 
     battery: float = 80.0
@@ -65,7 +65,7 @@ class Habits:
 
 @dataclass(frozen=True, slots=True)
 class _Plugged:
-    """Somebody put the phone on a charger or took it off, and may have said its battery."""
+    """The phone was plugged in or unplugged, optionally with a new battery level."""
 
     plugged: bool
     battery: float | None
@@ -73,13 +73,13 @@ class _Plugged:
 
 @dataclass(frozen=True, slots=True)
 class _Taken:
-    """Another program has become this phone."""
+    """Another client connected as this phone."""
 
     at: float
 
 
 class Life:
-    """A simulated phone in a thread of its own."""
+    """A simulated phone that runs in its own thread."""
 
     def __init__(
         self,
@@ -92,17 +92,17 @@ class Life:
         rng: random.Random,
         on_taken: Callable[[], None] = lambda: None,
     ) -> None:
-        """Make a phone; ``start`` wakes it.
+        """Create the phone. Call ``start`` to run it.
 
         Args:
-            who: What it got for its token.
-            model: What never changes of it.
-            habits: What it goes through.
-            folder: Its own.
-            mounts: Its data, by name.
+            who: Credentials from pairing.
+            model: Fixed properties of the phone.
+            habits: Conditions to simulate.
+            folder: The phone's working directory.
+            mounts: Returns the phone's data folders by name.
             runner: Runs guests.
-            rng: Decides when it sleeps and loses the network.
-            on_taken: Called when another program has become this phone, which then stays away.
+            rng: Random source for sleep and network outages.
+            on_taken: Called if another client connects as this phone, which then stays offline.
         """
         self._who, self._habits, self._rng, self._on_taken = who, habits, rng, on_taken
         self._queue: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -118,31 +118,31 @@ class Life:
         self._next_loss = self._in(habits.loses_every_s)
 
     def _in(self, mean_s: float) -> float:
-        """Return when something happens that happens after this time in the mean."""
+        """Return a random future time with mean delay ``mean_s``, or infinity if that is 0."""
         if not mean_s:
             return _NEVER
         return time.time() + self._rng.expovariate(1 / mean_s)
 
     def start(self) -> None:
-        """Wake it."""
+        """Start the phone's thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End it in good order."""
+        """Shut the phone down cleanly and wait for its thread."""
         self._ended.set()
         self._queue.put(None)
         self._thread.join()
 
     def sleep(self) -> None:
-        """Send it to sleep now, until it wakes by its habits."""
+        """Put the phone to sleep now. It wakes after a random time, as set in its ``Habits``."""
         self._queue.put(Sleeps(time.time()))
 
     def set_plugged(self, *, plugged: bool, battery: float | None = None) -> None:
-        """Put it on a charger or take it off; set its battery if told."""
+        """Plug in or unplug the phone, and set its battery level if one is given."""
         self._queue.put(_Plugged(plugged, battery))
 
     def _live(self) -> None:
-        self._born = last = beat = time.time()
+        self._born = last_tick = last_beat = time.time()
         while not self._ended.is_set():
             self._connect()
             try:
@@ -154,21 +154,23 @@ class Life:
                 self._plug(event)
             elif isinstance(event, _Taken):
                 self._happen(Lost(event.at))
-                self._connect_at = _NEVER  # PHONE-055: or the two would take turns
+                self._connect_at = (
+                    _NEVER  # PHONE-055: or the clients would keep evicting each other
+                )
                 self._on_taken()
             elif event is not None:
                 self._happen(event)
-            if now - last >= 1.0:
-                self._grow(now, now - last)
-                last = now
-            if now - beat >= BEAT_S:
+            if now - last_tick >= 1.0:
+                self._grow(now, now - last_tick)
+                last_tick = now
+            if now - last_beat >= BEAT_S:
                 self._happen(Beat(now))
-                beat = now
+                last_beat = now
         self._happen(Sleeps(time.time()))
         self._workshop.halt()
 
     def _plug(self, event: "_Plugged") -> None:
-        """Here and not where it is said: the body grows in this thread."""
+        """Apply a charger change on the phone's thread, which owns the physical state."""
         body = self._body
         level = body.battery if event.battery is None else event.battery
         self._body = Body(level, body.warmth, event.plugged, body.low_power)
@@ -180,27 +182,27 @@ class Life:
         connection_id = f"{self._handset.model.boot_id}-{next(self._count)}"
 
         def post(event: Callable[[float], Any]) -> None:
-            # What an old connection still says is nobody's.
-            if self._line is line:
+            # Ignore events from an old connection.
+            if self._line is connection:
                 self._queue.put(event(time.time()))
 
-        line = Line(
+        connection = Line(
             self._who,
             connection_id,
             on_ready=lambda: post(lambda at: Connected(at, connection_id)),
             on_order=lambda order: post(lambda at: OrderCame(at, order)),
-            on_ask=lambda ask: line.say(self._workshop.sums.answer(ask)),
+            on_ask=lambda ask: connection.say(self._workshop.sums.answer(ask)),
             on_end=lambda: post(Lost),
             on_taken=lambda: post(_Taken),
         )
-        self._line = line
+        self._line = connection
         try:
-            line.open()
+            connection.open()
         except BridgeAway:
             self._away(self._rng.uniform(*_AGAIN_S))
 
     def _away(self, seconds: float) -> None:
-        """Have no connection, and try again after this time."""
+        """Mark the phone as disconnected and schedule a reconnect after ``seconds``."""
         self._line = None
         self._connect_at = time.time() + seconds
 
@@ -212,7 +214,7 @@ class Life:
         return self._habits.speed
 
     def _grow(self, now: float, seconds: float) -> None:
-        """Let the battery, the warmth and the phone's fate take their course."""
+        """Advance the battery and temperature, and trigger a sleep or outage that is due."""
         job = self._handset.job
         working = job is not None and job.stage is Stage.WORKING
         self._body = self._body.after(
@@ -229,9 +231,9 @@ class Life:
             self._happen(Lost(now))
 
     def _happen(self, event: Any) -> None:
-        self._handset, wants = step(self._handset, event)
-        for want in wants:
-            self._do(want)
+        self._handset, effects = step(self._handset, event)
+        for effect in effects:
+            self._do(effect)
         if isinstance(event, Lost):
             if self._line is not None:
                 self._line.close()

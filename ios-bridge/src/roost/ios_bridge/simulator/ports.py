@@ -1,4 +1,4 @@
-"""What a simulated phone needs of the machine that it runs on."""
+"""Interfaces through which a simulated phone runs guests on its host."""
 
 import threading
 from collections.abc import Callable, Mapping
@@ -14,15 +14,15 @@ OnProgress: TypeAlias = Callable[[dict[str, Any]], None]
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A guest to run.
+    """The parameters of one guest run.
 
     Attributes:
-        task: With its name, arguments, environment, limits and outputs.
-        image: The file, verified.
-        inputs: Folder that becomes ``/in``.
-        mounts: Folders that become ``/data/<name>``.
-        folder: Where the guest's files may lie; empty.
-        wall_s: Time that is left.
+        task: The task's name, arguments, environment, limits and outputs.
+        image: Path of the verified module.
+        inputs: Folder to mount as ``/in``.
+        mounts: Folders to mount as ``/data/<name>``.
+        folder: Empty working directory for the guest's files.
+        wall_s: Remaining time in seconds.
     """
 
     task: PhoneTask
@@ -35,12 +35,12 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class RunEnd:
-    """How a run ended.
+    """The result of a guest run.
 
     Attributes:
-        outcome: How, with the guest's own words; meaningless where it was stopped.
-        outputs: The wanted files, by name.
-        stopped: It was stopped from outside.
+        outcome: Outcome, including the guest's error output. Meaningless if ``stopped`` is set.
+        outputs: Paths of the requested output files, by name.
+        stopped: Whether the run was cancelled.
     """
 
     outcome: Outcome
@@ -49,7 +49,7 @@ class RunEnd:
 
 
 class Stop:
-    """Lets another thread end a run."""
+    """A cancellation token that lets another thread stop a run."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -58,23 +58,23 @@ class Stop:
 
     @property
     def wanted(self) -> bool:
-        """Whether the run shall end."""
+        """Whether a stop has been requested."""
         return self._event.is_set()
 
     def wait(self, seconds: float) -> bool:
-        """Wait until the run shall end; False when the time ended first."""
+        """Wait for a stop request. Return False on timeout."""
         return self._event.wait(seconds)
 
     def stop(self) -> None:
-        """End the run now, or as soon as it begins."""
+        """Stop the run now, or as soon as it starts."""
         with self._lock:
             self._event.set()
-            calls, self._calls = self._calls, []
-        for call in calls:
-            call()
+            callbacks, self._calls = self._calls, []
+        for callback in callbacks:
+            callback()
 
     def when(self, call: Callable[[], None]) -> None:
-        """Call this at the stop; at once if it was wanted already."""
+        """Register a callback for the stop, or call it now if a stop was already requested."""
         with self._lock:
             if not self.wanted:
                 self._calls.append(call)
@@ -83,7 +83,7 @@ class Stop:
 
 
 class GuestRunner(Protocol):
-    """Runs guests; the real one is Wasmtime's, in the ``roost`` command."""
+    """A runner of guests. The ``roost`` command provides the Wasmtime implementation."""
 
     def run(self, run: Run, stop: Stop, on_progress: OnProgress) -> RunEnd:
-        """Run a guest to its end."""
+        """Run a guest until it exits or is stopped."""

@@ -1,4 +1,4 @@
-"""Private sums on a simulated phone: its numbers leave it masked, as they leave a page."""
+"""Secure sums on a simulated phone, which masks its values just as the web page does."""
 
 import os
 import shutil
@@ -34,11 +34,11 @@ _MB: Final = 1024 * 1024
 
 @dataclass
 class Sums:
-    """The keys of one simulated phone, and what it handed in with them; both end with its process.
+    """A simulated phone's keys and submitted masked inputs. Both are kept in memory only.
 
     Attributes:
-        device: The phone.
-        runner: Runs the program that adds numbers and masks.
+        device: The phone's id.
+        runner: Runs the program that adds masks to the values.
     """
 
     device: str
@@ -53,20 +53,20 @@ class Sums:
 
     @property
     def public(self) -> PhoneKeys:
-        """What others get of its keys."""
+        """The phone's public keys."""
         return PhoneKeys(**self._told.model_dump(include=set(PhoneKeys.model_fields)))
 
     def part(self, wanted: PhoneSum, plan_file: Path, source: Path, folder: Path) -> Path:
-        """Return the file that hands in an output; for one plan it is always the same.
+        """Mask an output and return the file to upload. Its content never changes for one plan.
 
         Args:
-            wanted: What the order says of the sum.
-            plan_file: Its plan, as it was published.
-            source: The output.
-            folder: Where files may lie.
+            wanted: The sum's parameters from the assignment.
+            plan_file: The sum's plan, exactly as published.
+            source: The unmasked output.
+            folder: Working directory.
 
         Raises:
-            NotToBeHad: it cannot be added, or must not be.
+            NotToBeHad: If the output cannot be summed or the plan is not acceptable.
         """
         plan = Plan(plan_file.read_bytes())
         problem = self._why_not(plan, wanted)
@@ -79,7 +79,7 @@ class Sums:
         return part
 
     def answer(self, ask: PhoneAsk) -> PhoneAnswer:
-        """Help to open a sum that this phone has handed in to, and say why not if it must not."""
+        """Help unmask a sum that this phone contributed to, or refuse with a reason."""
         agreed = None if ask.agree is None else self._agree(ask.sum_id, ask.agree)
         opened = None if ask.open is None else self._open(ask.sum_id, ask.open)
         return PhoneAnswer(sum_id=ask.sum_id, agreed=agreed, opened=opened)
@@ -89,23 +89,23 @@ class Sums:
         problem = _UNKNOWN if plan is None else plan.why_unsafe(wish.present)
         if plan is None or problem is not None:
             return SumAgreed(refused=problem)
-        text = plan.statement(wish.present)
-        if self._done.setdefault(f"agree {wish.plan}", text) != text:
+        statement = plan.statement(wish.present)
+        if self._done.setdefault(f"agree {wish.plan}", statement) != statement:
             return SumAgreed(refused="it has signed other devices for this sum")
-        return SumAgreed(signature=keys.sign(self._own.sign, text).hex())
+        return SumAgreed(signature=keys.sign(self._own.sign, statement).hex())
 
     def _open(self, sum_id: str, wish: OpenSum) -> SumOpened:
         plan = self._plan(sum_id, wish.plan)
         if plan is None:
             return SumOpened(refused=_UNKNOWN)
-        boxes = [bytes.fromhex(each) for each in wish.boxes]
-        signatures = {int(n): bytes.fromhex(each) for n, each in wish.signatures.items()}
-        place, text = plan.places[self.device], plan.statement(wish.present) + b"".join(boxes)
+        boxes = [bytes.fromhex(encoded) for encoded in wish.boxes]
+        signatures = {int(n): bytes.fromhex(encoded) for n, encoded in wish.signatures.items()}
+        index, statement = plan.places[self.device], plan.statement(wish.present) + b"".join(boxes)
         try:
-            shares = masks.answer(plan, place, self._own, wish.present, signatures, boxes)
-        except ValueError as why:
-            return SumOpened(refused=str(why))
-        if self._done.setdefault(f"open {wish.plan}", text) != text:
+            shares = masks.answer(plan, index, self._own, wish.present, signatures, boxes)
+        except ValueError as error:
+            return SumOpened(refused=str(error))
+        if self._done.setdefault(f"open {wish.plan}", statement) != statement:
             return SumOpened(refused="it has opened other boxes for this sum")
         return SumOpened(shares=shares.hex())
 
@@ -116,8 +116,8 @@ class Sums:
     def _why_not(self, plan: Plan, wanted: PhoneSum) -> str | None:
         try:
             problem = why_untrue(plan, wanted.id, self.device, self._told)
-        except Refused as refused:
-            problem = str(refused)
+        except Refused as error:
+            problem = str(error)
         if problem is not None:
             return f"the plan of this sum cannot be trusted: {problem}"
         if plan.says.at_least < wanted.at_least or plan.says.limit != wanted.limit:
@@ -127,7 +127,7 @@ class Sums:
         return None
 
     def _make(self, plan: Plan, source: Path, folder: Path) -> bytes:
-        limit, content, why = plan.says.limit, source.read_bytes(), "no whole float32 numbers"
+        limit, content, problem = plan.says.limit, source.read_bytes(), "no whole float32 numbers"
         if limit is None:
             try:
                 content = read_text(content)
@@ -136,20 +136,20 @@ class Sums:
             step = "u32:0:/in/numbers"
         else:
             step = f"f32:{limit!r}:{steps(limit, len(plan.says.devices))!r}:/in/numbers"
-        count, rest = divmod(len(content), _NUMBER_BYTES)
-        if rest or not count:
-            raise NotToBeHad(FailureReason.OUTPUT_REFUSED, f"the output has {why}")
+        count, remainder = divmod(len(content), _NUMBER_BYTES)
+        if remainder or not count:
+            raise NotToBeHad(FailureReason.OUTPUT_REFUSED, f"the output has {problem}")
         cover = masks.cover(plan, plan.places[self.device], self._own, os.urandom)
         args = (f"/out/{_MASKED}", str(count), step, *(mask.step for mask in cover.masks))
         masked = self._masked(args, content, folder)
         return cover.head(plan, count).encode() + b"\n" + masked
 
     def _masked(self, args: tuple[str, ...], content: bytes, folder: Path) -> bytes:
-        """Run the program that adds numbers and masks."""
-        place = folder / "sum"
+        """Run the masking program on ``content`` and return its output."""
+        work_dir = folder / "sum"
         for name in ("in", "run"):
-            (place / name).mkdir(parents=True)
-        (place / "in" / "numbers").write_bytes(content)
+            (work_dir / name).mkdir(parents=True)
+        (work_dir / "in" / "numbers").write_bytes(content)
         task = PhoneTask(
             task_id=_MASKED,
             attempt=1,
@@ -159,11 +159,11 @@ class Sums:
             outputs=(_MASKED,),
             limits=Limits(out_mb=len(content) // _MB + 1),
         )
-        run = Run(task, PROGRAM, place / "in", {}, place / "run", _WITHIN_S)
-        end = self.runner.run(run, Stop(), lambda _progress: None)
-        if end.outcome.reason is not None:
-            why = end.outcome.stderr_tail.strip() or end.outcome.message
-            raise NotToBeHad(FailureReason.OUTPUT_REFUSED, why)
-        masked = end.outputs[_MASKED].read_bytes()
-        shutil.rmtree(place)
+        run = Run(task, PROGRAM, work_dir / "in", {}, work_dir / "run", _WITHIN_S)
+        result = self.runner.run(run, Stop(), lambda _progress: None)
+        if result.outcome.reason is not None:
+            message = result.outcome.stderr_tail.strip() or result.outcome.message
+            raise NotToBeHad(FailureReason.OUTPUT_REFUSED, message)
+        masked = result.outputs[_MASKED].read_bytes()
+        shutil.rmtree(work_dir)
         return masked

@@ -1,4 +1,4 @@
-"""What a phone does beside talking: fetching, running guests, handing in; each in a thread."""
+"""A simulated phone's background work: downloads, guest runs and uploads, in worker threads."""
 
 import shutil
 import tempfile
@@ -42,16 +42,16 @@ _WITHHELD: Final = (
 
 @dataclass
 class Workshop:
-    """Where a simulated phone works.
+    """The task executor of a simulated phone.
 
     Attributes:
-        who: The phone.
-        folder: Its own.
-        mounts: Its data, by name.
+        who: The phone's credentials.
+        folder: The phone's working directory.
+        mounts: Returns the phone's data folders by name.
         runner: Runs guests.
-        post: Hands an event to the phone, from any thread.
-        clock: Seconds, as in the events.
-        sums: Hides what leaves the phone only inside a sum.
+        post: Posts an event to the phone, from any thread.
+        clock: Returns the time in seconds, on the same clock as events.
+        sums: Masks outputs that may leave the phone only as part of a secure sum.
     """
 
     who: Credentials
@@ -66,46 +66,46 @@ class Workshop:
     _places: dict[Key, Path] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        shutil.rmtree(self.folder / "work", ignore_errors=True)  # of an earlier process
+        shutil.rmtree(self.folder / "work", ignore_errors=True)  # left by an earlier process
         self.sums = Sums(self.who.device, self.runner)
 
     def work(self, task: PhoneTask, wall_s: float) -> None:
-        """Fetch, check and run in the background; what was running is stopped."""
+        """Stop any running task, then download, verify and run this one in the background."""
         self.halt()
         stop = self._running = Stop()
-        target = threading.Thread(target=self._work, args=(task, wall_s, stop), daemon=True)
-        target.start()
+        thread = threading.Thread(target=self._work, args=(task, wall_s, stop), daemon=True)
+        thread.start()
 
     def halt(self) -> None:
-        """Stop what is running; nothing more is heard of it."""
+        """Stop the running task and suppress its remaining events."""
         if self._running is not None:
             self._running.stop()
 
     def hand_in(self, task: PhoneTask) -> None:
-        """Hand the outputs of an attempt in, in the background."""
+        """Upload an attempt's outputs in the background."""
         threading.Thread(target=self._hand_in, args=(task,), daemon=True).start()
 
     def drop(self, key: Key) -> None:
-        """Forget the outputs of an attempt."""
+        """Delete an attempt's outputs."""
         self._outputs.pop(key, None)
-        place = self._places.pop(key, None)
-        if place is not None:
-            shutil.rmtree(place, ignore_errors=True)
+        work_dir = self._places.pop(key, None)
+        if work_dir is not None:
+            shutil.rmtree(work_dir, ignore_errors=True)
 
     def _tell(self, stop: Stop, event: Any) -> None:
         if not stop.wanted:
             self.post(event)
 
     def _work(self, task: PhoneTask, wall_s: float, stop: Stop) -> None:
-        """Work in a folder of its own: what was stopped just before may not have ended yet."""
+        """Run a task in a new folder, since a run that was just stopped may still be active."""
         key = (task.task_id, task.attempt)
-        place = self._new_place()
-        end = self._run(task, wall_s, stop, place)
-        if end is None or stop.wanted:
-            shutil.rmtree(place, ignore_errors=True)
+        work_dir = self._new_place()
+        result = self._run(task, wall_s, stop, work_dir)
+        if result is None or stop.wanted:
+            shutil.rmtree(work_dir, ignore_errors=True)
             return
-        self._outputs[key], self._places[key] = end.outputs, place
-        self._tell(stop, self._ended(key, end.outcome))
+        self._outputs[key], self._places[key] = result.outputs, work_dir
+        self._tell(stop, self._ended(key, result.outcome))
 
     def _new_place(self) -> Path:
         folder = self.folder / "work"
@@ -113,7 +113,7 @@ class Workshop:
         return Path(tempfile.mkdtemp(dir=folder))
 
     def _run(self, task: PhoneTask, wall_s: float, stop: Stop, place: Path) -> RunEnd | None:
-        """Fetch, check and run; None: it was stopped."""
+        """Download, verify and run a task. Return None if it was stopped."""
         key = (task.task_id, task.attempt)
         try:
             run = self._prepared(task, wall_s, stop, place)
@@ -122,22 +122,22 @@ class Workshop:
         if run is None:
             return None
         self._tell(stop, Began(self.clock(), key))
-        last = [0.0]
+        last_progress_at = [0.0]
 
         def progress(found: dict[str, Any]) -> None:
             now = self.clock()
-            if now - last[0] >= PROGRESS_S:
-                last[0] = now
+            if now - last_progress_at[0] >= PROGRESS_S:
+                last_progress_at[0] = now
                 self._tell(stop, Progressed(now, key, found))
 
         if task.sum is None:
-            end = self.runner.run(run, stop, progress)
-            return None if end.stopped else end
-        end = self.runner.run(run, stop, lambda _found: None)
-        return None if end.stopped else self._hidden(task.sum, end, place)
+            result = self.runner.run(run, stop, progress)
+            return None if result.stopped else result
+        result = self.runner.run(run, stop, lambda _progress: None)
+        return None if result.stopped else self._hidden(task.sum, result, place)
 
     def _hidden(self, wanted: PhoneSum, end: RunEnd, place: Path) -> RunEnd:
-        """Return an end of which nothing can be read but that it came, and why it failed."""
+        """Mask the summed output, and strip every detail from the outcome but the reason."""
         if end.outcome.reason is not None:
             return RunEnd(Outcome(end.outcome.reason, _WITHHELD))
         plan = self.folder / "files" / wanted.plan.sha256
@@ -159,7 +159,7 @@ class Workshop:
         )
 
     def _prepared(self, task: PhoneTask, wall_s: float, stop: Stop, place: Path) -> Run | None:
-        """Fetch what a task needs, however often the network fails; None: it was stopped."""
+        """Download a task's files, retrying after network errors. Return None if stopped."""
         while not stop.wanted:
             try:
                 return self._prepare(task, wall_s, place)
@@ -168,20 +168,20 @@ class Workshop:
         return None
 
     def _prepare(self, task: PhoneTask, wall_s: float, place: Path) -> Run:
-        """Fetch what a task needs.
+        """Download a task's files and set up its folders.
 
         Raises:
-            NotToBeHad: the bridge has not what the order names, or the phone not the mount.
+            NotToBeHad: If the bridge lacks one of the files, or the phone lacks a required mount.
         """
         files = self.folder / "files"
         files.mkdir(parents=True, exist_ok=True)
         for name in ("in", "run"):
-            shutil.rmtree(place / name, ignore_errors=True)  # of a try that the network ended
+            shutil.rmtree(place / name, ignore_errors=True)  # left by an interrupted download
             (place / name).mkdir()
         image = self._fetch(task.image, files, FailureReason.IMAGE_UNAVAILABLE)
         for file in task.inputs:
-            found = self._fetch(file, files, FailureReason.INPUT_UNAVAILABLE)
-            shutil.copyfile(found, place / "in" / file.name)
+            path = self._fetch(file, files, FailureReason.INPUT_UNAVAILABLE)
+            shutil.copyfile(path, place / "in" / file.name)
         if task.sum is not None:
             self._fetch(task.sum.plan, files, FailureReason.INPUT_UNAVAILABLE)
             outputs = (*task.outputs, task.sum.file)
@@ -195,14 +195,14 @@ class Workshop:
             raise NotToBeHad(otherwise, str(error)) from error
 
     def _choose(self, task: PhoneTask) -> dict[str, Path]:
-        have, chosen = self.mounts(), {}
-        for wanted in task.mounts:
-            name = wanted.removesuffix(_OPTIONAL)
-            if name in have:
-                chosen[name] = have[name]
-            elif not wanted.endswith(_OPTIONAL):
-                why = f"this phone has no data called '{name}'"
-                raise NotToBeHad(FailureReason.MOUNT_UNKNOWN, why)
+        available, chosen = self.mounts(), {}
+        for mount in task.mounts:
+            name = mount.removesuffix(_OPTIONAL)
+            if name in available:
+                chosen[name] = available[name]
+            elif not mount.endswith(_OPTIONAL):
+                message = f"this phone has no data called '{name}'"
+                raise NotToBeHad(FailureReason.MOUNT_UNKNOWN, message)
         return chosen
 
     def _hand_in(self, task: PhoneTask) -> None:

@@ -1,1 +1,1 @@
-"""What a phone does as specs/phone.md says, as a function without clock or I/O."""
+"""A phone's behavior as defined in specs/phone.md, without clock or I/O."""

@@ -1,4 +1,4 @@
-"""A phone's battery and case, as far as they decide whether it may work. Not a measurement."""
+"""A rough model of a phone's battery and temperature. The values are not from measurements."""
 
 from dataclasses import dataclass, replace
 from typing import Final
@@ -7,7 +7,7 @@ from roost.protocol.phone.messages import MINUTES_A_DAY, Reading
 
 HOUR_S: Final = 3600.0
 CHARGE, IDLE_DRAIN, WORK_DRAIN = 40.0, 3.0, 30.0
-"""Percent an hour."""
+"""Charge and drain rates, in percent per hour."""
 _WARM_S: Final = 1500.0
 _COOL_S: Final = 900.0
 _HEAT: Final = ((0.5, "nominal"), (0.75, "fair"), (0.95, "serious"))
@@ -15,13 +15,13 @@ _HEAT: Final = ((0.5, "nominal"), (0.75, "fair"), (0.95, "serious"))
 
 @dataclass(frozen=True, slots=True)
 class Body:
-    """How a phone is.
+    """The physical state of a simulated phone.
 
     Attributes:
-        battery: Percent.
-        warmth: 0 is cold, 1 as hot as it gets.
-        plugged: Whether it hangs on a charger.
-        low_power: Whether its owner switched Low Power Mode on.
+        battery: Battery level in percent.
+        warmth: Temperature, from 0 (cold) to 1 (hottest).
+        plugged: Whether the phone is connected to a charger.
+        low_power: Whether Low Power Mode is on.
     """
 
     battery: float
@@ -30,12 +30,12 @@ class Body:
     low_power: bool = False
 
     def after(self, seconds: float, *, working: bool, plugged: bool) -> "Body":
-        """Return the phone some time later.
+        """Return the state after some time has passed.
 
         Args:
-            seconds: How much later.
-            working: Whether it worked meanwhile.
-            plugged: Whether it hung on a charger.
+            seconds: Elapsed time.
+            working: Whether the phone ran a task during that time.
+            plugged: Whether it was connected to a charger during that time.
         """
         rate = (CHARGE if plugged else 0.0) - (WORK_DRAIN if working else IDLE_DRAIN)
         battery = min(100.0, max(0.0, self.battery + rate * seconds / HOUR_S))
@@ -47,14 +47,14 @@ class Body:
 
     @property
     def thermal(self) -> str:
-        """The word for its warmth."""
+        """The thermal state: nominal, fair, serious or critical."""
         return next((word for limit, word in _HEAT if self.warmth < limit), "critical")
 
     def reading(self, minute: float) -> Reading:
-        """Return what its sensors say.
+        """Return the current sensor reading.
 
         Args:
-            minute: Minutes since some midnight, on its own clock.
+            minute: Local time in minutes since any midnight.
         """
         return Reading(
             battery=round(self.battery, 1),

@@ -1,4 +1,4 @@
-"""A phone's behaviour: ``step(handset, event) -> (handset, what it wants done)``."""
+"""A phone's state machine: ``step(handset, event) -> (handset, effects)``."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
@@ -40,7 +40,7 @@ from roost.protocol.phone.policy import SAID, judge
 
 @dataclass(slots=True)
 class _Turn:
-    """One event's work."""
+    """The state and effects accumulated while one event is handled."""
 
     now: Handset
     at: float
@@ -53,32 +53,32 @@ class _Turn:
         self.now = replace(self.now, job=None if job is None else replace(job, **fields))
 
     def say(self, message: PhoneState | PhoneReport | PhoneAsleep) -> None:
-        """What is said without a connection is not said: the state says it all again."""
+        """Publish a message, or drop it if disconnected. The state is resent on reconnecting."""
         if self.now.connection_id is not None:
             self.wants.append(Say(message))
 
     def say_state(self) -> None:
-        now = self.now
-        if now.connection_id is None:
+        handset = self.now
+        if handset.connection_id is None:
             return
-        job = now.job
+        job = handset.job
         self.say(
             PhoneState(
-                connection_id=now.connection_id,
-                boot_id=now.model.boot_id,
-                app=now.model.app,
-                resources=now.model.resources,
-                mounts=now.model.mounts,
-                keys=now.model.keys,
-                reading=aged(now.reading, self.at - now.read_at),
-                order_id=now.order_id,
+                connection_id=handset.connection_id,
+                boot_id=handset.model.boot_id,
+                app=handset.model.app,
+                resources=handset.model.resources,
+                mounts=handset.model.mounts,
+                keys=handset.model.keys,
+                reading=aged(handset.reading, self.at - handset.read_at),
+                order_id=handset.order_id,
                 holding=None if job is None else Holding(task_id=job.key[0], attempt=job.key[1]),
             )
         )
 
     @property
     def works(self) -> bool:
-        """Whether a guest's news counts: one that was halted may speak in that very moment."""
+        """Whether the job is running. A guest that was just halted may still emit events."""
         return self.now.job is not None and self.now.job.stage is Stage.WORKING
 
     def report(self, status: PhoneReportStatus, **more: Any) -> None:
@@ -87,13 +87,13 @@ class _Turn:
         self.say(PhoneReport(task_id=job.key[0], attempt=job.key[1], status=status, **more))
 
     def rest_reason(self) -> str | None:
-        """Why work must rest, by the order or by what the phone feels itself."""
+        """Return the reason to pause, from the bridge or the local policy, or None."""
         verdict = judge(self.now.senses, self.at, low=self.now.low)
         self.change(low=verdict.low)
         return self.now.pause or verdict.pause
 
     def settle(self) -> None:
-        """Begin, rest or give up, as order, policy and time say."""
+        """Start, pause or abandon the job according to the assignment, policy and deadline."""
         job, reason = self.now.job, self.rest_reason()
         if job is None:
             return
@@ -106,7 +106,7 @@ class _Turn:
             self.halt(reason)
 
     def halt(self, reason: str) -> None:
-        """Stop the guest and keep the task."""
+        """Stop the guest and report the pause, but keep the task."""
         job = self.now.job
         assert job is not None
         self.set_job(job, stage=Stage.RESTING)
@@ -114,7 +114,7 @@ class _Turn:
         self.report(PhoneReportStatus.PAUSED, pause=reason)
 
     def let_go(self) -> None:
-        """Stop what runs and forget the task with all that came of it."""
+        """Stop the guest if it is running, and discard the task and its outputs."""
         job = self.now.job
         assert job is not None
         self.wants += [Halt(job.key)] if job.stage is Stage.WORKING else []
@@ -122,7 +122,7 @@ class _Turn:
         self.change(job=None)
 
     def again(self) -> None:
-        """Say, or hand in, once more what nobody has answered by an order yet."""
+        """Retry the upload or final report that no new assignment has acknowledged yet."""
         job = self.now.job
         if job is None:
             return
@@ -133,24 +133,24 @@ class _Turn:
 
 
 def aged(reading: Reading, seconds: float | None) -> Reading:
-    """Return a reading some seconds later, or without the age of what a person said."""
+    """Add ``seconds`` to the age of a user-entered reading, or clear the age if None."""
     if reading.said_s is None:
         return reading
-    later = None
-    if seconds is not None:  # a clock may be set back
-        later = min(max(0.0, reading.said_s + seconds), LONGEST_SAID_S)
-    return reading.model_copy(update={SAID: later})
+    age_s = None
+    if seconds is not None:  # can be negative if the clock was set back
+        age_s = min(max(0.0, reading.said_s + seconds), LONGEST_SAID_S)
+    return reading.model_copy(update={SAID: age_s})
 
 
 def step(handset: Handset, event: Any) -> tuple[Handset, tuple[Want, ...]]:
-    """Let one event happen to a phone.
+    """Apply one event to a phone.
 
     Args:
-        handset: As it is.
-        event: One of ``states``.
+        handset: The current state.
+        event: One of the events defined in ``states``.
 
     Returns:
-        The phone as it is then, and what it wants done, in order.
+        The new state and the effects to perform, in order.
     """
     turn = _Turn(handset, event.at)
     key = getattr(event, "key", None)
@@ -183,10 +183,10 @@ def _sleeps(turn: _Turn, _event: Sleeps) -> None:
 def _felt(turn: _Turn, event: Felt) -> None:
     reading = event.reading
     senses = turn.now.senses.told(reading, event.at)
-    # What a person said is no news for being older now.
-    news = aged(reading, None) != aged(turn.now.reading, None)
+    # A user-entered reading does not count as changed just because it has aged.
+    changed = aged(reading, None) != aged(turn.now.reading, None)
     turn.change(senses=senses, reading=reading, read_at=event.at)
-    if news:
+    if changed:
         turn.say_state()
 
 
@@ -197,14 +197,14 @@ def _beat(turn: _Turn, _event: Beat) -> None:
 
 def _order(turn: _Turn, event: OrderCame) -> None:
     order, job = event.order, turn.now.job
-    named = None if order.task is None else (order.task.task_id, order.task.attempt)
-    if job is not None and job.key != named:
+    assigned_key = None if order.task is None else (order.task.task_id, order.task.attempt)
+    if job is not None and job.key != assigned_key:
         turn.let_go()
     if order.task is not None and turn.now.job is None:
         turn.change(job=Job(order.task, event.at + order.task.remaining_s))
-    news = order.order_id != turn.now.order_id
+    is_new = order.order_id != turn.now.order_id
     turn.change(order_id=order.order_id, pause=order.pause)
-    if news:
+    if is_new:
         turn.say_state()
         turn.again()
 
@@ -246,7 +246,7 @@ def _ended(turn: _Turn, event: Ended) -> None:
 def _handed_in(turn: _Turn, event: HandedIn) -> None:
     job = turn.now.job
     assert job is not None
-    if job.stage is not Stage.HANDING_IN or job.report is None:  # it came twice, or too late
+    if job.stage is not Stage.HANDING_IN or job.report is None:  # duplicate or late event
         return
     if event.wanted:
         turn.set_job(job, stage=Stage.ENDED)
@@ -267,7 +267,7 @@ def _handed_in(turn: _Turn, event: HandedIn) -> None:
 
 
 def _delayed(_turn: _Turn, _event: HandInDelayed) -> None:
-    """The next beat, or the next connection, tries again."""
+    """Do nothing: the next heartbeat or connection retries the upload."""
 
 
 _HANDLERS: Final[Mapping[type[Any], Callable[[_Turn, Any], None]]] = {

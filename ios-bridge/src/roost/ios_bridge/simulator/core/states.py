@@ -1,4 +1,4 @@
-"""What a phone knows, what happens to it, and what it wants done."""
+"""State, events and effects of a simulated phone."""
 
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -23,24 +23,24 @@ Key: TypeAlias = tuple[str, int]
 
 
 class Stage(StrEnum):
-    """How far a phone is with the task of its order."""
+    """The progress of a phone's assigned task."""
 
-    RESTING = "resting"  # not begun, or paused: the guest does not run
-    WORKING = "working"  # files are fetched, or the guest runs
-    HANDING_IN = "handing in"  # the guest succeeded, its outputs are on their way
-    ENDED = "ended"  # the final report is said, and said again
+    RESTING = "resting"  # not started, or paused
+    WORKING = "working"  # downloading files or running the guest
+    HANDING_IN = "handing in"  # the guest succeeded and its outputs are being uploaded
+    ENDED = "ended"  # the final report is sent, and repeated until acknowledged
 
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """What never changes of a phone.
+    """The fixed properties of a phone.
 
     Attributes:
-        app: Name and version of its program.
-        boot_id: Changes when the program starts.
-        resources: What it has.
-        mounts: Names of its data.
-        keys: Its public keys for private sums.
+        app: Name and version of the phone's app.
+        boot_id: An id that changes each time the app starts.
+        resources: Hardware resources.
+        mounts: Names of the available mounts.
+        keys: Public keys for secure sums.
     """
 
     app: str
@@ -52,13 +52,13 @@ class Model:
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """The task that a phone holds.
+    """The task that a phone currently holds.
 
     Attributes:
-        task: As the order named it.
-        until: When its time is over, on the phone's clock.
-        stage: How far it is.
-        report: The final report, from ``ended`` on; the success to come while handing in.
+        task: The task as it was assigned.
+        until: Deadline, on the phone's clock.
+        stage: Progress of the task.
+        report: The final report in stage ``ended``, or the pending success report while uploading.
     """
 
     task: PhoneTask
@@ -68,24 +68,24 @@ class Job:
 
     @property
     def key(self) -> Key:
-        """Which attempt of which task."""
+        """The task id and attempt number."""
         return (self.task.task_id, self.task.attempt)
 
 
 @dataclass(frozen=True, slots=True)
 class Handset:
-    """A phone.
+    """The state of a simulated phone.
 
     Attributes:
-        model: What never changes.
-        connection_id: Of the present connection; None: there is none.
-        senses: What its sensors said last.
-        reading: The last of them.
-        read_at: When it was.
-        low: As the policy's last verdict said.
-        order_id: The order that it follows.
-        pause: Why that order says to rest.
-        job: The task that it holds.
+        model: Fixed properties.
+        connection_id: Id of the current connection, or None if disconnected.
+        senses: Latest value of each sensor.
+        reading: The most recent reading.
+        read_at: Time of that reading.
+        low: The low-battery flag from the policy's last verdict.
+        order_id: Id of the current assignment.
+        pause: The assignment's reason to pause, if any.
+        job: The current task, if any.
     """
 
     model: Model
@@ -100,49 +100,49 @@ class Handset:
 
     @property
     def follows(self) -> bool:
-        """Whether an order came on the present connection: an older one may be out of date."""
+        """Whether an assignment arrived on the current connection. Older ones may be stale."""
         return self.connection_id is not None and self.order_id is not None
 
 
 @dataclass(frozen=True, slots=True)
 class Connected(Event):
-    """The phone is connected, and subscribed to its orders."""
+    """The phone connected and subscribed to its assignments."""
 
     connection_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class Lost(Event):
-    """The connection is lost, or the phone has gone to sleep."""
+    """The connection was lost, or the phone went to sleep."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sleeps(Event):
-    """The system sends the phone to sleep: the guest stops, then the connection ends."""
+    """The system is suspending the phone: the guest stops, then the connection closes."""
 
 
 @dataclass(frozen=True, slots=True)
 class OrderCame(Event):
-    """The bridge says all that there is to do."""
+    """The bridge sent an assignment, which replaces all earlier ones."""
 
     order: PhoneOrder
 
 
 @dataclass(frozen=True, slots=True)
 class Felt(Event):
-    """The sensors say something."""
+    """A new sensor reading is available."""
 
     reading: Reading
 
 
 @dataclass(frozen=True, slots=True)
 class Beat(Event):
-    """Ten seconds went by."""
+    """The heartbeat timer fired, as it does every ten seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Began(Event):
-    """Image and inputs are there, the guest begins."""
+    """The image and inputs are downloaded, and the guest is starting."""
 
     key: Key
 
@@ -157,15 +157,15 @@ class Progressed(Event):
 
 @dataclass(frozen=True, slots=True)
 class Ended(Event):
-    """The guest ended, or could not begin.
+    """The guest exited or failed to start.
 
     Attributes:
-        key: Which attempt.
-        reason: None: it succeeded; else the name of its failure.
-        message: What happened.
-        exit_code: The guest's own, where it got that far.
-        stderr_tail: The last of its standard error.
-        usage: What it took.
+        key: Task id and attempt.
+        reason: Failure reason, or None on success.
+        message: Description of the failure.
+        exit_code: The guest's exit code, if it has one.
+        stderr_tail: End of the guest's standard error.
+        usage: Resources that the guest used.
     """
 
     key: Key
@@ -178,13 +178,13 @@ class Ended(Event):
 
 @dataclass(frozen=True, slots=True)
 class HandedIn(Event):
-    """The bridge has the outputs, or does not want them any more.
+    """The upload finished: the bridge accepted or rejected the outputs.
 
     Attributes:
-        key: Of which attempt.
-        wanted: False: the bridge says that no order names them, or that it never takes them.
-        reason: Why it never takes them; None: it does, or nobody wants them.
-        message: In words.
+        key: Task id and attempt.
+        wanted: False if the attempt is no longer assigned or the outputs are permanently rejected.
+        reason: Failure reason for a permanent rejection, otherwise None.
+        message: Description of that failure.
     """
 
     key: Key
@@ -195,21 +195,21 @@ class HandedIn(Event):
 
 @dataclass(frozen=True, slots=True)
 class HandInDelayed(Event):
-    """The outputs could not be handed in just now."""
+    """The upload failed temporarily."""
 
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
 class Say:
-    """Publish a message of the phone's."""
+    """An effect that publishes a message."""
 
     message: PhoneState | PhoneReport | PhoneAsleep
 
 
 @dataclass(frozen=True, slots=True)
 class Work:
-    """Fetch what the task needs, check it, run the guest; comes back as Began and Ended."""
+    """An effect that fetches and verifies files and runs the guest. Results in Began and Ended."""
 
     task: PhoneTask
     wall_s: float
@@ -217,21 +217,21 @@ class Work:
 
 @dataclass(frozen=True, slots=True)
 class HandIn:
-    """Hand in the outputs of the attempt; comes back as HandedIn or HandInDelayed."""
+    """An effect that uploads an attempt's outputs. Results in HandedIn or HandInDelayed."""
 
     task: PhoneTask
 
 
 @dataclass(frozen=True, slots=True)
 class Halt:
-    """Stop the guest of an attempt at once."""
+    """An effect that stops an attempt's guest immediately."""
 
     key: Key
 
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """Forget the outputs of an attempt."""
+    """An effect that deletes an attempt's outputs."""
 
     key: Key
 
