@@ -1,7 +1,7 @@
-"""What a model's file says about itself beside its tensors (rules MODEL-020 ff.).
+"""A model's label: the version metadata stored with its tensors (rules MODEL-020 ff.).
 
-JSON models carry the label as keys beside ``w`` and ``b``; safetensors files as texts in their
-``__metadata__``, where ``metrics`` is a JSON object. Whatever else a file says stays in it.
+JSON models store the label as keys next to ``w`` and ``b``. Safetensors files store it as strings
+in ``__metadata__``, where ``metrics`` is a JSON object. All other metadata is preserved.
 """
 
 import json
@@ -30,7 +30,7 @@ _ROLLBACK: Final = "rollback"
 
 
 class ModelLabel(Part):
-    """Which version of which model a file is."""
+    """The name, version, lineage and metrics of a model file."""
 
     name: ModelName = DEFAULT_MODEL_NAME
     version: int = Field(default=0, ge=0, le=MAX_VERSION)
@@ -58,28 +58,28 @@ _REPLACED: Final = _FIELDS - {"architecture"}
 
 
 def rollback_publish_id(rollback_id: str) -> str:
-    """Return the publish_id of the version that a rollback makes (rule MODEL-040)."""
+    """Return the publish_id of the version that a rollback creates (rule MODEL-040)."""
     return derive(_ROLLBACK, rollback_id)
 
 
 def is_of_rollback(publish_id: str) -> bool:
-    """Tell whether a rollback made the version with this publish_id."""
+    """Return whether the version with this publish_id was created by a rollback."""
     return publish_id.startswith(derive(_ROLLBACK, ""))
 
 
 def read_label(form: ModelForm, metadata: Mapping[str, Any]) -> ModelLabel:
-    """Read the label of a model.
+    """Parse the label from a model's metadata.
 
     Raises:
-        Refused: bad_model, naming the field at fault.
+        Refused: If the label is invalid (bad_model). The message names the field.
     """
-    given = {name: metadata[name] for name in _FIELDS if metadata.get(name) is not None}
+    fields = {name: metadata[name] for name in _FIELDS if metadata.get(name) is not None}
     try:
         if form is ModelForm.SAFETENSORS:
-            given = {name: _from_text(name, value) for name, value in given.items()}
-        if _SPENT in given:
-            given[_SPENT] = Spent.model_validate_json(json.dumps(given[_SPENT]))
-        return ModelLabel.model_validate(given)
+            fields = {name: _from_text(name, value) for name, value in fields.items()}
+        if _SPENT in fields:
+            fields[_SPENT] = Spent.model_validate_json(json.dumps(fields[_SPENT]))
+        return ModelLabel.model_validate(fields)
     except ValidationError as error:
         raise Refused(BAD_MODEL, f"its label: {describe(error)}") from None
     except (ValueError, RecursionError) as error:
@@ -95,20 +95,20 @@ def _from_text(name: str, text: str) -> Any:
 
 
 def with_label(form: ModelForm, metadata: Mapping[str, Any], label: ModelLabel) -> dict[str, Any]:
-    """Return a file's metadata with its label replaced by this one."""
-    others = without_label(metadata)
-    said = label.model_dump(mode="json", exclude_none=True)
-    said.pop("architecture", None)
+    """Return a file's metadata with its label replaced by ``label``."""
+    other_metadata = without_label(metadata)
+    fields = label.model_dump(mode="json", exclude_none=True)
+    fields.pop("architecture", None)
     for name in _MAPS:
-        if not said[name]:
-            del said[name]
+        if not fields[name]:
+            del fields[name]
     if form is ModelForm.SAFETENSORS:
-        return {**others, **{name: _to_text(value) for name, value in said.items()}}
-    return {**others, **said}
+        return {**other_metadata, **{name: _to_text(value) for name, value in fields.items()}}
+    return {**other_metadata, **fields}
 
 
 def without_label(metadata: Mapping[str, Any]) -> dict[str, Any]:
-    """Return what a file says beside its label; the architecture is the model's own and stays."""
+    """Return the metadata without the label. The architecture belongs to the model and stays."""
     return {name: value for name, value in metadata.items() if name not in _REPLACED}
 
 

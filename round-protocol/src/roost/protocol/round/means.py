@@ -1,4 +1,4 @@
-"""Weighted means of numbers by name: what several participants measured, as one."""
+"""Aggregation of the metrics of several participants into weighted means."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -16,13 +16,13 @@ WORST_TENTH: Final = "worst_tenth"
 
 
 def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict[str, float]:
-    """Return the weighted mean of each metric over those who reported it, by name.
+    """Return the weighted mean of each metric over the participants that reported it.
 
-    Of more names than a model's label has room for, those stand that weigh most. Label
-    shares become the majority-class baseline.
+    If there are more metrics than a model's label can hold, those with the largest total weight are
+    kept. Label shares are converted into the majority-class baseline.
 
     Args:
-        metrics: Weight and metrics of each participant, in the order of summation.
+        metrics: The weight and metrics of each participant, in summation order.
     """
     sums: dict[str, float] = {}
     totals: dict[str, int] = {}
@@ -37,32 +37,34 @@ def weighted_metrics(metrics: Iterable[tuple[int, Mapping[str, float]]]) -> dict
 
 
 def mean_evaluation(evaluations: Iterable[Evaluation]) -> Evaluation:
-    """Return several evaluations of one model as one, each weighted by its number of samples.
+    """Merge several evaluations of one model, weighting each by its number of samples.
 
-    What does not say on how many samples it was measured is left out; ``{}`` if nothing is left.
+    Evaluations without a positive sample count are skipped. The result is ``{}`` if none remain.
     """
-    counted = [
-        (samples, {name: value for name, value in each.items() if name != NUM_SAMPLES})
-        for each in evaluations
-        if (samples := int(each.get(NUM_SAMPLES, 0))) > 0
+    weighted = [
+        (samples, {name: value for name, value in evaluation.items() if name != NUM_SAMPLES})
+        for evaluation in evaluations
+        if (samples := int(evaluation.get(NUM_SAMPLES, 0))) > 0
     ]
-    if not counted:
+    if not weighted:
         return {}
-    total = min(sum(samples for samples, _ in counted), MAX_WHOLE)
-    return {**weighted_metrics(counted), NUM_SAMPLES: total}
+    total = min(sum(samples for samples, _ in weighted), MAX_WHOLE)
+    return {**weighted_metrics(weighted), NUM_SAMPLES: total}
 
 
 def fleet_evaluation(evaluations: Iterable[Evaluation]) -> Evaluation:
-    """Return what several participants measured as one, and how unequal it is among them.
+    """Merge the participants' evaluations, and add how much the results vary between them.
 
-    Beside the weighted means there are ``accuracy_worst_tenth``, the mean of the tenth of the
-    participants for whom the model is worst, and ``accuracy_spread``, the standard deviation over
-    participants; of the loss where nobody measured an accuracy. There each participant counts once.
+    In addition to the weighted means, the result has ``accuracy_worst_tenth``, the mean over the
+    worst 10% of participants, and ``accuracy_spread``, the standard deviation over participants.
+    Both weight all participants equally, and both use the loss if no accuracy was reported.
     """
-    measured = [each for each in evaluations if each.get(NUM_SAMPLES, 0) > 0]
+    measured = [evaluation for evaluation in evaluations if evaluation.get(NUM_SAMPLES, 0) > 0]
     mean = mean_evaluation(measured)
-    name = next((each for each in ("accuracy", "loss") if each in mean), None)
-    values = sorted(each[name] for each in measured if name in each) if name else []
+    name = next((metric for metric in ("accuracy", "loss") if metric in mean), None)
+    values = (
+        sorted(evaluation[name] for evaluation in measured if name in evaluation) if name else []
+    )
     if len(values) < 2 or len(mean) + 2 > MAX_METRICS:  # noqa: PLR2004 - two more names
         return mean
     worst = values[: -(-len(values) // _TENTH)]

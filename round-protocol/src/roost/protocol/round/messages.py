@@ -1,6 +1,6 @@
-"""JSON payloads of the round protocol. Every field is described; specs/ is generated from here.
+"""JSON payloads of the round protocol. The reference in specs/ is generated from these models.
 
-Updates and models, which also come in binary, are in ``update`` and ``model``.
+Updates and models, which also have binary formats, are defined in ``update`` and ``model``.
 """
 
 from enum import StrEnum
@@ -26,7 +26,7 @@ _HALF: Final = 2
 ModelName = Annotated[str, StringConstraints(pattern=rf"^{MODEL_NAME_PATTERN}$")]
 _VERSION: Final = rf"{MODEL_NAME_PATTERN}_v[0-9]{{1,9}}"
 ModelUri = Annotated[str, StringConstraints(pattern=rf"^fl/models/(I8/)?{_VERSION}$")]
-"""The topic of a version, or of its short copy."""
+"""The topic of a model version or of its quantized copy."""
 _IMAGE: Final = rf"((oci://|blob:|file:)\S+|program:{ID_PATTERN})"
 Images = Annotated[str, StringConstraints(pattern=rf"^{_IMAGE}( {_IMAGE})*$", max_length=2048)]
 ShortText = Annotated[str, StringConstraints(max_length=4096)]
@@ -36,7 +36,7 @@ Metrics = Annotated[dict[str, float], Field(max_length=64)]
 Steps = Annotated[int, Field(ge=1, le=MAX_STEPS)]
 UpdateScale = Annotated[float, Field(gt=0, le=10)]
 Evaluation = dict[str, int | float]
-"""How good a model is on samples that it was not trained on: means by name, and ``num_samples``."""
+"""A model's metrics on samples that it was not trained on: means by name, and ``num_samples``."""
 Order = dict[str, AnyJson]
 _ORDER: Final = "fields of the order that started it; absent if they take more than 16 KiB"
 _SPENT: Final = (
@@ -46,21 +46,21 @@ _CALLED: Final = "those of the reserve that were called, by name; absent: none w
 
 
 class OnTimeout(StrEnum):
-    """What becomes of a round that its time ends with fewer than k updates."""
+    """The action to take when a round times out with fewer than k updates."""
 
     FAIL = "fail"
     AGGREGATE = "aggregate"
 
 
 class OnWorse(StrEnum):
-    """What becomes of a version that is much worse than the one before."""
+    """The action to take when a new version is much worse than the previous one."""
 
     KEEP = "keep"
     ROLL_BACK = "rollback"
 
 
 class UpdateType(StrEnum):
-    """How the numbers of an update travel."""
+    """The encoding in which devices send their updates."""
 
     F32 = "F32"
     F16 = "F16"
@@ -71,18 +71,18 @@ class UpdateType(StrEnum):
 TopShare: TypeAlias = Annotated[
     str, StringConstraints(max_length=12, pattern=r"^topk:0\.[0-9]*[1-9][0-9]*$")
 ]
-"""Which share of the differences an update holds, such as ``topk:0.05``."""
+"""Top-k sparsification with the fraction of deltas to send, such as ``topk:0.05``."""
 
 
 class MeasureOn(StrEnum):
-    """Which samples of a device measure a model."""
+    """The samples on which a device evaluates a model."""
 
     HELD_OUT = "held_out"
     ALL = "all"
 
 
 class RoundPolicy(Part):
-    """How a round is run: image, participants, quorum, time."""
+    """The settings of a round: image, participants, quorum and timeouts."""
 
     task_wasm_image: Images = Field(
         description="what participants run; several with a space between them, the preferred one "
@@ -163,7 +163,7 @@ class RoundPolicy(Part):
 
 
 class RoundStart(Message, RoundPolicy):
-    """Order to run a round (``fl/rounds/start``)."""
+    """Request to run a round (``fl/rounds/start``)."""
 
     round_id: DerivedId
     model_uri: ModelUri = Field(
@@ -185,23 +185,22 @@ class RoundStart(Message, RoundPolicy):
 
     @classmethod
     def decode(cls, payload: bytes) -> Self:
-        """Read a start as the manager reads it, who launches the tasks of the same message.
+        """Decode a request with the same rules as the manager, which launches tasks from it.
 
         Raises:
-            Refused: as for every message; malformed also for a name that an object has twice, or
-                deep nesting.
+            Refused: If the message is invalid. Duplicate keys and deep nesting count as malformed.
         """
         content = read_object(payload)
-        if isinstance(content.get("round_id"), Number):  # both take it as it is spelled
+        if isinstance(content.get("round_id"), Number):  # both use the number's literal text
             content["round_id"] = str(content["round_id"])
             payload = compact(content).encode()
         return super().decode(payload)
 
 
 class EvaluationStart(RoundStart):
-    """Order to measure a model where the data is (``fl/rounds/evaluate``): nothing is trained.
+    """Request to evaluate a model on the devices' data without training (``fl/rounds/evaluate``).
 
-    It runs as a round does. What only matters for averaging is ignored.
+    It runs like a round. Fields that affect only aggregation are ignored.
     """
 
     measure_on: MeasureOn = Field(
@@ -234,7 +233,7 @@ class RoundStatus(StrEnum):
 
 
 class ReserveCall(Part):
-    """That a proplet of the reserve was asked to take part in a round."""
+    """A record that a reserve proplet was asked to join a round."""
 
     why: str = Field(description="in words")
     after_s: Seconds = Field(description="since the round began")
@@ -284,12 +283,12 @@ class RoundState(Message):
 
     @property
     def must_answer(self) -> int:
-        """Without so many updates of those who are invited, it cannot close as it should."""
+        """The number of invited participants that must send an update for the round to close."""
         return self.k_of_n if self.needed is None else self.needed
 
 
 class Work(Part):
-    """The steps that a participant was given, and how it did."""
+    """The number of steps assigned to a participant, and how many it completed in what time."""
 
     steps: Steps = Field(description="how many it was given")
     update_scale: float | None = Field(default=None, description="absent: 1")
@@ -303,7 +302,7 @@ class Work(Part):
 
 
 class Speed(Part):
-    """How fast a device is: its last task, and the smallest one, which tells the fixed costs."""
+    """A device's speed, from its last task and its smallest one, which reveals the overhead."""
 
     steps: Steps
     seconds: float = Field(gt=0, le=604_800)
@@ -313,7 +312,7 @@ class Speed(Part):
 
 
 class Speeds(Message):
-    """Retained speeds of devices with one program, model and size of a step."""
+    """Retained device speeds for one combination of program, model and work per step."""
 
     devices: dict[str, Speed] = Field(default_factory=dict, description="the last measured last")
 
@@ -420,47 +419,49 @@ class ModelVersion(Part):
 
     @property
     def sums(self) -> Sums | None:
-        """All that it has of the participants' rows; None: it may have learned without noise."""
+        """The Gaussian mechanisms behind this version, or None if it may lack DP protection."""
         if self.privacy is not None:
             return self.privacy.gaussian
         return None if self.version else ()
 
 
 class ModelLine(Part):
-    """All kept versions of one model name, oldest first."""
+    """All stored versions of one model, oldest first."""
 
     latest: int = Field(ge=0, le=MAX_VERSION)
     versions: tuple[ModelVersion, ...]
 
     @property
     def best(self) -> ModelVersion | None:
-        """The version with the highest accuracy, or else the lowest loss.
+        """The version with the highest accuracy, or else the lowest loss. None if none has either.
 
-        A test set decides, if one measured any version; or else the samples that participants hold
-        out. One that was measured on far fewer samples than another does not count, nor one on half
-        of the samples of the newest: the others may be of a site that was away then. Of equals the
-        newest does. None if no version was measured.
+        Test set results are used if any version has them; otherwise, results on the participants'
+        held-out samples. A version is skipped if it was evaluated on less than a tenth of the
+        largest sample count, or on at most half as many samples as the newest evaluated version,
+        since the missing samples may belong to a site that was offline. Ties go to the newest.
         """
-        tested = [(each.test, each) for each in self.versions if each.test]
-        found = tested or [(each.evaluation, each) for each in self.versions if each.evaluation]
-        samples = [numbers.get("num_samples", 0) for numbers, _ in found]
+        tested = [(version.test, version) for version in self.versions if version.test]
+        evaluated = tested or [
+            (version.evaluation, version) for version in self.versions if version.evaluation
+        ]
+        samples = [metrics.get("num_samples", 0) for metrics, _ in evaluated]
         most, last = max(samples, default=0), samples[-1] if samples else 0
-        sure = [
-            each
-            for each, n in zip(found, samples, strict=True)
+        comparable = [
+            candidate
+            for candidate, n in zip(evaluated, samples, strict=True)
             if n == most or (n >= most / _FAR_FEWER and n > last / _HALF)
         ]
         for name, sign in (("accuracy", 1), ("loss", -1)):
-            measured = [
-                (sign * numbers[name], v.version, v) for numbers, v in sure if name in numbers
+            scores = [
+                (sign * metrics[name], v.version, v) for metrics, v in comparable if name in metrics
             ]
-            if measured:
-                return max(measured, key=lambda each: each[:2])[2]
+            if scores:
+                return max(scores, key=lambda scored: scored[:2])[2]
         return None
 
 
 class RefusedPublish(Part):
-    """A publish request that was turned down."""
+    """A publish request that was rejected."""
 
     publish_id: str | None = None
     name: str | None = None
@@ -476,16 +477,16 @@ class ModelIndex(Message):
     refusals: tuple[RefusedPublish, ...] = Field(default=(), description="the last ones")
 
     def find(self, model_uri: str) -> ModelVersion | None:
-        """Return the version whose topic this is."""
-        for line in self.models.values():
-            for version in line.versions:
+        """Return the version published on the topic ``model_uri``, or None if there is none."""
+        for model in self.models.values():
+            for version in model.versions:
                 if version.topic == model_uri:
                     return version
         return None
 
 
 class Rollback(Message):
-    """Order to make a new version with the content of an old one."""
+    """Request to create a new model version with the content of an old one."""
 
     name: ModelName = DEFAULT_MODEL_NAME
     version: int = Field(ge=0, le=MAX_VERSION)
@@ -493,14 +494,14 @@ class Rollback(Message):
 
 
 class Adopt(Message):
-    """Order to go on from a model whose versions this coordinator did not make."""
+    """Request to continue from a model whose versions this coordinator did not create."""
 
     name: ModelName = DEFAULT_MODEL_NAME
     version: int = Field(ge=0, description="its latest one, as the index lists it")
 
 
 class Until(Part):
-    """When an experiment has reached what it was for; the first of these that holds ends it."""
+    """Early stopping criteria. The experiment ends as soon as any of them is met."""
 
     accuracy: float | None = Field(default=None, ge=0, description="a version is at least so good")
     loss: float | None = Field(default=None, ge=0, description="a version's loss is at most this")
@@ -518,14 +519,17 @@ class Until(Part):
 
 
 class Choose(StrEnum):
-    """How an experiment chooses whom it invites to a round."""
+    """The client sampling method: how an experiment selects each round's participants."""
 
     RANDOM = "random"
     FAIR = "fair"
 
 
 class Among(Part):
-    """Which proplets an experiment invites, whenever they come: all that can run its image."""
+    """A filter for the proplets that an experiment invites, of all that can run its image.
+
+    It also applies to proplets that join later.
+    """
 
     labels: dict[Id, ShortText] = Field(
         default_factory=dict, max_length=64, description="only those that have all of these"
@@ -534,7 +538,7 @@ class Among(Part):
 
 
 class ExperimentStart(Message, RoundPolicy):
-    """Order to run many rounds in a row (``fl/experiments/start``)."""
+    """Request to run a sequence of rounds (``fl/experiments/start``)."""
 
     experiment_id: Id
     rounds: int = Field(ge=1, le=100_000)
@@ -604,7 +608,7 @@ class ExperimentStart(Message, RoundPolicy):
 
 
 class ExperimentStop(Message):
-    """Wish to end an experiment after its running round."""
+    """Request to stop an experiment after its current round."""
 
     reason: ShortText = "stopped"
 
@@ -669,12 +673,12 @@ class ExperimentState(Message):
 
     @property
     def rounds_ended(self) -> int:
-        """The number of the last round that it completed, or continued after."""
+        """The number of rounds that completed, or that failed without ending the experiment."""
         return self.rounds_completed + (self.rounds_failed or 0)
 
 
 class CurvePoint(Part):
-    """A round of an experiment, in numbers."""
+    """The metrics and statistics of one round of an experiment."""
 
     round: int = Field(ge=1, le=MAX_WHOLE, description="its number")
     outcome: RoundStatus = Field(strict=False, description="completed or failed")
@@ -699,20 +703,20 @@ class CurvePoint(Part):
 
     @classmethod
     def of(cls, number: int, outcome: RoundComplete) -> Self:
-        """Take the numbers from the outcome of a round that trained."""
+        """Build the point for round ``number`` from the outcome of a training round."""
         names = cls.model_fields.keys() & RoundComplete.model_fields.keys()
         return cls(round=number, **{name: getattr(outcome, name) for name in names})
 
 
 class ExperimentCurve(Message):
-    """Retained numbers of some rounds of an experiment, which stay as long as its state."""
+    """Retained metrics of a range of an experiment's rounds, kept as long as its state."""
 
     experiment_id: Id
     points: tuple[CurvePoint, ...] = Field(description="in the order of the rounds")
 
 
 class CoordinatorState(Message):
-    """Retained summary of the coordinator: what is open and what was refused before any round."""
+    """Retained summary of the coordinator: open work, and rejections not tied to a round."""
 
     open_rounds: tuple[str, ...] = ()
     running_experiments: tuple[str, ...] = ()

@@ -1,8 +1,8 @@
-"""Models on the wire: JSON for people, safetensors for machines, one digest for both.
+"""Model serialization: human-readable JSON or binary safetensors, with one digest for both.
 
-A model's digest is taken over its tensors, not its file, so that it survives a change of
-metadata (rule MODEL-003): SHA-256 over, for every tensor in order of name,
-``name NUL dtype NUL shape NUL`` (shape as decimal numbers joined by commas) and the
+A model's digest covers its tensors rather than its file, so it does not change with the metadata
+(rule MODEL-003). It is the SHA-256 of all tensors in name order, each encoded as
+``name NUL dtype NUL shape NUL`` (the shape as comma-separated decimal numbers) followed by its
 little-endian bytes in C order.
 """
 
@@ -35,15 +35,15 @@ Tensors: TypeAlias = Mapping[str, Array]
 
 MAX_DEPTH: Final = 8
 MAX_JSON_BYTES: Final = 32 * 1024 * 1024
-"""Of tensors as JSON, which take many times their size in memory while they are read."""
+"""Size limit for JSON tensors, which take many times their size in memory during parsing."""
 MAX_JSON_PARTS: Final = 1_000_000
-"""Lists and objects, and texts: empty ones take thirty times their size in memory."""
+"""Limit on JSON containers and on strings. Empty ones take thirty times their size in memory."""
 JSON_TENSORS: Final = ("w", "b")
 _FLOATS: Final = tuple(DTYPES.values())
 
 
 class ModelForm(StrEnum):
-    """How a model is written; a model keeps the form it came in."""
+    """The serialization format of a model. A model keeps its original format."""
 
     JSON = "json"
     SAFETENSORS = "safetensors"
@@ -51,12 +51,12 @@ class ModelForm(StrEnum):
 
 @dataclass(frozen=True)
 class Model:
-    """A model as read.
+    """A parsed model.
 
     Attributes:
         form: JSON or safetensors.
-        tensors: Arrays by name; float64 in JSON form, as stored in safetensors form.
-        metadata: Everything else the file says; values are strings in safetensors form.
+        tensors: Arrays by name: float64 for JSON, the stored dtype for safetensors.
+        metadata: All other content of the file. For safetensors, the values are strings.
     """
 
     form: ModelForm
@@ -65,39 +65,40 @@ class Model:
 
 
 def digest(tensors: Tensors) -> str:
-    """Return the SHA-256 over the tensors as hexadecimal digits (rule MODEL-003)."""
+    """Return the hex SHA-256 digest of the tensors (rule MODEL-003)."""
     sha = hashlib.sha256()
     for name, array in sorted(tensors.items()):
-        little = np.asarray(array, dtype=array.dtype.newbyteorder("<"), order="C")
-        sha.update(digest_entry_header(name, little.dtype.str, little.shape))
-        sha.update(little.reshape(-1).view(np.uint8).data)
+        little_endian = np.asarray(array, dtype=array.dtype.newbyteorder("<"), order="C")
+        sha.update(digest_entry_header(name, little_endian.dtype.str, little_endian.shape))
+        sha.update(little_endian.reshape(-1).view(np.uint8).data)
     return sha.hexdigest()
 
 
 def is_json(payload: Buffer) -> bool:
-    """Tell JSON from binary by its first bytes.
+    """Return whether a payload is JSON rather than binary, judging by its first bytes.
 
-    JSON begins with ``{`` and holds no NUL; a safetensors file begins with a 64-bit length
-    whose highest byte is NUL, and MessagePack maps begin with a byte above 127.
+    JSON starts with ``{`` and contains no NUL. A safetensors file starts with a 64-bit length
+    whose highest byte is NUL, and a MessagePack map starts with a byte above 127.
     """
-    first = bytes(payload[:64])
-    return first.lstrip()[:1] == b"{" and b"\0" not in first[:8]
+    prefix = bytes(payload[:64])
+    return prefix.lstrip()[:1] == b"{" and b"\0" not in prefix[:8]
 
 
 def parse_model(payload: Buffer) -> Model:
-    """Read a model of either form.
+    """Parse a model in JSON or safetensors format.
 
     Raises:
-        Refused: bad_model or not_finite, naming what is wrong.
+        Refused: If the model is malformed (bad_model) or has NaN or infinity (not_finite).
     """
     return _parse_json_model(payload) if is_json(payload) else parse_safetensors(payload)
 
 
 def parse_safetensors(payload: Buffer) -> Model:
-    """Read a safetensors file; its arrays are read-only views of the payload.
+    """Parse a safetensors file. The arrays are read-only views of the payload.
 
     Raises:
-        Refused: bad_model, when it is no such file or a tensor is no float array; not_finite.
+        Refused: If the file is malformed or a tensor is not floating point (bad_model), or if a
+            value is NaN or infinite (not_finite).
     """
     layout = check_file(payload)
     tensors = {entry.name: view(payload, entry) for entry in layout.entries}
@@ -105,10 +106,11 @@ def parse_safetensors(payload: Buffer) -> Model:
 
 
 def check_tensors(tensors: Tensors) -> None:
-    """Refuse tensors that cannot be averaged.
+    """Reject tensors that cannot be averaged.
 
     Raises:
-        Refused: bad_model, for none, too many, or not floating point; not_finite.
+        Refused: If there are no tensors or too many, or one is not floating point (bad_model), or
+            if a value is NaN or infinite (not_finite).
     """
     if not 0 < len(tensors) <= MAX_TENSORS:
         raise Refused(BAD_MODEL, f"{len(tensors)} tensors, allowed are 1 to {MAX_TENSORS}")
@@ -128,14 +130,14 @@ def _parse_json_model(payload: Buffer) -> Model:
 
 
 def load_json(payload: Buffer, *, unicode: bool = True) -> Any:
-    """Read JSON that holds tensors; its numbers may be NaN or infinite.
+    """Parse JSON that contains tensors, allowing NaN and infinite numbers.
 
     Args:
-        payload: The bytes.
-        unicode: False: texts may hold half of a surrogate pair.
+        payload: The JSON document.
+        unicode: If False, strings may contain lone surrogates.
 
     Raises:
-        Refused: bad_model, when it is none or too large.
+        Refused: If the payload is not valid JSON or is too large (bad_model).
     """
     if len(payload) > MAX_JSON_BYTES:
         size, limit = len(payload), MAX_JSON_BYTES
@@ -151,10 +153,11 @@ def load_json(payload: Buffer, *, unicode: bool = True) -> Any:
 
 
 def tensors_from_json(content: Mapping[str, Any]) -> dict[str, Array]:
-    """Turn numbers and nested lists into float64 arrays; a number has shape ``()``.
+    """Convert numbers and nested lists to float64 arrays. A scalar has shape ``()``.
 
     Raises:
-        Refused: bad_model, for anything else or ragged lists; not_finite.
+        Refused: If a value has another type or lists are ragged (bad_model), or if a number is NaN
+            or infinite (not_finite).
     """
     tensors = {name: _array_from_json(name, value) for name, value in content.items()}
     check_tensors(tensors)
@@ -177,7 +180,7 @@ def _check_numbers(name: str, value: Any, depth: int) -> None:
         for item in value:
             _check_numbers(name, item, depth + 1)
     elif isinstance(value, bool) or not isinstance(value, int | float):
-        # Not the repr of what is inside: it could be too deep for that.
+        # Show only the type of a container, which may be nested too deeply for repr().
         shown = repr(value[:40]) if isinstance(value, str) else type(value).__name__
         raise Refused(BAD_MODEL, f"'{name}' holds {shown}, which is not a number")
     elif not is_finite(value):
@@ -185,7 +188,7 @@ def _check_numbers(name: str, value: Any, depth: int) -> None:
 
 
 def is_finite(value: float) -> bool:
-    """Tell whether a number of any size is finite as a float64."""
+    """Return whether a number of any magnitude is finite as a float64."""
     try:
         return math.isfinite(value)
     except OverflowError:
@@ -193,7 +196,7 @@ def is_finite(value: float) -> bool:
 
 
 def encode_model(model: Model) -> bytes:
-    """Write a model in its own form; JSON numbers are the shortest that read back the same."""
+    """Serialize a model in its own format. JSON floats use the shortest exact representation."""
     if model.form is ModelForm.JSON:
         content = {name: array.tolist() for name, array in model.tensors.items()}
         return json.dumps({**content, **model.metadata}, separators=(",", ":")).encode()
@@ -201,12 +204,12 @@ def encode_model(model: Model) -> bytes:
 
 
 def encode_safetensors(tensors: Tensors, metadata: Mapping[str, str]) -> bytes:
-    """Write arrays as a safetensors file."""
-    little = {
+    """Serialize arrays as a safetensors file."""
+    arrays = {
         name: np.asarray(array, dtype=array.dtype.newbyteorder("<"), order="C")
         for name, array in tensors.items()
     }
-    shapes = ((name, array.dtype.str, array.shape) for name, array in little.items())
+    shapes = ((name, array.dtype.str, array.shape) for name, array in arrays.items())
     header, layout = make_header(shapes, metadata)
-    parts = sorted(layout.entries, key=lambda entry: (entry.start, entry.stop))
-    return b"".join((header, *(little[entry.name].tobytes() for entry in parts)))
+    entries = sorted(layout.entries, key=lambda entry: (entry.start, entry.stop))
+    return b"".join((header, *(arrays[entry.name].tobytes() for entry in entries)))

@@ -1,7 +1,7 @@
-"""Which tensors of a model training does not learn (rule UPDATE-014).
+"""Identifies a model's non-trainable tensors (rule UPDATE-014).
 
-Devices measure such tensors, like the running variances of batch normalisation, or leave them as
-they are. To go on in the direction of their last steps could take a variance below 0.
+Devices either estimate these tensors from data, like the running variances of batch normalization,
+or leave them unchanged. Extrapolating their last changes could make a variance negative.
 """
 
 import json
@@ -13,14 +13,14 @@ from roost.protocol.round.tensorfile import MAX_TENSORS
 from roost.wire.json import NotJson, read_json
 
 NON_TRAINABLE: Final = "non_trainable"
-"""In the metadata of an update or a model: a JSON list of names."""
+"""Metadata key of an update or model. Its value is a JSON list of tensor names."""
 _BY_CONVENTION: Final = frozenset(
     {"running_mean", "running_var", "moving_mean", "moving_variance", "batch_stats"}
 )
 
 
 def told(metadata: Mapping[str, str]) -> frozenset[str] | None:
-    """Return the names that a file says; None if it says nothing that can be read."""
+    """Return the non-trainable names in the metadata, or None if they are absent or malformed."""
     if (text := metadata.get(NON_TRAINABLE)) is None:
         return None
     try:
@@ -33,26 +33,26 @@ def told(metadata: Mapping[str, str]) -> frozenset[str] | None:
 
 
 def as_text(names: Iterable[str]) -> str:
-    """Return names as a file says them."""
+    """Encode tensor names as the value of the ``NON_TRAINABLE`` metadata key."""
     return json.dumps(sorted(names), separators=(",", ":"))
 
 
 def non_trainable(
     tensors: Collection[str], updates: Iterable[frozenset[str] | None], base: Mapping[str, str]
 ) -> frozenset[str]:
-    """Return which of a model's tensors training did not learn.
+    """Return the names of a model's non-trainable tensors.
 
-    Updates know best; earlier versions of Roost say nothing there. Then the base model does, of
-    which devices may have made the first version; or else the names that PyTorch, Keras and Flax
-    give to what batch normalisation measures.
+    The updates take precedence, but those from earlier Roost versions list no names. The first
+    fallback is the base model, whose first version may have been created by devices. The second is
+    the names that PyTorch, Keras and Flax use for batch normalization statistics.
 
     Args:
-        tensors: Names of all.
-        updates: What each update said.
+        tensors: Names of all the model's tensors.
+        updates: The non-trainable names from each update, or None where it has no such list.
         base: The base model's metadata.
     """
-    said = [each for each in updates if each is not None]
-    known = frozenset[str]().union(*said) if said else told(base)
+    declared = [names for names in updates if names is not None]
+    known = frozenset[str]().union(*declared) if declared else told(base)
     if known is None:
         return frozenset(name for name in tensors if _is_measured_by_convention(name))
     return known.intersection(tensors)

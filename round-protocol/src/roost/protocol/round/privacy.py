@@ -1,4 +1,4 @@
-"""Differential privacy in rounds: what an order asks for, and what was spent (rules DP-001 ff.)."""
+"""Differential privacy in rounds: DP-SGD settings and privacy spent (rules DP-001 ff.)."""
 
 import math
 from collections import Counter
@@ -11,7 +11,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from roost.wire.message import Part, describe
 
 DP_SGD: Final = "dp_sgd"
-"""The hyperparameter, and the mark of what was made as it says."""
+"""Name of the DP-SGD hyperparameter, and of the flag on results that were produced with it."""
 DELTA: Final = 1e-5
 MAX_KINDS: Final = 32
 _MOST_STEPS: Final = 10**9
@@ -19,7 +19,7 @@ _HOPELESS: Final = 10.0
 
 
 class Gaussian(Part):
-    """Sums with Gaussian noise, each over rows that were drawn by chance."""
+    """Repeated applications of the subsampled Gaussian mechanism: noisy sums over random rows."""
 
     noise: float = Field(
         ge=0.01, le=1e6, description="standard deviation, over the most that one row can add"
@@ -29,15 +29,15 @@ class Gaussian(Part):
 
 
 Sums: TypeAlias = tuple[Gaussian, ...]
-"""Noised sums over the same rows."""
+"""Gaussian mechanisms applied to the same rows."""
 _Kind: TypeAlias = tuple[float, float]
-"""Rate and noise."""
+"""A sampling rate and a noise multiplier."""
 
 
 class DpSgd(BaseModel):
-    """How participants train and measure with differential privacy: `hyperparams.dp_sgd`."""
+    """Differential privacy settings for training and evaluation: `hyperparams.dp_sgd`."""
 
-    # Unlike in a message, nothing is ignored: what is not understood may change the cost.
+    # Unlike messages, this rejects unknown fields, because they could change the privacy cost.
     model_config = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
 
     noise: float = Field(
@@ -58,15 +58,15 @@ class DpSgd(BaseModel):
     )
 
     def sums(self, rounds: int = 1) -> Sums:
-        """Return what so many rounds release of a row, whether they train or measure."""
+        """Return the mechanisms that ``rounds`` training or evaluation rounds apply to a row."""
         return merged((self.noise, self.rate, self.steps * rounds), (self.count_noise, 1.0, rounds))
 
 
 def dp_sgd_of(hyperparams: Mapping[str, Any]) -> DpSgd | None:
-    """Return how an order wants noise; None: it wants none.
+    """Parse the DP-SGD settings in the hyperparameters, or return None if there are none.
 
     Raises:
-        ValueError: it cannot be read; the message says why.
+        ValueError: If the settings are invalid.
     """
     if DP_SGD not in hyperparams:
         return None
@@ -77,7 +77,7 @@ def dp_sgd_of(hyperparams: Mapping[str, Any]) -> DpSgd | None:
 
 
 class Spent(Part):
-    """How much can be told of any one row that participants hold."""
+    """The privacy spent: an (epsilon, delta) guarantee for any one row of a participant's data."""
 
     epsilon: float = Field(ge=0, description="round it up, never down, where it is shown")
     delta: float = Field(gt=0, le=1)
@@ -85,20 +85,21 @@ class Spent(Part):
 
 
 def together(sums: Iterable[Gaussian]) -> Sums:
-    """Return the same sums, those of one kind as one entry."""
-    return merged(*((each.noise, each.rate, each.steps) for each in sums))
+    """Combine the mechanisms that have the same noise and sampling rate into one entry."""
+    return merged(*((mechanism.noise, mechanism.rate, mechanism.steps) for mechanism in sums))
 
 
 def without(sums: Sums, others: Sums) -> Sums:
-    """Return the sums that are not among the others."""
-    known = {(each.noise, each.rate): each.steps for each in others}
-    return merged(*((e.noise, e.rate, e.steps - known.get((e.noise, e.rate), 0)) for e in sums))
+    """Subtract the steps in ``others`` from the matching mechanisms in ``sums``."""
+    counted = {(other.noise, other.rate): other.steps for other in others}
+    return merged(*((e.noise, e.rate, e.steps - counted.get((e.noise, e.rate), 0)) for e in sums))
 
 
 def merged(*sums: tuple[float, float, int]) -> Sums:
-    """Return sums, given as noise, rate and steps, in at most `MAX_KINDS` entries.
+    """Merge ``(noise, rate, steps)`` tuples into at most `MAX_KINDS` mechanisms.
 
-    Beyond that the two that are most alike count as the worse of both.
+    Above that limit, the two most similar entries are repeatedly combined into one with the higher
+    rate and the lower noise.
     """
     steps: Counter[_Kind] = Counter()
     for noise, rate, count in sums:
@@ -106,10 +107,10 @@ def merged(*sums: tuple[float, float, int]) -> Sums:
     steps = +steps
     while len(steps) > MAX_KINDS:
         pair = min(pairwise(sorted(steps)), key=lambda pair: _overcounted(pair, steps))
-        both = sum(map(steps.pop, pair))
-        steps[_worse(pair)] += both
+        pair_steps = sum(map(steps.pop, pair))
+        steps[_worse(pair)] += pair_steps
     return tuple(
-        # So many steps are beyond any promise, however they are counted.
+        # This many steps void any guarantee, however they are counted.
         Gaussian(
             noise=noise if count <= _MOST_STEPS else 0.01, rate=rate, steps=min(count, _MOST_STEPS)
         )
@@ -122,24 +123,24 @@ def _worse(kinds: tuple[_Kind, _Kind]) -> _Kind:
 
 
 def _overcounted(kinds: tuple[_Kind, _Kind], steps: Mapping[_Kind, int]) -> float:
-    """Return about how much more they cost as one."""
+    """Estimate how much combining two kinds of mechanism overstates their privacy cost."""
     rate, noise = _worse(kinds)
-    return sum(steps[each] * ((rate / noise) ** 2 - (each[0] / each[1]) ** 2) for each in kinds)
+    return sum(steps[kind] * ((rate / noise) ** 2 - (kind[0] / kind[1]) ** 2) for kind in kinds)
 
 
 def shown(epsilon: float) -> str:
-    """Write an epsilon with at most two decimals, and never smaller than it is."""
+    """Format an epsilon with at most two decimals, always rounding up."""
     hundredths = (Decimal(repr(epsilon)) * 100).to_integral_value(ROUND_CEILING)
     return f"{(hundredths / 100).normalize():f}"
 
 
 def meaning(epsilon: float) -> str:
-    """Say in one sentence what an epsilon promises."""
+    """Explain in one sentence what an epsilon guarantees."""
     if epsilon >= _HOPELESS:
         return f"Epsilon {shown(epsilon)} is so large that it promises next to nothing."
-    # Both kinds of error together are at least 2 (1 - delta) / (1 + e^epsilon).
-    right = math.ceil(1000 * (1 - 0.999 / (1 + math.exp(epsilon)))) / 10
-    if right >= 100:  # noqa: PLR2004 - percent
+    # The false positive and false negative rates add up to at least 2 (1 - delta) / (1 + e^eps).
+    bound = math.ceil(1000 * (1 - 0.999 / (1 + math.exp(epsilon)))) / 10
+    if bound >= 100:  # noqa: PLR2004 - percent
         odds = f"{math.ceil(math.exp(epsilon)):,}"
         return (
             f"Epsilon {shown(epsilon)} is a weak promise: one row more or less makes a model at "
@@ -147,5 +148,5 @@ def meaning(epsilon: float) -> str:
         )
     return (
         f"Epsilon {shown(epsilon)} means: whoever knows all other rows, and guesses whether one "
-        f"row was among them, is right at most {right:g} % of the time, where a coin is at 50 %."
+        f"row was among them, is right at most {bound:g} % of the time, where a coin is at 50 %."
     )

@@ -1,4 +1,4 @@
-"""Refusals of the round protocol (numbers 3xx)."""
+"""Rejection reasons of the round protocol (codes 3xx)."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The ids of the starts by which a round calls its reserve (RULE-011)."""
+"""Ids of the start requests with which a round calls in its reserve proplets (RULE-011)."""
 
 import re
 from typing import Final
@@ -7,10 +7,10 @@ _CALL: Final = re.compile(r"\.reserve[0-9]+$")
 
 
 def launch_id(round_id: str, number: int) -> str:
-    """Return the `round_id` of the start that makes a round's call of this number, from 1."""
+    """Return the `round_id` for a round's reserve call. Calls are numbered from 1."""
     return f"{round_id}.reserve{number}"
 
 
 def round_of_launch(launch: str) -> str:
-    """Return the round that a start with this `round_id` is for."""
+    """Return the id of the round that a start request belongs to, without any reserve suffix."""
     return _CALL.sub("", launch) if ".reserve" in launch else launch

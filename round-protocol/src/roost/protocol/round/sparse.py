@@ -1,8 +1,8 @@
-"""Updates that hold only the largest differences from the base model (rule UPDATE-013).
+"""Top-k sparse updates, which hold only the largest deltas from the base model (rule UPDATE-013).
 
-Each tensor is a list of pairs of I8: how far the place of a difference is from that of the one
-before, and how many steps it has. So a difference takes two bytes, and may be 127 places away;
-what is further off is reached over differences of 0.
+Each tensor is a list of I8 pairs: the distance from the previous delta's index, and the quantized
+value. A delta therefore takes two bytes and can be up to 127 positions after the previous one.
+Longer gaps are bridged with deltas of 0.
 """
 
 import math
@@ -24,7 +24,7 @@ from roost.protocol.round.tensorfile import (
 from roost.wire.refusal import Refused
 
 SHAPE: Final = "shape."
-"""Before a tensor's name in the metadata: its shape in the base model."""
+"""Prefix of the metadata key that holds a tensor's shape in the base model."""
 _PAIR: Final = 2
 _LONGEST: Final = 160
 _MOST: Final = 2**48
@@ -32,14 +32,14 @@ _MOST: Final = 2**48
 
 @dataclass(frozen=True, slots=True)
 class SparseTensor:
-    """Where the differences of a tensor are.
+    """The location and encoding of one tensor in a sparse update.
 
     Attributes:
-        name: Its name.
-        shape: As in the base model.
-        start: First byte of the pairs, counted from the file's begin.
-        pairs: How many there are.
-        scale: The size of a step.
+        name: Tensor name.
+        shape: Shape in the base model.
+        start: Byte offset of the first pair from the start of the file.
+        pairs: Number of pairs.
+        scale: Quantization scale.
     """
 
     name: str
@@ -50,18 +50,18 @@ class SparseTensor:
 
 
 def is_sparse(layout: Layout) -> bool:
-    """Tell whether a file holds only some differences."""
+    """Return whether a file is a sparse update."""
     return any(name.startswith(SHAPE) for name in layout.metadata)
 
 
 def read_sparse(content: bytes) -> Layout | None:
-    """Read such a file, and make sure that each difference has a place of its own.
+    """Parse a sparse update's layout, and check that its indices ascend and are in range.
 
     Returns:
-        None if it is another one.
+        The layout, or None if the file is not a sparse update.
 
     Raises:
-        Refused: bad_model.
+        Refused: If the file is malformed (bad_model).
     """
     header_end = 8 + int.from_bytes(content[:8], "little")
     if content.find(f'"{SHAPE}'.encode(), 8, header_end) < 0:
@@ -71,35 +71,35 @@ def read_sparse(content: bytes) -> Layout | None:
         return None
     for entry, tensor in zip(layout.entries, sparse_tensors(layout), strict=True):
         distances = view(content, entry)[:, 0]
-        forward = not tensor.pairs or distances.min() > 0
-        if not forward or distances.sum(dtype=np.int64) > math.prod(tensor.shape):
+        ascending = not tensor.pairs or distances.min() > 0
+        if not ascending or distances.sum(dtype=np.int64) > math.prod(tensor.shape):
             raise Refused(BAD_MODEL, f"tensor '{tensor.name}' has differences out of their places")
     return layout
 
 
 def sparse_tensors(layout: Layout) -> tuple[SparseTensor, ...]:
-    """Return the tensors of such a file, in the order of their names.
+    """Return the tensors of a sparse update in name order.
 
     Raises:
-        Refused: bad_model, naming what is wrong.
+        Refused: If the metadata or a tensor is malformed (bad_model).
     """
     if layout.metadata.get(DIFFERENCES) != "true":
         raise Refused(BAD_MODEL, "an update that lacks numbers must hold differences")
-    found = []
+    tensors = []
     for entry in layout.entries:
         pairs = entry.shape[0] if entry.shape[1:] == (_PAIR,) else None
         if entry.dtype != UPDATE_DTYPES["I8"] or pairs is None:
             raise Refused(BAD_MODEL, f"tensor '{entry.name}' is no list of pairs of I8")
         shape, scale = _shape(layout, entry.name), scale_of(layout, entry.name)
-        found.append(SparseTensor(entry.name, shape, entry.start, pairs, scale))
-    return tuple(found)
+        tensors.append(SparseTensor(entry.name, shape, entry.start, pairs, scale))
+    return tuple(tensors)
 
 
 def _shape(layout: Layout, name: str) -> tuple[int, ...]:
-    said = layout.metadata.get(f"{SHAPE}{name}", "?")
-    parts = said.split(",") if said else []
-    plain = len(said) <= _LONGEST and all(each.isascii() and each.isdigit() for each in parts)
-    shape = tuple(map(int, parts)) if plain else ()
-    if not plain or len(shape) > MAX_DIMENSIONS or math.prod(shape) > _MOST:
-        raise Refused(BAD_MODEL, f"tensor '{name}': its metadata has {SHAPE}{name} = {said!r:.40}")
+    text = layout.metadata.get(f"{SHAPE}{name}", "?")
+    parts = text.split(",") if text else []
+    is_valid = len(text) <= _LONGEST and all(part.isascii() and part.isdigit() for part in parts)
+    shape = tuple(map(int, parts)) if is_valid else ()
+    if not is_valid or len(shape) > MAX_DIMENSIONS or math.prod(shape) > _MOST:
+        raise Refused(BAD_MODEL, f"tensor '{name}': its metadata has {SHAPE}{name} = {text!r:.40}")
     return shape

@@ -1,6 +1,6 @@
-"""How fast devices are, and how many steps fit a round's time (``work_s``).
+"""Estimates device speeds and the number of training steps that fit into ``work_s``.
 
-The coordinator plans the rounds of an experiment with this, and a client a single round.
+The coordinator uses this to plan the rounds of an experiment, and clients to plan a single round.
 """
 
 import hashlib
@@ -20,7 +20,7 @@ from roost.protocol.round.messages import (
 )
 
 FIRST_STEPS: Final = 10
-"""For a device of which nothing is known: few, since a step may take it seconds."""
+"""Steps for a device of unknown speed. The number is low because one step may take seconds."""
 MOST_SCALE: Final = 2.0
 _AFTER_CUT_OFF: Final = 8
 _FAR_APART: Final = 1.5
@@ -28,19 +28,19 @@ _MOST_OFF: Final = 2.0
 _SHORTEST_S: Final = 0.001
 _NEARLY_ONE: Final = 1.1
 _AS_FAST: Final = frozenset({"epochs", "lr", "momentum", "seed", "weight_decay"})
-"""Hyperparameters that leave a step as long as it is."""
+"""Hyperparameters that do not affect the duration of a step."""
 
 
 def name_of(order: RoundStart | ExperimentStart) -> str:
-    """Return what names the speeds for an order: its program, its model, how large a step is."""
+    """Return the key of a request's speed records, from its program, model and work per step."""
     model = re.sub(r"_v[0-9]+$", "", order.model_uri.rpartition("/")[2])
-    settings = {name: each for name, each in order.hyperparams.items() if name not in _AS_FAST}
+    settings = {name: value for name, value in order.hyperparams.items() if name not in _AS_FAST}
     text = json.dumps([order.task_wasm_image, settings], sort_keys=True)
     return f"{model[:40]}-{hashlib.sha256(text.encode()).hexdigest()[:12]}"
 
 
 def judged(before: Speed | None, steps: int, seconds: float, *, finished: bool = True) -> Speed:
-    """Return what is known of a device after one more task."""
+    """Return a device's speed record, updated with the timing of one more task."""
     seconds = max(_SHORTEST_S, round(seconds, 3))
     fewest, shortest = (before.fewest_steps, before.shortest_s) if before else (steps, seconds)
     if finished:
@@ -51,48 +51,55 @@ def judged(before: Speed | None, steps: int, seconds: float, *, finished: bool =
 
 
 def steps_in(speed: Speed | None, work_s: float) -> int:
-    """Return how many steps a device takes in so many seconds.
+    """Estimate how many steps a device can run in ``work_s`` seconds.
 
-    The rule of three counts the fixed costs of a task as those of its steps, and so gets to the
-    right number in several rounds only. The line from the smallest task to the last one tells them
-    apart; it may be far off, as after a first task that compiled its program.
+    Proportional scaling attributes a task's fixed overhead to its steps, so it takes several rounds
+    to converge. A line through the smallest task and the last one separates the two. That estimate
+    is clamped because it can be far off, for example if the first task had to compile its program.
     """
     if speed is None:
         return FIRST_STEPS
-    steps = plain = speed.steps * work_s / speed.seconds
+    steps = proportional = speed.steps * work_s / speed.seconds
     if not speed.finished:
-        steps = min(plain, speed.steps) / _AFTER_CUT_OFF
+        steps = min(proportional, speed.steps) / _AFTER_CUT_OFF
     elif speed.steps >= _FAR_APART * speed.fewest_steps:
-        more_s = max(_SHORTEST_S, speed.seconds - speed.shortest_s)
-        line = speed.steps + (work_s - speed.seconds) * (speed.steps - speed.fewest_steps) / more_s
-        steps = min(max(line, plain / _MOST_OFF), plain * _MOST_OFF)
-    # Rounded down, a device with large fixed costs would never get more than it had.
-    whole = math.ceil(steps) if speed.steps < steps < FIRST_STEPS else round(steps)
-    return min(max(1, whole), MAX_STEPS)
+        extra_s = max(_SHORTEST_S, speed.seconds - speed.shortest_s)
+        linear = (
+            speed.steps + (work_s - speed.seconds) * (speed.steps - speed.fewest_steps) / extra_s
+        )
+        steps = min(max(linear, proportional / _MOST_OFF), proportional * _MOST_OFF)
+    # Round small increases up, or a device with a large overhead would never get more steps.
+    rounded = math.ceil(steps) if speed.steps < steps < FIRST_STEPS else round(steps)
+    return min(max(1, rounded), MAX_STEPS)
 
 
 def steps_for(
     participants: Iterable[str], speeds: Mapping[str, Speed], work_s: float
 ) -> dict[str, int]:
-    """Return the steps that fit a round's time, by participant."""
-    return {who: steps_in(speeds.get(who), work_s) for who in participants}
+    """Return the number of steps that each participant can run in ``work_s`` seconds."""
+    return {device: steps_in(speeds.get(device), work_s) for device in participants}
 
 
 def update_scales(steps: Mapping[str, int], strategy: str | None) -> dict[str, float] | None:
-    """Return by what those with few steps multiply their updates; None: nobody does.
+    """Return update multipliers for participants with few steps, or None if none needs one.
 
-    Else the model leans to the data of the fast devices. FedNova multiplies by the whole ratio of
-    the steps, but training moves less and less with each step, and with momentum that diverges.
+    Without them, the model is biased toward the data of fast devices. FedNova scales by the full
+    step ratio, but later steps change the model less, and with momentum that diverges. This uses
+    the square root of the ratio instead.
     """
     if not steps or strategy == "fednova":
         return None
-    usual = median_high(steps.values())
-    scales = {who: min(MOST_SCALE, math.sqrt(usual / own)) for who, own in steps.items()}
-    return {who: round(each, 2) for who, each in scales.items() if each >= _NEARLY_ONE} or None
+    median_steps = median_high(steps.values())
+    scales = {
+        device: min(MOST_SCALE, math.sqrt(median_steps / count)) for device, count in steps.items()
+    }
+    return {
+        device: round(scale, 2) for device, scale in scales.items() if scale >= _NEARLY_ONE
+    } or None
 
 
 def work_problem(order: RoundStart | ExperimentStart) -> str | None:
-    """Say why participants cannot be given steps as an order wants it, or None."""
+    """Return why a request's ``work_s`` or ``steps`` cannot be used, or None if they can."""
     steps = order.steps if isinstance(order, RoundStart) else None
     if isinstance(order, EvaluationStart) or (order.work_s is None and not steps):
         return None

@@ -1,8 +1,8 @@
-"""Safetensors files read in place, so that memory does not grow with the model.
+"""Zero-copy access to safetensors files, so that memory use does not grow with the model.
 
-The header is checked as the format demands (rule MODEL-010): offsets ascend without holes or
-overlaps, lengths agree with shapes, and the last tensor ends where the file ends. Only then is
-any tensor touched. Arrays are views of the file's bytes, whether those are in memory or mapped.
+The header is validated before any tensor is read (rule MODEL-010): offsets ascend without gaps or
+overlaps, lengths match shapes, and the last tensor ends at the end of the file. Arrays are views of
+the file's bytes, whether those are in memory or memory-mapped.
 """
 
 import hashlib
@@ -30,17 +30,17 @@ BLOCK_BYTES: Final = 1024 * 1024
 DTYPES: Final = {"F16": "<f2", "F32": "<f4", "F64": "<f8"}
 _HALVES: Final = "<u2"
 STEPS: Final = "|i1"
-"""Of tensors whose numbers count steps, see ``scale_of``."""
+"""The dtype of quantized tensors, whose values are multiples of a scale. See ``scale_of``."""
 UPDATE_DTYPES: Final = {**DTYPES, "I8": STEPS}
-"""Those of an update as the coordinator keeps it."""
+"""The dtypes of an update as the coordinator stores it."""
 _NAMES: Final = {numpy_name: name for name, numpy_name in UPDATE_DTYPES.items()}
 SENT_DTYPES: Final = {**UPDATE_DTYPES, "BF16": _HALVES}
-"""Those of an update as it is sent."""
+"""The dtypes of an update as a device sends it."""
 _WIDE: Final = {_HALVES: "<f4", STEPS: "<f4"}
 LARGEST_SCALE: Final = 2.0**120
-"""So that 128 steps are still a number of 32 bits."""
+"""Upper bound on a quantization scale, so that 128 times the scale is a finite float32."""
 DIFFERENCES: Final = "differences"
-"""In an update's metadata: its numbers are to be added to the base model's."""
+"""Metadata key that marks an update's values as deltas to add to the base model."""
 _METADATA: Final = "__metadata__"
 _LENGTH_BYTES: Final = 8
 _ALIGNMENT: Final = 8
@@ -50,14 +50,14 @@ _FIELDS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Where one tensor lies.
+    """The type, shape and location of one tensor in a file.
 
     Attributes:
-        name: Its name.
-        dtype: NumPy's name of the type: ``<f2``, ``<f4`` or ``<f8``.
-        shape: Its dimensions; ``()`` is a single number.
-        start: First byte, counted from the file's begin.
-        stop: First byte after it.
+        name: Tensor name.
+        dtype: NumPy type string, such as ``<f2``, ``<f4`` or ``<f8``.
+        shape: Dimensions, or ``()`` for a scalar.
+        start: Offset of the first byte from the start of the file.
+        stop: Offset just past the last byte.
     """
 
     name: str
@@ -74,10 +74,10 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """What the header of a file says.
+    """The parsed header of a safetensors file.
 
     Attributes:
-        entries: All tensors in order of name.
+        entries: All tensors in name order.
         metadata: The file's ``__metadata__``.
     """
 
@@ -86,14 +86,14 @@ class Layout:
 
 
 def read_layout(content: Buffer, dtypes: Mapping[str, str] = DTYPES) -> Layout:
-    """Read and check the header of a safetensors file.
+    """Parse and validate the header of a safetensors file.
 
     Args:
-        content: The file.
-        dtypes: NumPy's names of the types that may be there.
+        content: The file's bytes.
+        dtypes: The allowed types, as a mapping from safetensors names to NumPy type strings.
 
     Raises:
-        Refused: bad_model, naming what is wrong.
+        Refused: If the header is invalid (bad_model).
     """
     header, data_start = _header(content)
     metadata = header.pop(_METADATA, {})
@@ -128,7 +128,7 @@ def _header(content: Buffer) -> tuple[dict[str, Any], int]:
 
 
 def _count(spelled: str) -> int:
-    if not spelled.isdigit():  # the reference library takes not even "-0"
+    if not spelled.isdigit():  # the reference library rejects even "-0"
         raise _bad(f"its header has {spelled:.20}, where only whole numbers belong")
     if len(spelled) > _LONGEST_COUNT:
         raise _bad("its header has a number that no reader takes")
@@ -136,15 +136,15 @@ def _count(spelled: str) -> int:
 
 
 def is_text(value: str) -> bool:
-    """Tell whether a text can be written as UTF-8, which half of a surrogate pair cannot."""
-    return value.isascii() or not any("\ud800" <= letter <= "\udfff" for letter in value)
+    """Return whether a string can be encoded as UTF-8, that is, has no lone surrogates."""
+    return value.isascii() or not any("\ud800" <= char <= "\udfff" for char in value)
 
 
 def check_name(name: str) -> None:
-    """Refuse a tensor's name that the digest of a model could not hold (rule MODEL-012).
+    """Reject a tensor name that cannot be encoded in a model's digest (rule MODEL-012).
 
     Raises:
-        Refused: bad_model.
+        Refused: If the name is empty or too long, or has a NUL or lone surrogate (bad_model).
     """
     if not 0 < len(name) <= MAX_NAME or "\0" in name or not is_text(name):
         shown = repr(name[:40])
@@ -169,7 +169,7 @@ def _entry(name: str, fields: Any, data_start: int, size: int, dtypes: Mapping[s
     numbers = [*shape, begin, end] if isinstance(shape, list) else [None]
     if not all(type(number) is int and 0 <= number <= size for number in numbers):
         raise _bad(f"tensor '{name}' has an unreadable shape or offset")
-    # Before anything is multiplied: thousands of large dimensions would take minutes.
+    # Check this first: multiplying thousands of large dimensions would take minutes.
     if len(shape) > MAX_DIMENSIONS:
         raise _bad(f"tensor '{name}' has {len(shape)} dimensions, {MAX_DIMENSIONS} are allowed")
     entry = Entry(name, dtypes[dtype], tuple(shape), data_start + begin, data_start + end)
@@ -179,58 +179,58 @@ def _entry(name: str, fields: Any, data_start: int, size: int, dtypes: Mapping[s
 
 
 def _check_contiguous(entries: Iterable[Entry], data_start: int, size: int) -> None:
-    place = data_start
+    offset = data_start
     for entry in sorted(entries, key=lambda entry: (entry.start, entry.stop)):
-        if entry.start != place:
+        if entry.start != offset:
             raise _bad(f"tensor '{entry.name}' does not begin where the one before it ends")
-        place = entry.stop
-    if place != size:
-        raise _bad(f"its tensors end at byte {place}, the file at {size}")
+        offset = entry.stop
+    if offset != size:
+        raise _bad(f"its tensors end at byte {offset}, the file at {size}")
 
 
 def widened(content: Buffer) -> Buffer:
-    """Return a safetensors file with its BF16 and I8 tensors as F32.
+    """Return a safetensors file with its BF16 and I8 tensors converted to F32.
 
-    NumPy has no BF16, whose numbers are the upper halves of F32 numbers. An I8 number counts steps,
-    whose size the metadata says for each tensor, as ``scale.NAME`` (rule UPDATE-012).
+    NumPy does not support BF16, whose values are the upper halves of F32 values. I8 values are
+    multiplied by the tensor's scale, stored in the metadata as ``scale.NAME`` (rule UPDATE-012).
 
     Raises:
-        Refused: bad_model, when it is no such file.
+        Refused: If the file needs conversion and is malformed (bad_model).
     """
     length = int.from_bytes(bytes(content[:_LENGTH_BYTES]), "little")
-    start = b"" if length > MAX_HEADER_BYTES else bytes(content[: _LENGTH_BYTES + length])
-    if b'"BF16"' not in start and b'"I8"' not in start:
+    raw_header = b"" if length > MAX_HEADER_BYTES else bytes(content[: _LENGTH_BYTES + length])
+    if b'"BF16"' not in raw_header and b'"I8"' not in raw_header:
         return content
     layout = read_layout(content, SENT_DTYPES)
-    wide = ((e.name, _WIDE.get(e.dtype, e.dtype), e.shape) for e in layout.entries)
-    header, target = make_header(wide, layout.metadata)
+    specs = ((e.name, _WIDE.get(e.dtype, e.dtype), e.shape) for e in layout.entries)
+    header, target = make_header(specs, layout.metadata)
     size = max(entry.stop for entry in target.entries)
-    made = bytearray(size)
-    made[: len(header)] = header
+    output = bytearray(size)
+    output[: len(header)] = header
     for source, entry in zip(layout.entries, target.entries, strict=True):
         dtype = "<u4" if source.dtype == _HALVES else entry.dtype
-        into = np.frombuffer(made, dtype, entry.size, entry.start)
-        into[:] = view(content, source).reshape(-1)
+        values = np.frombuffer(output, dtype, entry.size, entry.start)
+        values[:] = view(content, source).reshape(-1)
         if source.dtype == _HALVES:
-            into <<= 16
+            values <<= 16
         elif source.dtype == STEPS:
-            into *= scale_of(layout, source.name)
-    return made
+            values *= scale_of(layout, source.name)
+    return output
 
 
 def scale_of(layout: Layout, name: str) -> np.float32:
-    """Return the size of an I8 tensor's steps.
+    """Return the quantization scale of an I8 tensor.
 
     Raises:
-        Refused: bad_model, if the metadata does not say it.
+        Refused: If the metadata has no valid scale for the tensor (bad_model).
     """
-    said = layout.metadata.get(f"scale.{name}", "")
+    text = layout.metadata.get(f"scale.{name}", "")
     try:
-        scale = np.float32(said)
+        scale = np.float32(text)
     except ValueError:
         scale = np.float32("nan")
     if not 0 < scale < LARGEST_SCALE:
-        raise _bad(f"tensor '{name}' is I8, but its metadata has scale.{name} = {said!r:.40}")
+        raise _bad(f"tensor '{name}' is I8, but its metadata has scale.{name} = {text!r:.40}")
     return scale
 
 
@@ -242,15 +242,15 @@ def view(content: Buffer, entry: Entry) -> Array:
 
 
 def check_finite(name: str, array: Array, largest: float = math.inf) -> None:
-    """Refuse NaN and infinity, block by block.
+    """Reject a tensor that contains NaN or infinity, checking it block by block.
 
     Args:
-        name: Of the tensor.
-        array: Its numbers.
-        largest: Refuse numbers beyond this size as well.
+        name: Tensor name, for the error message.
+        array: The tensor's values.
+        largest: Also reject values whose magnitude exceeds this.
 
     Raises:
-        Refused: not_finite, naming the tensor.
+        Refused: If a value is rejected (not_finite).
     """
     flat = array.reshape(-1)
     step = BLOCK_BYTES // array.dtype.itemsize
@@ -263,14 +263,15 @@ def check_finite(name: str, array: Array, largest: float = math.inf) -> None:
 
 
 def check_file(content: Buffer, largest: float = math.inf) -> Layout:
-    """Read the header and make sure that every number is finite.
+    """Parse a file's header and check that every value is finite.
 
     Args:
-        content: The file.
-        largest: Refuse numbers of 64 bits beyond this size as well; smaller types hold none.
+        content: The file's bytes.
+        largest: Also reject F64 values whose magnitude exceeds this. Narrower types are assumed to
+            be within the limit.
 
     Raises:
-        Refused: bad_model or not_finite.
+        Refused: If the file is malformed (bad_model) or a value is rejected (not_finite).
     """
     layout = read_layout(content)
     for entry in layout.entries:
@@ -280,22 +281,22 @@ def check_file(content: Buffer, largest: float = math.inf) -> Layout:
 
 
 def digest_entry_header(name: str, dtype: str, shape: tuple[int, ...]) -> bytes:
-    """Return what goes before a tensor's bytes in a model's digest (rule MODEL-003)."""
+    """Return the prefix hashed before a tensor's bytes in a model's digest (rule MODEL-003)."""
     return f"{name}\0{dtype}\0{','.join(map(str, shape))}\0".encode()
 
 
 def digest_file(content: Buffer, layout: Layout) -> str:
-    """Return a model's digest from its file: SHA-256 over the tensors in order of name."""
+    """Compute a model's digest from its file: the SHA-256 of the tensors in name order."""
     sha = hashlib.sha256()
     for entry in layout.entries:
         sha.update(digest_entry_header(entry.name, entry.dtype, entry.shape))
-        with memoryview(content) as whole, whole[entry.start : entry.stop] as part:
-            sha.update(part)
+        with memoryview(content) as buffer, buffer[entry.start : entry.stop] as tensor_bytes:
+            sha.update(tensor_bytes)
     return sha.hexdigest()
 
 
 def shapes_digest(tensors: Iterable[tuple[str, tuple[int, ...]]]) -> str:
-    """Return the SHA-256 over names and shapes, whatever the types."""
+    """Return the SHA-256 of the tensors' names and shapes, ignoring their dtypes."""
     sha = hashlib.sha256()
     for name, shape in sorted(tensors):
         sha.update(digest_entry_header(name, "", shape))
@@ -305,22 +306,22 @@ def shapes_digest(tensors: Iterable[tuple[str, tuple[int, ...]]]) -> str:
 def make_header(
     tensors: Iterable[tuple[str, str, tuple[int, ...]]], metadata: Mapping[str, str]
 ) -> tuple[bytes, Layout]:
-    """Return the first bytes of a file and where each tensor's bytes belong after them.
+    """Build a safetensors header, and return it with the layout of the tensors that follow it.
 
     Args:
-        tensors: Name, NumPy's name of the type, and shape; laid out wide types first, as the
-            format's own library does, so that every tensor is aligned to its type.
-        metadata: Text by name.
+        tensors: Name, NumPy type string and shape of each tensor. As in the reference library, the
+            widest types are placed first so that every tensor is aligned.
+        metadata: String metadata to store in the header.
     """
-    given = sorted(tensors, key=lambda each: (-np.dtype(each[1]).itemsize, each[0]))
+    ordered = sorted(tensors, key=lambda spec: (-np.dtype(spec[1]).itemsize, spec[0]))
     header: dict[str, Any] = {_METADATA: dict(metadata)} if metadata else {}
     spans: list[tuple[str, str, tuple[int, ...], int, int]] = []
-    place = 0
-    for name, dtype, shape in given:
-        end = place + math.prod(shape) * np.dtype(dtype).itemsize
-        header[name] = {"dtype": _NAMES[dtype], "shape": list(shape), "data_offsets": [place, end]}
-        spans.append((name, dtype, shape, place, end))
-        place = end
+    offset = 0
+    for name, dtype, shape in ordered:
+        end = offset + math.prod(shape) * np.dtype(dtype).itemsize
+        header[name] = {"dtype": _NAMES[dtype], "shape": list(shape), "data_offsets": [offset, end]}
+        spans.append((name, dtype, shape, offset, end))
+        offset = end
     text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
     text += b" " * (-len(text) % _ALIGNMENT)
     start = _LENGTH_BYTES + len(text)
@@ -330,6 +331,6 @@ def make_header(
 
 
 def blocks(size: int, step: int) -> Iterator[tuple[int, int]]:
-    """Yield begin and end of consecutive spans that cover ``size`` elements."""
+    """Yield ``(start, stop)`` ranges of at most ``step`` elements that cover ``size`` elements."""
     for start in range(0, size, step):
         yield start, min(start + step, size)

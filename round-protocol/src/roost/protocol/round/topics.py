@@ -1,4 +1,4 @@
-"""The topic table of the round protocol: the only place with its topic strings."""
+"""The topics of the round protocol. Its topic strings are defined only here."""
 
 from typing import Final
 
@@ -170,16 +170,16 @@ COORDINATOR_STATE: Final = Topic(
 )
 
 CURVE_PART: Final = 50
-"""Rounds whose numbers are on one topic."""
+"""Number of rounds whose metrics share one topic."""
 CURVE_PARTS: Final = 40
-"""Topics that an experiment has at most: the last 2,000 rounds."""
+"""Maximum number of curve topics per experiment, covering the last 2,000 rounds."""
 
 
 def curve_parts(experiment_id: str, rounds: int) -> tuple[str, ...]:
-    """Return the topics with the numbers of an experiment's rounds, of which there were so many."""
+    """Return the topics that hold the metrics of an experiment after ``rounds`` rounds."""
     last = max(0, rounds - 1) // CURVE_PART
     parts = range(max(0, last + 1 - CURVE_PARTS), last + 1)
-    return tuple(EXPERIMENT_CURVE.format(experiment_id=experiment_id, n=each) for each in parts)
+    return tuple(EXPERIMENT_CURVE.format(experiment_id=experiment_id, n=part) for part in parts)
 
 
 TABLE: Final = Topic(
@@ -199,12 +199,12 @@ TOPICS: Final = (
 
 
 def copied_from(model_uri: str) -> str:
-    """Return the topic of the version that a short copy is of; any other topic as it is."""
+    """Return the original version's topic for a quantized copy, or any other topic unchanged."""
     ids = MODEL_COPY.match(model_uri)
     return model_uri if ids is None else MODEL.format(**ids)
 
 
 def copy_of(model_uri: str) -> str:
-    """Return the topic of a version's short copy; any other topic as it is."""
+    """Return the topic of a version's quantized copy, or any other topic unchanged."""
     ids = MODEL.match(model_uri)
     return model_uri if ids is None else MODEL_COPY.format(**ids)

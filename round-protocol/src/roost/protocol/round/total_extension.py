@@ -178,7 +178,7 @@ def _tensors(entries: Iterable[_Entry], kind: bytes) -> tuple[int, ...]:
 
 
 def _means(entries: Iterable[_Entry], kind: bytes) -> dict[str, float]:
-    """Return the weighted means; of too many, those with most samples, as in a plain round."""
+    """Return the weighted means, keeping those with the most samples if there are too many."""
     counted = [entry for entry in entries if entry.kind == kind and entry.weight > 0]
     heaviest = sorted(counted, key=lambda entry: -entry.weight)[:MAX_METRICS]
     return {e.name: e.value / (e.weight << _VALUE_FRACTION_BITS) for e in sorted(heaviest)}

@@ -1,9 +1,10 @@
-"""Updates that leave their devices only inside a private sum (rules UPDATE-015 ff.).
+"""Decoding of the total that secure aggregation produces (rules UPDATE-015 ff.).
 
-A device writes float32 numbers, each multiplied by its share: its samples by the cap on them. Ten
-say what it measured, the others by how much it changed each parameter. The sum of several such
-files has the same form, and divided by the sum of shares it is the weighted mean. A device that
-trained with noise writes one number more at the end, so that no other file can be added to its own.
+Each device writes float32 values, all multiplied by its share: its sample count divided by the
+sample cap. The first ten hold its metrics, and the rest hold the delta of each parameter. A sum of
+such files has the same layout, and dividing it by the sum of the shares gives the weighted mean. A
+device that trained with differential privacy appends one more value, so that its file cannot be
+added to one without noise.
 
 That is the compact encoding. Current devices append an extension (see `total_extension`), which
 is in the total only if all of them wrote it, and then takes precedence.
@@ -23,30 +24,33 @@ from roost.protocol.round.total_extension import FIXED_WORDS, Extension, read_ex
 from roost.wire.refusal import Refused
 
 HEAD: Final = 10
-"""Share; share and value of loss and accuracy; the same of the base model, on samples held out."""
+"""Number of values before the parameters: five for training, five for the held-out evaluation.
+
+Each group is the device's share, followed by a share and a value for both loss and accuracy.
+"""
 USUAL_CAP: Final = 65_536
-"""Of the samples of one device, where the order names none."""
+"""Default cap on one device's sample count, used if the request sets none."""
 _MEASURED: Final = (("loss", 16.0), ("accuracy", 1.0))
-"""What is measured, and by what devices divide it, since no number may be beyond 1."""
+"""Each metric with the divisor that devices apply to it, since no value may exceed 1."""
 _BASE_AT: Final = HEAD // 2
 _BLOCK: Final = 65_536
 
 
 def cap_of(max_samples: int) -> int:
-    """Return how many samples of one device count."""
+    """Return the maximum number of samples that count toward one device's weight."""
     return USUAL_CAP if max_samples == MAX_SAMPLES else max_samples
 
 
 @dataclass(frozen=True, slots=True)
 class Total:
-    """What many devices learned, together.
+    """The aggregated weights and metrics of all devices in a secure sum.
 
     Attributes:
         share: The sum of their weights: shares, or samples if there is an extension.
-        base_share: The same for the samples that they hold out.
-        parameters: How many there are, plus 1 with differential privacy.
-        metrics: Means of what they measured while they trained.
-        evaluation: How good they find the base model.
+        base_share: The corresponding sum for their held-out samples.
+        parameters: The number of parameters, plus 1 with differential privacy.
+        metrics: Weighted means of the training metrics.
+        evaluation: Weighted means of the base model's evaluation metrics.
         extension: None if the total has only the compact encoding.
     """
 
@@ -59,10 +63,10 @@ class Total:
 
 
 def read_total(payload: bytes | memoryview) -> Total:
-    """Read a total as far as its parameters.
+    """Parse everything in a total except the parameter deltas.
 
     Raises:
-        Refused: bad_update.
+        Refused: If the length is invalid or the leading values are not finite (bad_update).
     """
     if len(payload) < 4 * HEAD or len(payload) % 4:
         raise Refused(BAD_UPDATE, f"a total has {HEAD} numbers and the parameters, of 4 bytes each")
@@ -87,22 +91,22 @@ def read_total(payload: bytes | memoryview) -> Total:
 
 
 def _means(told: npt.NDArray[np.float64]) -> Iterable[tuple[str, float]]:
-    """Yield what was measured, of those who told it."""
-    for place, (name, scale) in enumerate(_MEASURED):
-        share, value = told[1 + 2 * place : 3 + 2 * place]
+    """Yield each metric's name and weighted mean over the devices that reported it."""
+    for index, (name, scale) in enumerate(_MEASURED):
+        share, value = told[1 + 2 * index : 3 + 2 * index]
         if share > 0:
             yield name, float(value / share * scale)
 
 
 def as_differences(payload: bytes | memoryview, share: float, base: Sequence[Entry]) -> bytes:
-    """Return a total as an update whose tensors are differences from the base model.
+    """Convert a total into an update whose tensors are mean deltas from the base model.
 
     Args:
         payload: The total.
         share: The sum of the weights in it, as `read_total` returns it.
         base: The base model's tensors, in the order of their names.
     """
-    words, count = np.frombuffer(payload, "<f4"), sum(math.prod(each.shape) for each in base)
+    words, count = np.frombuffer(payload, "<f4"), sum(math.prod(entry.shape) for entry in base)
     extension = read_total(payload).extension
     width = 1 if extension is None else extension.limbs
     first = HEAD if extension is None else len(words) - FIXED_WORDS - width * count
@@ -116,5 +120,5 @@ def as_differences(payload: bytes | memoryview, share: float, base: Sequence[Ent
 
 def differences_header(base: Iterable[Entry]) -> bytes:
     """Return the bytes with which the result of `as_differences` starts."""
-    entries = [(each.name, "<f4", each.shape) for each in base]
+    entries = [(entry.name, "<f4", entry.shape) for entry in base]
     return make_header(entries, {DIFFERENCES: "true"})[0]

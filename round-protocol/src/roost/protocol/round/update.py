@@ -1,7 +1,8 @@
-"""Updates on the wire (rules UPDATE-001 ff.): what a participant returns.
+"""Serialization of the updates that participants return (rules UPDATE-001 ff.).
 
-JSON: ``{"round_id","base_model_uri","num_samples","metrics","update"}`` with ``update`` as
-numbers and nested lists. MessagePack: the same map, with ``update`` as a safetensors file.
+In JSON, an update is ``{"round_id","base_model_uri","num_samples","metrics","update"}``, where
+``update`` holds numbers and nested lists. In MessagePack it is the same map, where ``update`` is a
+safetensors file.
 """
 
 import json
@@ -34,20 +35,23 @@ MAX_METRIC_NAME: Final = 128
 MAX_COLUMNS: Final = 1000
 MAX_EVALUATION_BYTES: Final = 65_536
 BASE: Final = "base"
-"""The name in ``metrics`` of what was measured of the base model, before training."""
+"""The key in ``metrics`` for the evaluation of the base model before training."""
 NUM_SAMPLES: Final = "num_samples"
 LARGEST: Final = 3.4028234663852886e38
-"""Of the numbers of an update: the largest of 32 bits. A mean over one beyond it could leave the
-range of the base model's type, and fail the round for all others."""
+"""The largest magnitude allowed in an update, which is the largest float32.
+
+A larger value could push the mean outside the range of the base model's dtype and fail the round
+for all participants.
+"""
 MAX_PACKED_ITEMS: Final = 65_536
-"""Of one list or map of MessagePack; the tensors are one piece of bytes."""
+"""Maximum length of a MessagePack list or map. The tensors count as a single byte string."""
 
 Metrics: TypeAlias = Mapping[str, float | Evaluation]
-"""What an update says of its training, and under ``base`` of the model that it began with."""
+"""An update's training metrics, with the base model's evaluation under ``base``."""
 
 
 class UpdateHeader(Message):
-    """The fields of an update beside its tensors."""
+    """The fields of an update other than its tensors and metrics."""
 
     round_id: DerivedId
     base_model_uri: ModelUri
@@ -57,23 +61,23 @@ class UpdateHeader(Message):
 
 @dataclass(frozen=True)
 class Update:
-    """An update as read.
+    """A parsed update.
 
     Attributes:
-        round_id: The round it says it is for; its sender is known from the topic alone.
-        base_model_uri: The model it was trained from.
-        num_samples: Its weight; judged by the coordinator.
-        metrics: Finite numbers by name; others are left out.
-        not_finite: Names of the metrics that were NaN or infinite, also of the base model's.
-        columns: Names of the features in the order in which the model got them, if it knows them
-            by their place alone; empty where they have none.
-        base: How good the base model is on samples that its sender does not train on, with
-            their number as ``num_samples``; empty if it did not measure that.
-        form: JSON or safetensors tensors.
-        file: The tensors as a safetensors file; float64 in JSON form, and F32 for BF16 and I8,
-            but for one that holds only some differences: that is as it came.
-        layout: Where each tensor lies in ``file``.
-        is_private: Whether it says that it was made with the noise that was ordered.
+        round_id: The round that the update claims to be for. Only the topic identifies the sender.
+        base_model_uri: The model that it was trained from.
+        num_samples: Its aggregation weight, which the coordinator validates.
+        metrics: Finite numeric metrics by name. Other values are dropped.
+        not_finite: Names of the metrics that were NaN or infinite, including the base model's.
+        columns: Feature names in input order, for a model that identifies features by position
+            only. Empty if the features have no names.
+        base: The base model's metrics on the sender's held-out samples, with their count as
+            ``num_samples``. Empty if the sender did not evaluate it.
+        form: Whether the tensors were sent as JSON or safetensors.
+        file: The tensors as a safetensors file. JSON becomes float64, and BF16 and I8 become F32,
+            except that a sparse update stays as it was received.
+        layout: The location of each tensor in ``file``.
+        is_private: Whether the update claims to have been trained with the requested DP noise.
     """
 
     round_id: str
@@ -90,17 +94,17 @@ class Update:
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
-        """Name and shape of each tensor, in the order of names."""
+        """The name and shape of each tensor, in name order."""
         sparse = is_sparse(self.layout)
         tensors = sparse_tensors(self.layout) if sparse else self.layout.entries
-        return tuple((each.name, each.shape) for each in tensors)
+        return tuple((tensor.name, tensor.shape) for tensor in tensors)
 
 
 def parse_update(payload: bytes | memoryview) -> Update:
-    """Read an update of either form.
+    """Parse an update in JSON or MessagePack format.
 
     Raises:
-        Refused: malformed, newer_version, bad_update or not_finite, naming what is wrong.
+        Refused: If the update is invalid (malformed, newer_version, bad_update or not_finite).
     """
     try:
         content = _content(payload)
@@ -126,9 +130,9 @@ def parse_update(payload: bytes | memoryview) -> Update:
 
 
 def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
-    """Read what a participant sends that only measured a model; ``{}`` if it is something else.
+    """Parse a participant's result in an evaluation round, or return ``{}`` if it is not one.
 
-    It is a JSON object of numbers with ``num_samples``, and has no parameters.
+    The result is a JSON object of numbers, including ``num_samples``, and has no parameters.
     """
     if len(payload) > MAX_EVALUATION_BYTES or not is_json(payload):
         return {}
@@ -140,17 +144,17 @@ def parse_evaluation(payload: bytes | memoryview) -> Evaluation:
         return {}
     if content.get(DP_SGD) is True:
         del content[DP_SGD]
-    # Who has nothing to measure on says so, and need not be waited for.
+    # A participant without samples reports a count of 0, so the round need not wait for it.
     return _evaluation(content) or ({NUM_SAMPLES: 0} if content.get(NUM_SAMPLES) == 0 else {})
 
 
 def not_finite(payload: bytes | memoryview) -> tuple[str, ...]:
-    """Return the names of what a participant that only measured found to be NaN or infinite."""
+    """Return the names of the metrics in an evaluation result that are NaN or infinite."""
     return _not_finite(load_json(payload, unicode=False))
 
 
 def is_private(payload: bytes | memoryview) -> bool:
-    """Tell whether a participant that only measured says that it did so with noise."""
+    """Return whether an evaluation result claims to have been computed with DP noise."""
     return load_json(payload, unicode=False).get(DP_SGD) is True
 
 
@@ -166,7 +170,7 @@ def _unpack(payload: bytes | memoryview) -> Any:
         return msgpack.unpackb(
             payload,
             strict_map_key=True,
-            # Memory is set aside for as many as are announced, however few there are.
+            # msgpack allocates memory for the declared length, however few items follow.
             max_array_len=MAX_PACKED_ITEMS,
             max_map_len=MAX_PACKED_ITEMS,
         )
@@ -178,7 +182,7 @@ def _header(content: Mapping[str, Any]) -> UpdateHeader:
     fields = {name: content[name] for name in UpdateHeader.model_fields if name in content}
     columns = fields.get("columns")
     if not isinstance(columns, str) or len(columns) > MAX_COLUMNS:
-        # A guest may have had a field of its own by this name before it meant anything here.
+        # An older guest may use this field name for something else.
         fields.pop("columns", None)
     try:
         text = json.dumps(fields)
@@ -216,14 +220,14 @@ def _numbers(content: object) -> dict[str, float]:
 
 
 def _not_finite(content: object) -> tuple[str, ...]:
-    """Return the names of numbers that are not finite, also of those under ``base``."""
+    """Return the names of the metrics that are not finite, including those under ``base``."""
     if not isinstance(content, dict):
         return ()
     base = content.get(BASE)
-    found = [*content.items(), *(base.items() if isinstance(base, dict) else ())]
+    items = [*content.items(), *(base.items() if isinstance(base, dict) else ())]
     names = {
         name[:MAX_METRIC_NAME]
-        for name, value in found
+        for name, value in items
         if isinstance(name, str) and is_text(name)
         if isinstance(value, int | float) and not is_finite(value)
     }
@@ -231,7 +235,7 @@ def _not_finite(content: object) -> tuple[str, ...]:
 
 
 def _evaluation(content: object) -> Evaluation:
-    """Read what was measured of the base model; nothing if it does not say on how many samples."""
+    """Parse evaluation metrics, or return ``{}`` if they have no valid sample count."""
     samples = content.get(NUM_SAMPLES) if isinstance(content, dict) else None
     if type(samples) is not int or not 0 < samples <= MAX_SAMPLES:
         return {}
@@ -240,18 +244,18 @@ def _evaluation(content: object) -> Evaluation:
 
 
 def encode_update(header: UpdateHeader, metrics: Metrics, tensors: Tensors) -> bytes:
-    """Write an update as JSON."""
+    """Serialize an update as JSON."""
     content = {**_said(header, metrics), "update": {n: a.tolist() for n, a in tensors.items()}}
     return json.dumps(content, separators=(",", ":")).encode()
 
 
 def encode_binary_update(header: UpdateHeader, metrics: Metrics, tensors: Tensors) -> bytes:
-    """Write an update as MessagePack with its tensors as a safetensors file."""
+    """Serialize an update as MessagePack, encoding its tensors as a safetensors file."""
     return pack_update(header, metrics, encode_safetensors(tensors, {}))
 
 
 def pack_update(header: UpdateHeader, metrics: Metrics, file: Buffer) -> bytes:
-    """Write an update as MessagePack around a safetensors file."""
+    """Serialize an update as MessagePack, embedding an existing safetensors file."""
     packed: bytes = msgpack.packb({**_said(header, metrics), "update": file})
     return packed
 
