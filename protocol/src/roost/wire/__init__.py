@@ -1,1 +1,1 @@
-"""What every Roost protocol is written with: ids, topics, messages, refusals, blobs."""
+"""Building blocks of all Roost protocols: ids, topics, messages, refusals and blobs."""

@@ -1,17 +1,17 @@
-"""How long to wait between tries of what may fail for long."""
+"""Exponential backoff for retries of an operation that may keep failing."""
 
 from typing import Final
 
 _DOUBLINGS: Final = 60
-"""More of them give no other result, and soon no number: 2.0**1024 is none."""
+"""Cap on the exponent. More doublings would not change the result, and 2.0**1024 overflows."""
 
 
 def backoff(tries: int, first_s: float, longest_s: float) -> float:
-    """Return the wait after this many tries in a row, in seconds.
+    """Return the delay in seconds after ``tries`` consecutive attempts.
 
     Args:
-        tries: From 1.
-        first_s: The wait after the first; each further try doubles it.
-        longest_s: The wait is never longer.
+        tries: Number of attempts so far, starting at 1.
+        first_s: Delay after the first attempt. Each further attempt doubles it.
+        longest_s: Maximum delay.
     """
     return min(longest_s, first_s * 2.0 ** min(tries - 1, _DOUBLINGS))

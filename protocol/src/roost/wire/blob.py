@@ -1,8 +1,8 @@
-"""Blobs: immutable bytes addressed by SHA-256, carried over MQTT in chunks (rules BLOB-001 ff.).
+"""Blobs: immutable bytes addressed by SHA-256, sent over MQTT in chunks (rules BLOB-001 ff.).
 
-A payload above ``INLINE_LIMIT`` bytes travels as a manifest on its own topic, with the content
-type ``MANIFEST_CONTENT_TYPE``, plus the chunks under ``blobs/{owner}/{sha256}/``. 256 KB chunks
-keep a broker's memory flat while many subscribers fetch the same large payload.
+A payload above ``INLINE_LIMIT`` bytes is sent as a manifest on the payload's topic, with the
+content type ``MANIFEST_CONTENT_TYPE``, plus chunks under ``blobs/{owner}/{sha256}/``. 256 KB chunks
+keep a broker's memory use flat while many subscribers fetch the same large payload.
 """
 
 from typing import Annotated, Final
@@ -19,7 +19,7 @@ MANIFEST_CONTENT_TYPE: Final = "application/vnd.roost.manifest+json"
 
 
 class Manifest(Message):
-    """What a reader needs to fetch and verify a blob."""
+    """The metadata that a reader needs to fetch and verify a blob."""
 
     owner: Id = Field(description="who published the chunks and clears them")
     sha256: Sha256 = Field(description="digest of all bytes")
@@ -39,7 +39,7 @@ Base64 = Annotated[str, StringConstraints(pattern=r"^[A-Za-z0-9+/]*={0,2}$", max
 
 
 class BlobSignature(Part):
-    """One signature: ECDSA over P-256 with SHA-256, in DER, as cosign makes it."""
+    """A DER-encoded ECDSA signature over P-256 with SHA-256, as cosign creates it."""
 
     signature: Base64 = Field(description="the signature in base64")
     payload: Base64 | None = Field(
@@ -50,7 +50,7 @@ class BlobSignature(Part):
 
 
 class Signatures(Message):
-    """Who vouches for a blob that is a program, or a program's manifest."""
+    """The signatures of a blob that is a program or a program's manifest."""
 
     signatures: tuple[BlobSignature, ...] = Field(default=(), max_length=16)
 

@@ -17,7 +17,7 @@ Id = Annotated[str, StringConstraints(pattern=WHOLE_ID)]
 DerivedId = Annotated[
     str, StringConstraints(pattern=WHOLE_DERIVED_ID, max_length=MAX_DERIVED_LENGTH)
 ]
-"""An id, or ids joined by a service with ``:``, which nobody else may use."""
+"""An id, or several ids joined with ``:``. Only Roost services may use that separator."""
 
 TOKEN_PATTERN: Final = r"[A-Za-z0-9_-]{22}"  # noqa: S105 - what tokens look like
 Token = Annotated[str, StringConstraints(pattern=rf"^{TOKEN_PATTERN}$")]
@@ -28,5 +28,5 @@ Sha256 = Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{64}$")]
 
 
 def derive(*parts: str) -> str:
-    """Join ids into one derived id, so that doing an effect twice names the same thing."""
+    """Join ids into a deterministic derived id, so that a repeated effect gets the same id."""
     return DERIVED_SEPARATOR.join(parts)

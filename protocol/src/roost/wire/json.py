@@ -1,8 +1,7 @@
-"""JSON from outside, which all services read alike (rules WIRE-010, WIRE-012 and BIND-010).
+"""Strict parsing of untrusted JSON, shared by all services (WIRE-010, WIRE-012 and BIND-010).
 
-Python's own reader takes more than JSON: NaN, a name that an object has twice, of which the last
-wins, half of a surrogate pair, UTF-16. Services that judged that one by one would disagree about
-the same message.
+Python's parser accepts more than JSON: NaN, duplicate keys (the last one wins), lone surrogates and
+UTF-16. If each service handled these cases itself, they would disagree about the same message.
 """
 
 import json
@@ -16,7 +15,7 @@ from roost.wire.refusal import MALFORMED, TOO_LARGE, Refused
 MAX_JSON_BYTES: Final = 4 * 1024 * 1024
 MAX_DEPTH: Final = 64
 BYTE_ORDER_MARK: Final = "\ufeff"
-"""Some editors begin a UTF-8 file with it; it means nothing."""
+"""The mark that some editors put at the start of a UTF-8 file. It is ignored."""
 _HALF_OF_A_PAIR: Final = re.compile(r"\\u[dD][89a-fA-F]")
 _SHOWN_NAME: Final = 60
 
@@ -25,11 +24,11 @@ Json: TypeAlias = Any
 
 
 class NotJson(ValueError):  # noqa: N818 - names what was found
-    """A text is no JSON, or breaks one of the rules; the message says which."""
+    """A text is not valid JSON, or violates one of the stricter rules that the message names."""
 
 
 class Number(str):
-    """A JSON number as it was spelled."""
+    """A JSON number, kept as its original text."""
 
     __slots__ = ()
 
@@ -42,19 +41,19 @@ def read_json(
     finite: bool = True,
     unicode: bool = True,
 ) -> Json:
-    """Read JSON.
+    """Parse JSON strictly.
 
     Args:
-        payload: In UTF-8, with a byte order mark or without.
-        number: Makes something of each number's spelling; None: int or float.
-        depth: How many lists and objects may lie in each other.
-        finite: False: NaN, infinity and numbers that are too large for a float are taken; the
-            caller looks at them.
-        unicode: False: so are texts with half of a surrogate pair.
+        payload: A string or UTF-8 bytes, with or without a byte order mark.
+        number: Converts the text of each number. If None, numbers become int or float.
+        depth: Maximum nesting depth of lists and objects.
+        finite: If False, accept NaN, infinity and numbers too large for a float. The caller must
+            then check for them.
+        unicode: If False, accept strings with lone surrogates.
 
     Raises:
-        NotJson: it is none, an object has a name twice, it is nested too deep, a text holds half
-            of a surrogate pair, or a number is not finite.
+        NotJson: If the payload is not JSON or is nested too deeply, or if it has a duplicate key, a
+            lone surrogate or a number that is not finite.
     """
     text = _decoded(payload) if isinstance(payload, bytes) else payload
     reader = _USUAL if number is None and finite else _reader(number, finite=finite)
@@ -63,13 +62,13 @@ def read_json(
     except RecursionError:
         raise _too_deep(depth) from None
     except json.JSONDecodeError as error:
-        place = f"line {error.lineno}, column {error.colno}"
-        raise NotJson(f"not JSON: {error.msg} at {place}") from None
+        position = f"line {error.lineno}, column {error.colno}"
+        raise NotJson(f"not JSON: {error.msg} at {position}") from None
     except NotJson:
         raise
-    except ValueError:  # of int
+    except ValueError:  # int() limits the number of digits
         raise NotJson("a number has thousands of digits") from None
-    # Most messages have fewer brackets than levels that are allowed.
+    # Most messages have too few brackets to exceed the limit, so count them first.
     if text.count("{") + text.count("[") > depth and _is_deeper(value, depth):
         raise _too_deep(depth)
     if unicode and _HALF_OF_A_PAIR.search(text) is not None and not _is_unicode(value):
@@ -78,10 +77,11 @@ def read_json(
 
 
 def read_object(payload: bytes) -> dict[str, Json]:
-    """Read an object whose numbers keep their spelling, so that it can be written as it came.
+    """Parse a JSON object, keeping numbers as text so that they can be written back unchanged.
 
     Raises:
-        Refused: too_large, or malformed, for what ``read_json`` raises or any other value.
+        Refused: If the payload exceeds ``MAX_JSON_BYTES`` (too_large), or if ``read_json`` rejects
+            it or it is not an object (malformed).
     """
     if len(payload) > MAX_JSON_BYTES:
         raise Refused(TOO_LARGE, f"a message of {len(payload)} bytes, limit {MAX_JSON_BYTES}")
@@ -95,12 +95,12 @@ def read_object(payload: bytes) -> dict[str, Json]:
 
 
 def as_text(value: Json) -> str:
-    """Write a value as a template sees it: text as it is, all else as compact JSON."""
+    """Render a value for a template: strings unchanged, and anything else as compact JSON."""
     return str(value) if isinstance(value, str) else compact(value)
 
 
 def compact(value: Json) -> str:
-    """Write JSON without white space, order and number spelling kept."""
+    """Serialize JSON without whitespace, preserving key order and the text of numbers."""
     if isinstance(value, Number):
         return str(value)
     if isinstance(value, dict):
@@ -112,15 +112,15 @@ def compact(value: Json) -> str:
 
 
 def holds_only_finite(value: Json) -> bool:
-    """Tell whether no number in a value of any form is NaN or infinite."""
+    """Return whether a JSON value contains no NaN or infinity at any depth."""
     pending = [value]
     while pending:
-        found = pending.pop()
-        if isinstance(found, dict):
-            pending.extend(found.values())
-        elif isinstance(found, list):
-            pending.extend(found)
-        elif isinstance(found, float) and not math.isfinite(found):
+        item = pending.pop()
+        if isinstance(item, dict):
+            pending.extend(item.values())
+        elif isinstance(item, list):
+            pending.extend(item)
+        elif isinstance(item, float) and not math.isfinite(item):
             return False
     return True
 
@@ -137,12 +137,12 @@ def _decoded(payload: bytes) -> str:
 
 
 def _names_once(pairs: list[tuple[str, Json]]) -> dict[str, Json]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        left = iter(found)
-        twice = next(name for name, _ in pairs if name != next(left, None))
-        raise NotJson(f"the field {_quoted(twice[:_SHOWN_NAME])} occurs twice")
-    return found
+    result = dict(pairs)
+    if len(result) < len(pairs):
+        unique_names = iter(result)
+        duplicate = next(name for name, _ in pairs if name != next(unique_names, None))
+        raise NotJson(f"the field {_quoted(duplicate[:_SHOWN_NAME])} occurs twice")
+    return result
 
 
 def _refuse_constant(name: str) -> NoReturn:
@@ -170,18 +170,18 @@ def _reader(number: Callable[[str], Any] | None, *, finite: bool) -> json.JSONDe
 
 
 _USUAL: Final = _reader(None, finite=True)
-"""Made once: most messages are read so."""
+"""The decoder for the default options, created once because most messages use it."""
 
 
 def _is_deeper(value: Json, allowed: int) -> bool:
-    """Tell whether more lists and objects lie in each other than are allowed."""
+    """Return whether lists and objects are nested more than ``allowed`` levels deep."""
     level, depth = [value], 0
-    while level := [each for each in level if isinstance(each, dict | list)]:
+    while level := [node for node in level if isinstance(node, dict | list)]:
         depth += 1
         if depth > allowed:
             return True
         level = [
-            inner for each in level for inner in (each.values() if isinstance(each, dict) else each)
+            child for node in level for child in (node.values() if isinstance(node, dict) else node)
         ]
     return False
 

@@ -14,7 +14,7 @@ _SHOWN_ERRORS: Final = 3
 _SHOWN_VALUE: Final = 60
 
 ONE_TOPIC: Final = r"^[^+#\x00]+$"
-"""Pattern of a topic to publish on."""
+"""Pattern of a topic to publish to, which has no wildcards."""
 
 _ID: Final = (
     "Use 1 to 64 letters, digits, dots, dashes and underscores, and begin with a letter or a digit"
@@ -27,10 +27,10 @@ _IN_WORDS: Final = {
 
 MAX_WHOLE: Final = 2**53 - 1
 Whole = Annotated[int, Field(ge=-MAX_WHOLE, le=MAX_WHOLE)]
-"""A whole number that every JSON reader can hold exactly."""
+"""An integer that every JSON parser can represent exactly."""
 
 Count = Annotated[int, Field(ge=0, le=MAX_WHOLE)]
-"""A whole number from 0."""
+"""A non-negative integer."""
 
 MAX_SECONDS: Final = 604_800
 Seconds = Annotated[float, Field(ge=0, le=MAX_SECONDS)]
@@ -38,33 +38,33 @@ Seconds = Annotated[float, Field(ge=0, le=MAX_SECONDS)]
 
 
 def _refuse_infinite(value: Any) -> Any:
-    """Look for NaN and infinity in JSON of any form, which pydantic lets pass there."""
+    """Reject NaN and infinity in untyped JSON, where pydantic does not check for them."""
     if not holds_only_finite(value):
         raise ValueError("NaN and infinity are not allowed")
     return value
 
 
 AnyJson = Annotated[Any, AfterValidator(_refuse_infinite)]
-"""JSON of any form, its numbers finite."""
+"""Any JSON value whose numbers are all finite."""
 
 
 class Part(BaseModel):
-    """A piece of a message: frozen, strict, unknown fields ignored, no NaN, no infinity."""
+    """A component of a message: frozen and strict, ignoring unknown fields, without NaN or inf."""
 
     model_config = ConfigDict(
         frozen=True, strict=True, extra="ignore", allow_inf_nan=False, protected_namespaces=()
     )
 
     def __repr_args__(self) -> Iterator[tuple[str | None, Any]]:
-        """Show people only what says something: no field that has its default."""
+        """Omit fields that have their default value from the repr."""
         for name, value in super().__repr_args__():
-            about = type(self).model_fields.get(name or "")
-            if about is None or value != about.get_default(call_default_factory=True):
+            field_info = type(self).model_fields.get(name or "")
+            if field_info is None or value != field_info.get_default(call_default_factory=True):
                 yield name, str(value) if isinstance(value, StrEnum) else value
 
 
 class Message(Part):
-    """A whole JSON payload with its version ``v`` (absent: 1; higher: refused)."""
+    """A complete JSON payload with a version ``v``, default 1. Newer versions are rejected."""
 
     VERSION: ClassVar[int] = 1
     MAX_BYTES: ClassVar[int] = MAX_JSON_BYTES
@@ -73,10 +73,11 @@ class Message(Part):
 
     @classmethod
     def decode(cls, payload: bytes) -> Self:
-        """Read a payload from outside.
+        """Parse and validate an untrusted payload.
 
         Raises:
-            Refused: malformed, too_large or newer_version, naming the field at fault.
+            Refused: If the payload is invalid (malformed, too_large or newer_version). The message
+                names the offending field.
         """
         if len(payload) > cls.MAX_BYTES:
             raise Refused(
@@ -84,7 +85,7 @@ class Message(Part):
             )
         try:
             message = cls.model_validate_json(payload.removeprefix(BYTE_ORDER_MARK.encode()))
-            read_json(payload)  # pydantic takes the last of two equal names, and deep nesting
+            read_json(payload)  # rejects duplicate keys and deep nesting, which pydantic accepts
         except ValidationError as error:
             raise Refused(MALFORMED, f"{cls.__name__}: {describe(error)}") from None
         except NotJson as error:
@@ -96,12 +97,12 @@ class Message(Part):
         return message
 
     def encode(self) -> bytes:
-        """Return compact JSON; absent fields are left out."""
+        """Serialize to compact JSON, omitting fields that are None."""
         return self.model_dump_json(exclude_none=True).encode()
 
 
 def describe(error: ValidationError) -> str:
-    """Say in one line which fields are wrong and why, at most three of them."""
+    """Summarize a validation error in one line, showing at most three problems."""
     problems = [_describe_one(problem) for problem in error.errors(include_url=False)]
     shown = "; ".join(problems[:_SHOWN_ERRORS])
     hidden = len(problems) - _SHOWN_ERRORS
@@ -109,7 +110,7 @@ def describe(error: ValidationError) -> str:
 
 
 def complaint(problem: Any) -> str:
-    """Return what one of pydantic's errors says, in the words of somebody who writes the JSON."""
+    """Return the message of a pydantic error, reworded for the author of the JSON."""
     message: str = problem["msg"]
     pattern = problem.get("ctx", {}).get("pattern")
     return _IN_WORDS.get(pattern, message.removeprefix("Value error, "))
@@ -128,14 +129,14 @@ def shown_input(problem: Any) -> str:
 
 
 def _describe_one(problem: Any) -> str:
-    place = ".".join(str(part) for part in problem["loc"])
+    path = ".".join(str(part) for part in problem["loc"])
     message = complaint(problem)
     message = message[0].lower() + message[1:]
     if problem["type"] == "missing":
-        return f"field '{place}' is missing"
-    if not place:
+        return f"field '{path}' is missing"
+    if not path:
         return message
     value = shown_input(problem)
     if len(value) > _SHOWN_VALUE:
         value = value[:_SHOWN_VALUE] + "…"
-    return f"field '{place}': {message}, got {value}"
+    return f"field '{path}': {message}, got {value}"

@@ -1,9 +1,9 @@
-"""Lists of names in messages to people, of which the first ones say enough."""
+"""Abbreviated lists of names for user-facing messages."""
 
 from collections.abc import Sequence
 
 
 def some(names: Sequence[str], shown: int, total: int = 0) -> str:
-    """Return the first names, and how many more there are; of ``total``, if not all are here."""
+    """Join the first ``shown`` names and count the rest. Pass ``total`` if ``names`` is partial."""
     more = max(total, len(names)) - shown
     return ", ".join(names[:shown]) + (f" and {more} more" if more > 0 else "")

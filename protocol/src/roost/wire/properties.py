@@ -1,8 +1,8 @@
-"""The properties of a PUBLISH as bytes, straight from MQTT 5.0, section 2.2.2.
+"""Encoding and decoding of PUBLISH properties (MQTT 5.0, section 2.2.2).
 
-A general encoder costs more than the rest of the work on a message, and a client that keeps
-thousands of messages keeps as many tables of all properties there are. Who sends a message chooses
-its properties, so reading them takes a time that grows with their length, and no faster.
+A general-purpose encoder costs more than all other work on a message, and a client that holds
+thousands of messages would hold a table of all possible properties for each. The sender controls
+the properties, so decoding takes time linear in their length.
 """
 
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from struct import Struct
 from typing import Any, Final
 
 MAX_BYTES: Final = 65_536
-"""Longer properties are not read."""
+"""Size limit of a message's properties. Longer ones are ignored."""
 
 _EXPIRY, _CONTENT_TYPE, _CORRELATION, _USER = 2, 3, 9, 38
 _NUMBERS: Final = {1: ("PayloadFormatIndicator", 1), _EXPIRY: ("MessageExpiryInterval", 4)}
@@ -27,11 +27,11 @@ def pack_properties(
     correlation: bytes | None = None,
     expiry_s: int | None = None,
 ) -> bytes:
-    """Return properties with their length before them.
+    """Encode properties, prefixed with their length.
 
     Args:
         user: User properties, in order.
-        content_type: Of the payload.
+        content_type: Content type of the payload.
         correlation: Correlation data.
         expiry_s: Message expiry interval in seconds.
     """
@@ -57,14 +57,14 @@ def _pair(name: str, value: str) -> bytes:
 
 
 def unpack_properties(data: bytes) -> dict[str, Any]:
-    """Return the properties of a PUBLISH by their names in MQTT, written without spaces.
+    """Decode the properties of a PUBLISH, keyed by their MQTT names without spaces.
 
     Args:
-        data: The properties, without their length.
+        data: The encoded properties, without the length prefix.
 
     Returns:
-        ``UserProperty`` is a list of pairs. Nothing at all if one cannot be read, or if they are
-        longer than ``MAX_BYTES``.
+        The properties, with ``UserProperty`` as a list of pairs. The result is empty if any
+        property is malformed, or if the data is longer than ``MAX_BYTES``.
     """
     if len(data) > MAX_BYTES:
         return {}
@@ -75,42 +75,42 @@ def unpack_properties(data: bytes) -> dict[str, Any]:
 
 
 def _unpack(data: bytes) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    properties: dict[str, Any] = {}
     user: list[tuple[str, str]] = []
-    at = 0
-    while at < len(data):
-        kind, at = data[at], at + 1
-        if kind == _USER:
-            name, at = _binary(data, at)
-            value, at = _binary(data, at)
+    offset = 0
+    while offset < len(data):
+        identifier, offset = data[offset], offset + 1
+        if identifier == _USER:
+            name, offset = _binary(data, offset)
+            value, offset = _binary(data, offset)
             user.append((name.decode(), value.decode()))
-        elif kind in _NUMBERS:
-            label, size = _NUMBERS[kind]
-            found[label], at = int.from_bytes(data[at : at + size]), at + size
-        elif kind == _CORRELATION:
-            found["CorrelationData"], at = _binary(data, at)
-        elif kind == _SUBSCRIPTION:
-            _, at = read_varint(data, at)
+        elif identifier in _NUMBERS:
+            label, size = _NUMBERS[identifier]
+            properties[label], offset = int.from_bytes(data[offset : offset + size]), offset + size
+        elif identifier == _CORRELATION:
+            properties["CorrelationData"], offset = _binary(data, offset)
+        elif identifier == _SUBSCRIPTION:
+            _, offset = read_varint(data, offset)
         else:
-            text, at = _binary(data, at)
-            found[_TEXTS[kind]] = text.decode()
-    if at > len(data):
+            text, offset = _binary(data, offset)
+            properties[_TEXTS[identifier]] = text.decode()
+    if offset > len(data):
         raise ValueError("the last one is cut off")
-    return {**found, "UserProperty": user} if user else found
+    return {**properties, "UserProperty": user} if user else properties
 
 
 def _binary(data: bytes, at: int) -> tuple[bytes, int]:
-    """Return what has its length before it, and where it ends."""
-    begin = at + 2
-    end = begin + int.from_bytes(data[at:begin])
-    return data[begin:end], end
+    """Read a length-prefixed field, and return it with the offset just past it."""
+    start = at + 2
+    end = start + int.from_bytes(data[at:start])
+    return data[start:end], end
 
 
 def read_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
-    """Return a variable byte integer and where it ends.
+    """Decode a variable byte integer, and return it with the offset just past it.
 
     Raises:
-        IndexError: the data ends before it does.
+        IndexError: If the data is truncated.
     """
     number, shift = 0, 0
     while data[at] & 128:

@@ -1,8 +1,8 @@
-"""Refusals: every way in which a payload from outside can be turned down.
+"""Refusals: the numbered reasons for which an untrusted payload can be rejected.
 
-Error tree of this package::
+Exception hierarchy of this package::
 
-    Refused        a payload broke a rule; carries the numbered refusal and what broke it
+    Refused        a payload violated a rule; holds the numbered refusal and the details
 """
 
 from collections.abc import Mapping
@@ -14,12 +14,13 @@ MAX_DETAIL: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A numbered reason for turning a payload down, and what its sender can do.
+    """A numbered reason for rejecting a payload, with advice for the sender.
 
     Attributes:
-        code: The number, stable for ever. 1xx wire, 2xx tasks, 3xx a workload of its own.
-        name: Snake case, for logs, metrics and tables.
-        cure: One sentence that tells the sender what to do.
+        code: A number that never changes: 1xx for the wire format, 2xx for tasks, and 3xx for a
+            workload's own protocol.
+        name: A snake_case name for logs, metrics and tables.
+        cure: One sentence that tells the sender how to fix the problem.
     """
 
     code: int
@@ -28,17 +29,17 @@ class Refusal:
 
 
 def refusals_of(module: Mapping[str, object]) -> tuple[Refusal, ...]:
-    """Return the refusals that a module's names stand for, in their order."""
-    return tuple(each for each in module.values() if isinstance(each, Refusal))
+    """Return the refusals in a module's namespace, in definition order."""
+    return tuple(value for value in module.values() if isinstance(value, Refusal))
 
 
 class Refused(Exception):  # noqa: N818 - it names an outcome, not a malfunction
-    """A payload was turned down.
+    """A payload was rejected.
 
     Attributes:
-        refusal: Which rule was broken.
-        detail: What broke it, with the culprit's name; at most ``MAX_DETAIL`` characters that
-            can be written as UTF-8, whatever was in the payload.
+        refusal: The rule that was violated.
+        detail: Description that names the offending value. Whatever the payload held, it has at
+            most ``MAX_DETAIL`` characters and can be encoded as UTF-8.
     """
 
     def __init__(self, refusal: Refusal, detail: str) -> None:
@@ -49,10 +50,10 @@ class Refused(Exception):  # noqa: N818 - it names an outcome, not a malfunction
 
 
 def presentable(text: str) -> str:
-    """Shorten a text that quotes a stranger's payload, and make it valid Unicode.
+    """Truncate text that quotes an untrusted payload, and make it valid Unicode.
 
-    Details are logged, stored and published on retained topics: names of megabytes, or half of a
-    surrogate pair, must not get there (rule WIRE-060).
+    Details are logged, stored and published on retained topics, so they must not contain
+    megabyte-long names or lone surrogates (rule WIRE-060).
     """
     if len(text) > MAX_DETAIL:
         text = text[: MAX_DETAIL - 1] + "…"

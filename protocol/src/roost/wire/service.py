@@ -1,8 +1,8 @@
-"""What every service understands and says, whatever it is for.
+"""Messages that all Roost services have in common.
 
-It understands the order to log more, or less, for a while, and says what keeps it from writing.
-Nothing of it outlives the process, so nothing has to be cleared: an order is not retained, and
-what it changes goes back by itself.
+Every service accepts a request to change its log level temporarily, and reports errors that stop it
+from writing its state. None of this outlives the process, so nothing needs cleaning up: requests
+are not retained, and the log level reverts automatically.
 """
 
 from enum import StrEnum
@@ -22,7 +22,7 @@ OPERATOR, SERVICE = "operator", "service"
 
 
 class Level(StrEnum):
-    """How serious a log line is."""
+    """The severity of a log line."""
 
     DEBUG = "debug"
     INFO = "info"
@@ -31,7 +31,7 @@ class Level(StrEnum):
 
 
 class SetLogLevel(Message):
-    """Order to show log lines from this level on, for a while."""
+    """Request to change a service's log level temporarily."""
 
     level: Level | None = Field(
         default=None, description="least serious level that is shown; absent: as set at the start"
@@ -43,7 +43,7 @@ class SetLogLevel(Message):
 
 
 class LogLevelNow(Message):
-    """What a service shows from now on; said whenever that changes, and as answer to an order."""
+    """A service's current log level, sent when it changes and in reply to a request."""
 
     service: Id
     level: Level
@@ -57,7 +57,7 @@ class LogLevelNow(Message):
 
 
 class ServiceTrouble(Message):
-    """Why a service cannot write its state now, such as a full disk; repeated while it lasts."""
+    """Report that a service cannot write its state, as on a full disk. Repeated while it lasts."""
 
     service: Id
     machine: Annotated[str, Field(max_length=MAX_PLACE)] = Field(

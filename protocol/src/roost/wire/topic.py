@@ -1,8 +1,8 @@
-"""Topics as data: the tables built from these are the only places with topic strings.
+"""Declarative topic definitions. Topic strings appear only in tables built from these.
 
-A template such as ``tasks/{task_id}/state`` yields the topic of one task, the filter that
-subscribes to all of them, and the ids of a topic that arrived. From the same tables come
-subscriptions, JSON Schemas, the ACL file and the pages of specs/.
+A template such as ``tasks/{task_id}/state`` can format the topic of one task, give the filter that
+subscribes to all tasks, and extract the ids from a received topic. Subscriptions, JSON Schemas, the
+ACL file and the pages in specs/ are generated from the same tables.
 """
 
 import re
@@ -17,7 +17,7 @@ from roost.wire.message import Message
 MAX_TOPIC_BYTES: Final = 4096
 MAX_TOPIC_LEVELS: Final = 100
 _FIELD = re.compile(r"\{(\w+)\}")
-# The last two of each plane of Unicode are no characters.
+# The last two code points of each Unicode plane are noncharacters.
 _NO_CHARACTERS = "".join(
     chr(plane + last) for plane in range(0, 0x110000, 0x10000) for last in (0xFFFE, 0xFFFF)
 )
@@ -27,16 +27,16 @@ _ID = rf"{ID_PATTERN}(?:{DERIVED_SEPARATOR}{ID_PATTERN})*"
 
 @dataclass(frozen=True)
 class Topic:
-    """One row of a topic table.
+    """A topic template with its payload type and permissions.
 
     Attributes:
-        template: Topic with ``{id}`` fields, each one whole level or part of one.
-        payload: The JSON message it carries; None: bytes or a form told apart by content.
-        writers: Roles that publish on it.
-        readers: Roles that subscribe to it.
-        retained: Whether the broker keeps the last message.
-        about: One sentence for the table in specs/.
-        patterns: Regular expressions of fields that are no plain ids, by field name.
+        template: Topic with ``{id}`` fields, each of which is a whole level or part of one.
+        payload: The JSON message type, or None for raw bytes or a format detected from the content.
+        writers: Roles that publish to the topic.
+        readers: Roles that subscribe to the topic.
+        retained: Whether the broker retains the last message.
+        about: One-sentence description for the table in specs/.
+        patterns: Regular expressions for fields that are not plain ids, by field name.
     """
 
     template: str
@@ -49,7 +49,7 @@ class Topic:
 
     @cached_property
     def filter(self) -> str:
-        """The MQTT subscription filter that covers every topic of this row."""
+        """The MQTT subscription filter that covers every topic of this template."""
         levels = self.template.split("/")
         return "/".join("+" if "{" in level else level for level in levels)
 
@@ -64,10 +64,10 @@ class Topic:
         return re.compile(regex)
 
     def format(self, **ids: str | int) -> str:
-        """Return the topic of these ids.
+        """Return the topic with the given ids filled in.
 
         Raises:
-            ValueError: an id is not one, so that the topic would not be of this row.
+            ValueError: If an id is invalid, so that the topic would not match this template.
         """
         topic = self.template.format_map(ids)
         if self.match(topic) is None:
@@ -75,32 +75,32 @@ class Topic:
         return topic
 
     def match(self, topic: str) -> Mapping[str, str] | None:
-        """Return the ids of a topic of this row, or None for any other topic.
+        """Return the ids in a topic that matches this template, or None for any other topic.
 
-        A row without ids returns an empty mapping: compare with None. Ids longer than
-        ``MAX_DERIVED_LENGTH`` are none: they become names of files, and topics in turn.
+        A template without fields returns an empty mapping, so compare the result with None. Ids
+        longer than ``MAX_DERIVED_LENGTH`` do not match, as they become file names and topics.
         """
-        found = self._regex.fullmatch(topic)
-        if found is None:
+        match = self._regex.fullmatch(topic)
+        if match is None:
             return None
-        ids = found.groupdict()
+        ids = match.groupdict()
         return ids if max(map(len, ids.values()), default=0) <= MAX_DERIVED_LENGTH else None
 
 
 def text_problem(text: str) -> str | None:
-    """Say why a broker would end the connection of whoever sends it this text, or None.
+    """Return why a broker would disconnect a client that sends this text, or None if it is valid.
 
-    MQTT 5.0, section 1.5.4 allows it to; a client that repeats what was not acknowledged would
-    then never keep a connection again.
+    MQTT 5.0, section 1.5.4 allows the disconnect. A client that resends unacknowledged messages
+    would then never stay connected again.
     """
-    is_plain = text.isascii() and text.isprintable()  # nearly all are, and each message has some
+    is_plain = text.isascii() and text.isprintable()  # fast path, since this runs per message
     if not is_plain and _UNSENDABLE.search(text):
         return "it holds characters that MQTT does not allow"
     return None
 
 
 def topic_problem(topic: str) -> str | None:
-    """Say why a broker would end the connection of whoever names this topic or filter, or None."""
+    """Return why a broker would disconnect a client that uses this topic or filter, or None."""
     problem = text_problem(topic)
     if problem is not None:
         return problem
@@ -112,7 +112,7 @@ def topic_problem(topic: str) -> str | None:
 
 
 def filter_problem(topic_filter: str) -> str | None:
-    """Say why this is no MQTT filter (MQTT 5.0, section 4.7.1), or None."""
+    """Return why an MQTT topic filter is invalid (MQTT 5.0, section 4.7.1), or None if valid."""
     levels = topic_filter.split("/")
     if any("+" in level and level != "+" for level in levels):
         return "+ must be a whole level"
@@ -122,20 +122,20 @@ def filter_problem(topic_filter: str) -> str | None:
 
 
 def matches(topic_filter: str, topic: str) -> bool:
-    """Tell whether an MQTT filter covers a topic (MQTT 5.0, section 4.7)."""
-    wanted, levels = topic_filter.split("/"), topic.split("/")
-    if levels[0].startswith("$") and wanted[0] in ("+", "#"):
+    """Return whether an MQTT filter matches a topic (MQTT 5.0, section 4.7)."""
+    filter_levels, levels = topic_filter.split("/"), topic.split("/")
+    if levels[0].startswith("$") and filter_levels[0] in ("+", "#"):
         return False
-    for index, level in enumerate(wanted):
+    for index, level in enumerate(filter_levels):
         if level == "#":
             return True
         if index >= len(levels) or level not in ("+", levels[index]):
             return False
-    return len(wanted) == len(levels)
+    return len(filter_levels) == len(levels)
 
 
 def overlaps(filter_a: str, filter_b: str) -> bool:
-    """Tell whether some topic is covered by both MQTT filters."""
+    """Return whether any topic matches both MQTT filters."""
     a, b = filter_a.split("/"), filter_b.split("/")
     for index in range(max(len(a), len(b))):
         left = a[index] if index < len(a) else None
@@ -150,8 +150,8 @@ def overlaps(filter_a: str, filter_b: str) -> bool:
 
 
 def covers(wide: str, narrow: str) -> bool:
-    """Tell whether an MQTT filter covers every topic that another one does."""
+    """Return whether the filter ``wide`` matches every topic that ``narrow`` matches."""
     samples = [narrow]
-    if narrow.endswith("#"):  # any number of levels: one, two, and none where something is before
+    if narrow.endswith("#"):  # test one level, two levels, and none if there is a parent level
         samples += [f"{narrow}/#", *filter(None, [narrow[:-2]])]
     return all(matches(wide, sample) for sample in samples)

@@ -1,1 +1,1 @@
-"""Phone protocol: what phones and their bridge say to each other (specs/phone.md)."""
+"""Phone protocol: the messages between phones and their bridge (specs/phone.md)."""

@@ -1,4 +1,4 @@
-"""Payloads of the phone protocol. Every field is described; specs/ is generated from here."""
+"""Payloads of the phone protocol. The reference in specs/ is generated from these models."""
 
 from enum import StrEnum
 from typing import Annotated, ClassVar, Final, Self
@@ -28,7 +28,7 @@ Url = Annotated[str, StringConstraints(max_length=256, pattern=r"^https?://\S+$"
 
 
 class Reading(Part):
-    """What a phone's sensors say; whatever it cannot know it leaves out."""
+    """A phone's sensor readings. Unavailable values are omitted."""
 
     battery: float | None = Field(default=None, ge=0, le=100, description="percent")
     on_power: bool | None = Field(default=None, description="charging, or full on the charger")
@@ -48,14 +48,14 @@ class Reading(Part):
 
 
 class Holding(Part):
-    """The attempt that a phone works on, or has finished and still keeps."""
+    """The attempt that a phone is running, or has finished and still holds."""
 
     task_id: DerivedId
     attempt: int = Field(ge=1)
 
 
 class PhoneKeys(Part):
-    """Public keys of a phone, by which others hide their numbers from the server."""
+    """A phone's public keys, which other devices use to mask their values in a secure sum."""
 
     sign: Point = Field(description="signs which devices a sum has")
     agree: Point = Field(description="makes the secrets that two devices share")
@@ -63,7 +63,7 @@ class PhoneKeys(Part):
 
 
 class PhoneState(Message):
-    """All that the bridge needs to know of a phone that is awake."""
+    """The state of an awake phone, as reported to the bridge."""
 
     connection_id: Id = Field(description="new for each connection; its last will names it")
     boot_id: Id = Field(description="changes when the app or page starts")
@@ -79,13 +79,13 @@ class PhoneState(Message):
 
 
 class PhoneAsleep(Message):
-    """A phone goes to sleep, or has lost its connection: its last will."""
+    """Notice that a phone is going to sleep or lost its connection. Also its last will."""
 
     connection_id: Id = Field(description="of the connection that ends")
 
 
 class PhoneReportStatus(StrEnum):
-    """How an attempt stands on a phone."""
+    """The status of an attempt on a phone."""
 
     RUNNING = "running"
     PROGRESS = "progress"
@@ -95,12 +95,12 @@ class PhoneReportStatus(StrEnum):
 
     @property
     def final(self) -> bool:
-        """Whether nothing follows."""
+        """Whether the attempt has ended."""
         return self in (PhoneReportStatus.SUCCEEDED, PhoneReportStatus.FAILED)
 
 
 class PhoneReport(Message):
-    """News of the attempt that the present order names."""
+    """A status report on the attempt that is assigned to the phone."""
 
     MAX_BYTES: ClassVar[int] = MAX_REPORT_BYTES
 
@@ -125,7 +125,7 @@ class PhoneReport(Message):
 
 
 class PhoneFile(Part):
-    """A file that the phone gets over HTTP by its digest."""
+    """A file that the phone downloads over HTTP by its digest."""
 
     name: FileName
     sha256: Sha256
@@ -133,7 +133,7 @@ class PhoneFile(Part):
 
 
 class PhoneSum(Part):
-    """An output that leaves the phone only masked, for a private sum."""
+    """An output that leaves the phone only masked, as part of a secure sum."""
 
     file: FileName = Field(description="the output, which is none of `outputs`")
     id: DerivedId = Field(description="which sum")
@@ -171,12 +171,12 @@ class PhoneTask(Part):
 
     @property
     def hands_in(self) -> bool:
-        """Whether there is anything to hand in."""
+        """Whether the task has any output to upload."""
         return bool(self.outputs) or self.sum is not None
 
 
 class PhoneOrder(Message):
-    """All that a phone shall do now; each one takes the place of the one before."""
+    """A phone's complete current assignment, which replaces the previous one."""
 
     order_id: Id
     task: PhoneTask | None = Field(default=None, description="absent: keep nothing, do nothing")
@@ -188,7 +188,7 @@ class PhoneOrder(Message):
 
 
 class PhoneAsk(Message):
-    """Asks a phone to help to open a private sum; asked again until it answers."""
+    """Request for a phone to help unmask a secure sum, repeated until it answers."""
 
     sum_id: DerivedId
     agree: AgreeOnSum | None = Field(default=None, description="sign which devices are in it")
@@ -196,7 +196,7 @@ class PhoneAsk(Message):
 
 
 class PhoneAnswer(Message):
-    """What a phone says to that."""
+    """A phone's answer to a request to help unmask a secure sum."""
 
     sum_id: DerivedId
     agreed: SumAgreed | None = None
@@ -204,7 +204,7 @@ class PhoneAnswer(Message):
 
 
 class InvitePhone(Message):
-    """Order to the bridge: let whoever has this token become this device, once."""
+    """Request to the bridge to let a token's holder pair once as the given device."""
 
     invite_id: Id
     token_sha256: Sha256 = Field(description="digest of the token's text; the token stays secret")
@@ -215,13 +215,13 @@ class InvitePhone(Message):
 
 
 class RevokePhone(Message):
-    """Order to the bridge: this device is a phone of ours no longer."""
+    """Request to the bridge to unpair a phone."""
 
     reason: ShortText = "revoked"
 
 
 class Wakefulness(StrEnum):
-    """Whether a phone can work."""
+    """Whether a phone is awake, asleep or gone."""
 
     AWAKE = "awake"
     ASLEEP = "asleep"
@@ -229,7 +229,7 @@ class Wakefulness(StrEnum):
 
 
 class PhoneLine(Part):
-    """One phone in the bridge's list."""
+    """A phone's entry in the bridge's list."""
 
     device: Id
     presence: Wakefulness
@@ -241,7 +241,7 @@ class PhoneLine(Part):
 
 
 class InviteLine(Part):
-    """One invitation that nobody has used yet."""
+    """An unused invitation in the bridge's list."""
 
     invite_id: Id
     device: Id
@@ -257,14 +257,14 @@ class PhonesState(Message):
 
 
 class BridgeStatus(StrEnum):
-    """Whether the bridge is there."""
+    """Whether the bridge is online."""
 
     ONLINE = "online"
     OFFLINE = "offline"
 
 
 class BridgeCard(Message):
-    """Retained card of the bridge; its last will says ``offline``."""
+    """Retained status and address of the bridge. Its last will sets the status to ``offline``."""
 
     status: BridgeStatus
     boot_id: Id
@@ -278,13 +278,13 @@ class BridgeCard(Message):
 
 
 class PairRequest(Message):
-    """What a phone posts to ``/pair``."""
+    """The body of ``POST /pair``."""
 
     token: Token = Field(description="128 bits in URL-safe base64")
 
 
 class PairReply(Message):
-    """What a phone gets for its token."""
+    """The credentials that a phone receives in exchange for its token."""
 
     device: Id
     secret: str = Field(description="password of HTTP and MQTT; kept by the phone alone")

@@ -1,8 +1,8 @@
-"""Battery, power and heat: whether a phone may work (rules PHONE-020 ff.).
+"""Decides from battery, power and temperature whether a phone may work (rules PHONE-020 ff.).
 
-The bridge decides with what it heard last, the phone once more with what it feels now; work goes
-on only where both allow it. ``specs/vectors/phone/policy.json`` holds cases that every
-implementation passes.
+The bridge applies the policy to the last readings it received, and the phone applies it again to
+its current ones. Work continues only if both allow it. ``specs/vectors/phone/policy.json`` holds
+test vectors that every implementation must pass.
 """
 
 from collections.abc import Mapping
@@ -20,11 +20,11 @@ NIGHT_FROM: Final = 22 * 60
 NIGHT_UNTIL: Final = 6 * 60
 HOT: Final = frozenset({"serious", "critical"})
 SAID: Final = "said_s"
-"""The field of a reading that is no sensor, but the age of what a person said."""
+"""The field of a reading that holds the age of a user-entered value rather than a sensor value."""
 
 
 class Readiness(StrEnum):
-    """How willing a phone is to work."""
+    """A phone's readiness to work."""
 
     PREFERRED = "preferred"
     ELIGIBLE = "eligible"
@@ -33,12 +33,12 @@ class Readiness(StrEnum):
 
     @property
     def begins(self) -> bool:
-        """Whether work that has not begun may begin."""
+        """Whether new work may start."""
         return self in (Readiness.PREFERRED, Readiness.ELIGIBLE)
 
 
 class Why(StrEnum):
-    """What decided a phone's readiness."""
+    """The reason for a phone's readiness."""
 
     HEAT = "heat"
     LOW_POWER = "low_power"
@@ -63,12 +63,12 @@ TABLE: Final[Mapping[Why, Readiness]] = {
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What one sensor said.
+    """The last known value of one sensor.
 
     Attributes:
-        value: As the reading has it.
-        at: When it was heard last, in seconds.
-        since: Of when that word is: earlier than heard where it is a person's, repeated.
+        value: The value from the reading.
+        at: When the value was last received, in seconds.
+        since: When the value was observed. For a repeated user-entered value, this precedes ``at``.
     """
 
     value: Any
@@ -78,19 +78,19 @@ class Known:
 
 @dataclass(frozen=True, slots=True)
 class Senses:
-    """The latest word on each sensor, whoever said it.
+    """The latest value of each sensor, from any source.
 
     Attributes:
-        known: What is known, by the name of the reading's field.
+        known: Values by the name of the field in ``Reading``.
     """
 
     known: dict[str, Known] = field(default_factory=dict)
 
     def told(self, reading: Reading, at: float) -> "Senses":
-        """Return these senses with what a reading adds; what it leaves out stays as it was.
+        """Return a copy updated with a reading. Sensors that the reading omits keep their values.
 
-        What a person said is as old as it is, however often it is repeated: it gives way to
-        any other word since then (PHONE-027).
+        A user-entered value keeps its original age however often it is repeated, so any value
+        observed later takes precedence (PHONE-027).
         """
         known = dict(self.known)
         for name, value in reading:
@@ -105,12 +105,12 @@ class Senses:
         return Senses(known)
 
     def get(self, name: str, at: float) -> Any:
-        """Return what is known of a sensor, or None: never heard of, or for 15 minutes."""
+        """Return a sensor's value, or None if none was received in the last 15 minutes."""
         known = self.known.get(name)
         return known.value if known is not None and at - known.at < STALE_S else None
 
     def night(self, at: float) -> bool:
-        """Tell whether the phone's own clock is known to say night."""
+        """Return whether it is known to be night in the phone's local time."""
         minute = self.get("local_minute", at)
         if minute is None:
             return False
@@ -120,12 +120,12 @@ class Senses:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """Whether a phone may work.
+    """The policy's decision on whether a phone may work.
 
     Attributes:
-        readiness: How willing it is.
-        why: What decided.
-        low: The battery has been low and not been seen at 25 % since; given to the next verdict.
+        readiness: The phone's readiness.
+        why: The deciding reason.
+        low: Whether the battery was low and has not reached 25% since. Pass it to the next `judge`.
     """
 
     readiness: Readiness
@@ -134,22 +134,22 @@ class Verdict:
 
     @property
     def word(self) -> tuple[Readiness, Why]:
-        """What a phone is told of it."""
+        """The readiness and reason, which are the parts sent to the phone."""
         return (self.readiness, self.why)
 
     @property
     def pause(self) -> str | None:
-        """Why work must rest; None: it need not."""
+        """The reason to pause work, or None if work may continue."""
         return self.why.value if self.readiness is Readiness.PAUSED else None
 
 
 def judge(senses: Senses, at: float, *, low: bool) -> Verdict:
-    """Return whether a phone may work now.
+    """Decide whether a phone may work now.
 
     Args:
-        senses: What is known of it.
-        at: Now, in seconds on the clock of the senses.
-        low: As the last verdict said; False for the first.
+        senses: The phone's latest sensor values.
+        at: The current time in seconds, on the same clock as ``senses``.
+        low: The previous verdict's ``low``, or False for the first verdict.
     """
     battery = senses.get("battery", at)
     if battery is not None:
@@ -164,5 +164,5 @@ def judge(senses: Senses, at: float, *, low: bool) -> Verdict:
         Why.GOOD_BATTERY: battery is not None and battery > GOOD_BATTERY,
         Why.NOT_CHARGING: True,
     }
-    why = next(each for each in TABLE if applies[each])
+    why = next(reason for reason in TABLE if applies[reason])
     return Verdict(TABLE[why], why, low)

@@ -1,4 +1,4 @@
-"""Refusals of the phone protocol (numbers 4xx)."""
+"""Rejection reasons of the phone protocol (codes 4xx)."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""The topic table of the phone protocol: the only place with its topic strings."""
+"""The topics of the phone protocol. Its topic strings are defined only here."""
 
 from typing import Final
 

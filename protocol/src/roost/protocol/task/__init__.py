@@ -1,6 +1,6 @@
 """Task protocol: launching, running, watching and cancelling tasks (specs/task-protocol.md).
 
-Its topics are a table (``topics``); their payloads are in ``request``, ``orders``, ``report``,
-``state``, ``presence`` and ``workloads``, each for its subject. What is described there, schemas
-and tables of specs/ are generated from.
+The topics are defined in ``topics``. Their payloads are grouped by subject in ``request``,
+``orders``, ``report``, ``state``, ``presence`` and ``workloads``. The schemas and tables in specs/
+are generated from these definitions.
 """

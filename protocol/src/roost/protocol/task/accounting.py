@@ -1,6 +1,6 @@
-"""How much privacy was spent: Renyi costs, their sum, and the epsilon that follows from it.
+"""Renyi differential privacy (RDP) accounting: costs, composition and conversion to epsilon.
 
-Two sets of data are neighbours if one has a row more. Costs add up; epsilons do not.
+Two datasets are neighbors if they differ by one added row. RDP costs add up; epsilons do not.
 """
 
 import math
@@ -14,51 +14,52 @@ ORDERS: Final[tuple[float, ...]] = (
     *range(11, 65),
     *(80, 96, 128, 192, 256, 384, 512, 1024),
 )
-"""Part of the protocol: presences say what was spent for each of these."""
+"""The Renyi orders. They are part of the protocol: a presence reports the cost at each order."""
 Renyi: TypeAlias = tuple[float, ...]
-"""A bound of the Renyi divergence for each of ``ORDERS``."""
+"""An upper bound on the Renyi divergence at each of ``ORDERS``."""
 NOTHING: Final[Renyi] = (0.0,) * len(ORDERS)
 
 _LEAST_INTEGRATED: Final = 0.2
-"""Less noise needs too fine a grid, and protects nobody anyway."""
+"""Minimum noise for numerical integration. Less needs too fine a grid and gives no privacy."""
 _DEVIATIONS: Final = 12
 _ROUNDING: Final = 1e-14
-"""Added to each logarithm, so that what floating point loses is not lost to the data."""
+"""Margin added to each log moment, so that rounding errors never understate the cost."""
 
 
 def gaussian(noise: float, rate: float, steps: int = 1) -> Renyi:
-    """Return the cost of sums with Gaussian noise, each over rows that were drawn by chance.
+    """Return the RDP cost of the subsampled Gaussian mechanism: noisy sums over random rows.
 
     Args:
-        noise: Its standard deviation, over the most that one row can change the sum.
-        rate: The chance of each row to be in a sum; 1: all are.
-        steps: How many such sums.
+        noise: Noise multiplier: the standard deviation divided by the most that one row can change
+            the sum.
+        rate: Probability that a row is included in a sum. 1 includes every row.
+        steps: Number of noisy sums.
     """
-    return tuple(steps * each for each in _step(noise, rate))
+    return tuple(steps * cost for cost in _step(noise, rate))
 
 
 def total(costs: Iterable[Renyi]) -> Renyi:
-    """Return what all of these cost together."""
+    """Compose RDP costs by adding them at each order."""
     return tuple(map(math.fsum, zip(NOTHING, *costs, strict=True)))
 
 
 def epsilon(cost: Renyi, delta: float) -> float:
-    """Return epsilon for a delta (Canonne, Kamath, Steinke 2020, proposition 12)."""
+    """Convert an RDP cost to epsilon at ``delta`` (Canonne, Kamath, Steinke 2020, prop. 12)."""
     if not any(cost):
         return 0.0
-    found = (
-        each + math.log1p(-1 / order) - math.log(delta * order) / (order - 1)
-        for order, each in zip(ORDERS, cost, strict=True)
+    bounds = (
+        divergence + math.log1p(-1 / order) - math.log(delta * order) / (order - 1)
+        for order, divergence in zip(ORDERS, cost, strict=True)
     )
-    return max(0.0, min(found))
+    return max(0.0, min(bounds))
 
 
 @lru_cache(maxsize=256)
 def _step(noise: float, rate: float) -> Renyi:
-    """Return the cost of one sum (Mironov, Talwar, Zhang 2019)."""
+    """Return the RDP cost of one noisy sum (Mironov, Talwar, Zhang 2019)."""
     if rate == 1:
         return tuple(order / (2 * noise**2) for order in ORDERS)
-    # A higher order costs no less.
+    # Rounding an order up is safe, because the cost never decreases with the order.
     orders = ORDERS if noise >= _LEAST_INTEGRATED else map(math.ceil, ORDERS)
     return tuple((_log_moment(order, noise, rate) + _ROUNDING) / (order - 1) for order in orders)
 
@@ -69,23 +70,25 @@ def _log_moment(order: float, noise: float, rate: float) -> float:
 
 
 def _binomial(order: int, noise: float, rate: float) -> Iterable[float]:
-    ways = 1
+    coefficient = 1
     for k in range(order + 1):
-        chance = math.log(ways) + k * math.log(rate) + (order - k) * math.log1p(-rate)
-        yield chance + (k * k - k) / (2 * noise**2)
-        ways = ways * (order - k) // (k + 1)
+        log_probability = (
+            math.log(coefficient) + k * math.log(rate) + (order - k) * math.log1p(-rate)
+        )
+        yield log_probability + (k * k - k) / (2 * noise**2)
+        coefficient = coefficient * (order - k) // (k + 1)
 
 
 def _integral(order: float, noise: float, rate: float) -> Iterable[float]:
-    """Yield the terms of the trapezoid rule, which is exact to rounding for so smooth a curve."""
+    """Yield the log terms of the trapezoid rule, exact to rounding for this smooth curve."""
     width = min(1.0, noise) / 2
     scale = math.log(width / math.sqrt(2 * math.pi))
     for index in range(-int(_DEVIATIONS / width), int((_DEVIATIONS + order / noise) / width)):
-        at = index * width
-        ratio = math.log1p(rate * math.expm1(at / noise - 1 / (2 * noise**2)))
-        yield scale - at * at / 2 + order * ratio
+        z = index * width
+        ratio = math.log1p(rate * math.expm1(z / noise - 1 / (2 * noise**2)))
+        yield scale - z * z / 2 + order * ratio
 
 
 def _log_sum(logarithms: list[float]) -> float:
-    top = max(logarithms)
-    return top + math.log(math.fsum(math.exp(each - top) for each in logarithms))
+    largest = max(logarithms)
+    return largest + math.log(math.fsum(math.exp(term - largest) for term in logarithms))

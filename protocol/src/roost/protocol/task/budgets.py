@@ -1,4 +1,4 @@
-"""What a program says that it costs, and what is left of a mount's budget."""
+"""Privacy budgets: the cost that a program declares, and a mount's remaining budget."""
 
 import math
 from typing import Final, Self
@@ -12,18 +12,18 @@ from roost.wire.message import Part, describe
 
 VARIABLE: Final = "ROOST_COST"
 ASK: Final = "ask"
-"""The program gets no data, and says what it may cost at most."""
+"""Mode in which the program gets no data and declares its maximum privacy cost."""
 TELL: Final = "tell"
-"""The program works, and says what it did cost."""
+"""Mode in which the program runs on the data and reports its actual privacy cost."""
 FILE: Final = "cost"
-"""Where among its outputs it says so."""
+"""Name of the output file to which the program writes its cost."""
 MAX_BYTES: Final = 4096
-# Unlike in a message, nothing is ignored: what is not understood may be a cost.
+# Unlike messages, these models reject unknown fields, because one could represent a cost.
 _WHOLE: Final = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
 
 
 class Gaussian(BaseModel):
-    """Sums with Gaussian noise, each over rows that were drawn by chance."""
+    """Repeated applications of the subsampled Gaussian mechanism: noisy sums over random rows."""
 
     model_config = _WHOLE
 
@@ -37,7 +37,7 @@ class Gaussian(BaseModel):
 
 
 class Cost(BaseModel):
-    """All that the outputs of a task can tell of one row."""
+    """The privacy cost of a task: a bound on what its outputs reveal about any one row."""
 
     model_config = _WHOLE
 
@@ -45,36 +45,37 @@ class Cost(BaseModel):
 
     @classmethod
     def decode(cls, content: bytes) -> Self:
-        """Read what a program wrote.
+        """Parse the cost file that a program wrote.
 
         Raises:
-            ValueError: it is no cost; the message says why.
+            ValueError: If the content is too large or is not a valid cost.
         """
         if len(content) > MAX_BYTES:
             raise ValueError(f"it has more than {MAX_BYTES} bytes")
         try:
-            found = cls.model_validate_json(content)
-            read_json(content)  # pydantic takes the last of two equal names
+            cost = cls.model_validate_json(content)
+            read_json(content)  # rejects duplicate keys, which pydantic accepts
         except ValidationError as error:
             raise ValueError(describe(error)) from None
         except NotJson as error:
             raise ValueError(str(error)) from None
-        return found
+        return cost
 
     def renyi(self) -> Renyi:
-        """Return it in the form that adds up."""
+        """Return the cost as Renyi divergences, which can be added to other costs."""
         return accounting.total(
-            accounting.gaussian(each.noise, each.rate, each.steps) for each in self.gaussian
+            accounting.gaussian(mechanism.noise, mechanism.rate, mechanism.steps)
+            for mechanism in self.gaussian
         )
 
     def is_within(self, most: Self) -> bool:
-        """Tell whether it is no more than another, at whichever delta."""
+        """Return whether this cost is at most ``most`` at every order, and so for any delta."""
         pairs = zip(self.renyi(), most.renyi(), strict=True)
-        return all(mine <= theirs * (1 + 1e-9) for mine, theirs in pairs)
+        return all(cost <= limit * (1 + 1e-9) for cost, limit in pairs)
 
 
 class Budget(Part):
-    """How much the tasks that read a mount may cost together, and how much they did."""
+    """A mount's privacy budget, and how much of it the tasks that read the mount have spent."""
 
     epsilon: float = Field(gt=0, description="the most that its owner allows")
     delta: float = Field(gt=0, le=1)
@@ -91,18 +92,18 @@ class Budget(Part):
     )
 
     def after(self, cost: Renyi) -> float:
-        """Return the epsilon of all tasks once this is spent, too."""
+        """Return the total epsilon after also spending ``cost``."""
         return accounting.epsilon(accounting.total((self.renyi, cost)), self.delta)
 
     def allows(self, cost: Renyi) -> bool:
-        """Tell whether so much is left."""
+        """Return whether the budget is not blocked and has room for ``cost``."""
         return self.problem is None and self.after(cost) <= self.epsilon
 
     def in_words(self) -> str:
-        """Say how much is spent."""
+        """Describe how much of the budget is spent."""
         return f"epsilon {shown(self.spent)} of {self.epsilon:g} is spent"
 
 
 def shown(epsilon: float) -> str:
-    """Return an epsilon for people, rounded up: a smaller one would not hold."""
+    """Format an epsilon for display, rounding up so that the stated guarantee holds."""
     return f"{math.ceil(epsilon * 100) / 100:.12g}"

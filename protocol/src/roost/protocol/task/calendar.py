@@ -1,9 +1,8 @@
-"""When a cron expression is due. It reads no clock: the time to look from is given.
+"""Computes when a cron expression is due. The caller supplies the time; no clock is read.
 
-Moments are Unix seconds of the wall clock. The rules for daylight saving are those of Debian's
-cron: what is planned for an hour that is left out runs right after it, and what is planned for an
-hour that comes twice runs once; an expression whose minute or hour begins with ``*`` goes by the
-time that passes.
+Times are wall-clock Unix seconds. Daylight saving time is handled as in Debian's cron: a run
+scheduled in a skipped hour happens right after that hour, and a run scheduled in a repeated hour
+happens once. An expression whose minute or hour starts with ``*`` follows elapsed time instead.
 """
 
 import re
@@ -16,7 +15,7 @@ from roost.protocol.task.refusals import SCHEDULE_INVALID
 from roost.wire.refusal import Refused
 
 NOT_SET: Final = 1_735_689_600.0
-"""The year 2025: a wall clock that is behind it was not set since its machine started."""
+"""The start of 2025. A wall clock earlier than this has not been set since boot."""
 _FIELDS: Final = 5
 _NICKNAMES: Final = {
     "@hourly": "0 * * * *",
@@ -60,21 +59,22 @@ _CURE: Final = (
 
 
 def first_after(cron: str, zone: str, after: float) -> float:
-    """Return the first moment after another one at which an expression is due.
+    """Return the first time later than ``after`` at which a cron expression is due.
 
     Raises:
-        Refused: schedule_invalid; it cannot be read, is never due, or there is no such zone.
+        Refused: If the expression is malformed or never due, or the time zone is unknown
+            (schedule_invalid).
     """
     start = datetime.fromtimestamp(after, _zone(zone))
     for due in _times(cron, start):
         moment = due.timestamp()
-        if moment > after:  # an hour that comes twice is entered anew
+        if moment > after:  # a repeated hour can yield times that have already passed
             return moment
     raise Refused(SCHEDULE_INVALID, f"cron '{cron}' is not due within 50 years")
 
 
 def last_until(cron: str, zone: str, after: float, until: float) -> float | None:
-    """Return the last due moment after one and not after another; they should lie close."""
+    """Return the last due time in ``(after, until]``, or None. Slow for long intervals."""
     last, due = None, first_after(cron, zone, after)
     while due <= until:
         last, due = due, first_after(cron, zone, due)
@@ -101,16 +101,16 @@ def step_warnings(cron: str) -> list[str]:
 
 
 def in_words(moment: float, zone: str) -> str:
-    """Return a moment as people of a zone write it, with its distance to UTC."""
+    """Format a time as ISO 8601 in the given time zone, including the UTC offset."""
     try:
         tz: tzinfo = _zone(zone)
-    except Refused:  # an update may drop a zone
+    except Refused:  # a time zone database update may remove a zone
         tz = UTC
     return datetime.fromtimestamp(moment, tz).isoformat(timespec="seconds")
 
 
 def in_id(moment: float) -> str:
-    """Return a moment as a part of an id."""
+    """Format a time as a compact UTC timestamp for use in an id."""
     return datetime.fromtimestamp(moment, UTC).strftime("%Y%m%dT%H%MZ")
 
 
@@ -123,7 +123,7 @@ def _zone(name: str) -> ZoneInfo:
 
 
 def _times(cron: str, start: datetime) -> Iterator[datetime]:
-    from cronsim import CronSim, CronSimError  # noqa: PLC0415 - boards read bindings without it
+    from cronsim import CronSim, CronSimError  # noqa: PLC0415 - devices parse bindings without it
 
     fields = _NICKNAMES.get(cron.strip().lower(), cron).split()
     if len(fields) != _FIELDS:
@@ -140,7 +140,7 @@ def _times(cron: str, start: datetime) -> Iterator[datetime]:
 
 
 def _unwrap(term: str, values: range, names: tuple[str, ...]) -> str:
-    """Return a range that wraps around, such as `sat-sun`, as a list; any other term as it is."""
+    """Expand a range that wraps around, such as `sat-sun`, to a list. Keep other terms as is."""
     if (match := _RANGE.fullmatch(term)) is None:
         return term
     first, last = (
@@ -155,7 +155,7 @@ def _unwrap(term: str, values: range, names: tuple[str, ...]) -> str:
 
 
 def _why(fields: list[str], start: datetime, error: Exception) -> str:
-    """Tell a field that cannot be read from a day that its months do not have."""
+    """Explain a parse error, distinguishing a malformed field from a day that the month lacks."""
     from cronsim import CronSim, CronSimError  # noqa: PLC0415 - as above
 
     try:

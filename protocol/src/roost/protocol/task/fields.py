@@ -1,4 +1,4 @@
-"""What the fields of this protocol's payloads may hold."""
+"""Constrained field types for the payloads of the task protocol."""
 
 from typing import Annotated, Final
 
@@ -13,7 +13,7 @@ ShortText = Annotated[str, StringConstraints(max_length=4096)]
 
 
 def _check_topic(topic: str) -> str:
-    """Refuse a name that would cost whoever uses it the connection to the broker."""
+    """Reject a topic name that would make the broker disconnect the client that uses it."""
     problem = topic_problem(topic)
     if problem is not None:
         raise ValueError(f"no topic: {problem}")
@@ -28,7 +28,7 @@ TopicName = Annotated[
 
 
 def _check_filter(topic_filter: str) -> str:
-    """Refuse what no broker takes, and the broker's own topics."""
+    """Reject an invalid topic filter, or one for the broker's reserved ``$`` topics."""
     problem = filter_problem(topic_filter)
     if topic_filter.startswith("$"):
         problem = "topics that begin with $ are the broker's own"
@@ -53,9 +53,9 @@ ProgramRef = Annotated[str, StringConstraints(pattern=rf"^program:{ID_PATTERN}$"
 
 
 def _name_schemes(images: object) -> object:
-    """Refuse what names no kind of image in words; the pattern alone would answer with itself."""
-    for each in images.split(" ") if isinstance(images, str) else ():
-        if each and not each.startswith(_SCHEMES):
+    """Reject an unknown image scheme with a readable message instead of the regex error."""
+    for image in images.split(" ") if isinstance(images, str) else ():
+        if image and not image.startswith(_SCHEMES):
             raise ValueError(
                 "write program:NAME for a command that devices allow, or blob:…, oci://… or file:…"
             )
@@ -63,11 +63,11 @@ def _name_schemes(images: object) -> object:
 
 
 def _check_images(images: str) -> str:
-    """Refuse more images than anybody needs, and longer ones than a proplet takes."""
-    named = images.split(" ")
-    if len(named) > MAX_IMAGES:
-        raise ValueError(f"{len(named)} images, at most {MAX_IMAGES} may be named")
-    if max(map(len, named)) > MAX_IMAGE_CHARS:
+    """Reject too many images, or a reference that is longer than a proplet accepts."""
+    references = images.split(" ")
+    if len(references) > MAX_IMAGES:
+        raise ValueError(f"{len(references)} images, at most {MAX_IMAGES} may be named")
+    if max(map(len, references)) > MAX_IMAGE_CHARS:
         raise ValueError(f"an image reference has at most {MAX_IMAGE_CHARS} characters")
     return images
 
@@ -85,4 +85,4 @@ Images = Annotated[
     AfterValidator(_check_images),
     BeforeValidator(_name_schemes),
 ]
-"""One image or several, with a space between them and the preferred one first."""
+"""One or more image references, separated by spaces, in order of preference."""

@@ -1,4 +1,4 @@
-"""Whether a service is well: how its device finds out, and what it says."""
+"""Health checks and status of long-running tasks (services)."""
 
 import re
 from enum import StrEnum
@@ -10,7 +10,7 @@ from roost.wire.message import Count, Part
 
 
 class HealthCheck(Part):
-    """How a device finds out whether a service is well."""
+    """The settings with which a device checks the health of a service."""
 
     interval_s: float = Field(
         ge=1,
@@ -33,7 +33,7 @@ class HealthCheck(Part):
 
 
 class Health(StrEnum):
-    """What the last health checks found."""
+    """The result of the most recent health checks."""
 
     STARTING = "starting"
     HEALTHY = "healthy"
@@ -41,7 +41,7 @@ class Health(StrEnum):
 
 
 ENDS_APART_S: Final = 3600.0
-"""Ends of a service that are nearer to each other are one trouble."""
+"""Exits of a service that are less than this many seconds apart count as one incident."""
 
 
 _RESTARTED: Final = re.compile(r"started again \S+ s after its last end: ")
@@ -54,12 +54,12 @@ def restart_message(pause_s: float, reason: str) -> str:
 
 def end_reason(message: str) -> str:
     """Return a service's message without the part about its restart, for display."""
-    found = _RESTARTED.match(message)
-    return message if found is None else message[found.end() :]
+    match = _RESTARTED.match(message)
+    return message if match is None else message[match.end() :]
 
 
 class ServiceStatus(Part):
-    """How a service does on its device; the message beside it tells more."""
+    """The restart count and health of a service. The accompanying message has details."""
 
     restarts: Count = Field(default=0, description="how often it was started again")
     health: Health | None = Field(default=None, description="absent: it has no health check")

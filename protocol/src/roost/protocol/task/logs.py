@@ -1,4 +1,4 @@
-"""What a device's programs printed earlier: asked for in pages, told with how long ago it was."""
+"""Paginated access to the stored output of a device's programs, with relative timestamps."""
 
 from enum import StrEnum
 from typing import Annotated
@@ -12,14 +12,14 @@ Ago = Annotated[float, Field(ge=0, le=1e10, description="seconds")]
 
 
 class Source(StrEnum):
-    """Where a program printed a line."""
+    """The stream to which a program printed a line."""
 
     STDOUT = "stdout"
     STDERR = "stderr"
 
 
 class ReadLog(Message):
-    """Wish to read what a device's programs printed; answered with a `LogPage`."""
+    """Request to read the stored output of a device's programs. Answered with a `LogPage`."""
 
     request_id: Id = Field(description="names the answer")
     since_s: Ago | None = Field(
@@ -34,7 +34,7 @@ class ReadLog(Message):
 
 
 class LogLine(Part):
-    """One line that a program printed, or a gap."""
+    """A line that a program printed, or a marker for a gap in the log."""
 
     ago_s: Ago
     task_id: DerivedId | None = Field(
@@ -45,7 +45,7 @@ class LogLine(Part):
 
 
 class LogPage(Message):
-    """Lines in the order in which they were printed."""
+    """A page of log lines in chronological order."""
 
     request_id: Id
     lines: tuple[LogLine, ...] = Field(default=(), max_length=10_000)

@@ -1,4 +1,4 @@
-"""Orders of a proplet: start an attempt, stop one, take no more."""
+"""Requests to a proplet: start an attempt, stop an attempt, or drain."""
 
 from enum import StrEnum
 
@@ -9,7 +9,7 @@ from roost.wire.message import Count, Message, Seconds
 
 
 class StopReason(StrEnum):
-    """Why the manager tells a proplet to stop, or to stop repeating."""
+    """The reason why the manager asks a proplet to stop an attempt or stop resending its report."""
 
     CANCELLED = "cancelled"
     STALE = "stale"
@@ -18,7 +18,7 @@ class StopReason(StrEnum):
 
 
 class StartTask(Message):
-    """Order to a proplet: run this attempt."""
+    """Request to a proplet to run an attempt of a task."""
 
     attempt: Attempt
     remaining_s: Seconds = Field(description="seconds left until the deadline")
@@ -26,13 +26,13 @@ class StartTask(Message):
 
 
 class StopTask(Message):
-    """Order to a proplet: end this attempt; ``recorded`` answers a final report."""
+    """Request to a proplet to stop an attempt. ``recorded`` acknowledges a final report."""
 
     attempt: Count = Field(description="this attempt and earlier ones")
     reason: StopReason
 
 
 class DrainProplet(Message):
-    """Order to a proplet: take no new task, finish what you hold; or: take tasks again."""
+    """Request to a proplet to finish its tasks and accept no new ones, or to stop draining."""
 
     drain: bool = Field(description="false ends it")

@@ -1,4 +1,4 @@
-"""How an attempt ended, as every agent that runs tasks remembers and reports it."""
+"""The outcome of an attempt, as stored and reported by every agent that runs tasks."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -10,15 +10,15 @@ TEXT_CHARS: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How an attempt ended.
+    """The result of a finished attempt.
 
     Attributes:
-        reason: None: it succeeded; else the name of its failure.
-        message: What happened and what to do.
-        exit_code: The guest's own, where it got that far.
-        stderr_tail: The last of its standard error.
-        usage: What it took.
-        stdout_tail: The last of its standard output, if that is no output of the task.
+        reason: Failure reason, or None on success.
+        message: Description of what happened and how to fix it.
+        exit_code: The guest's exit code, if it has one.
+        stderr_tail: End of the guest's standard error.
+        usage: Resources that the attempt used.
+        stdout_tail: End of the guest's standard output, unless that is an output of the task.
     """
 
     reason: FailureReason | None
@@ -29,7 +29,7 @@ class Outcome:
     stdout_tail: str = ""
 
     def report(self, attempt: int, boot_id: str) -> Report:
-        """Return the message that says so, with what is too long cut."""
+        """Build the final report for this outcome, truncating long text to ``TEXT_CHARS``."""
         return Report(
             attempt=attempt,
             boot_id=boot_id,

@@ -1,4 +1,4 @@
-"""What a proplet says of itself: its card, and how its device feels."""
+"""Messages in which a proplet describes itself: its presence and its device's telemetry."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -22,14 +22,14 @@ class PresenceStatus(StrEnum):
 
 
 class ImageSource(StrEnum):
-    """Where a proplet gets images of registries from."""
+    """The source from which a proplet downloads OCI images."""
 
     REGISTRY = "registry"
     BROKER = "broker"
 
 
 IMAGE_OWNER: Final = "manager"
-"""Whose blobs those are that a proplet with ``ImageSource.BROKER`` gets images from (IMAGE-020)."""
+"""The owner of the blobs from which an ``ImageSource.BROKER`` proplet gets images (IMAGE-020)."""
 
 
 _ARCHITECTURES: Final = {
@@ -43,7 +43,7 @@ def normalize_arch(name: str) -> str:
 
 
 def matches_labels(selector: Mapping[str, str], labels: Mapping[str, str]) -> bool:
-    """Tell whether `labels` satisfy `selector`; all names of one `arch` are equal (TASK-156)."""
+    """Return whether `labels` satisfy `selector`, treating `arch` aliases as equal (TASK-156)."""
     return all(
         name in labels and _canonical(name, labels[name]) == _canonical(name, value)
         for name, value in selector.items()
@@ -55,7 +55,7 @@ def _canonical(label: str, value: str) -> str:
 
 
 class Resources(Part):
-    """What a proplet has."""
+    """The hardware resources of a proplet."""
 
     cpus: int = Field(ge=1, le=MAX_WHOLE)
     memory_mb: int = Field(ge=1, le=MAX_WHOLE)
@@ -93,7 +93,7 @@ _NO: Final = ("no", "none", "false", "off", "0", "")
 
 
 class Presence(Message):
-    """Retained card of a proplet; its last will says ``offline``."""
+    """Retained status and capabilities of a proplet. Its last will sets the status ``offline``."""
 
     proplet_id: Id
     status: PresenceStatus
@@ -153,32 +153,32 @@ class Presence(Message):
 
     @property
     def selected_by(self) -> dict[str, str]:
-        """The labels that tasks choose it by: its owner's, and `arch`, its processor's."""
-        own = {} if self.resources is None else {"arch": self.resources.arch}
-        return {**own, **self.labels}
+        """The labels that selectors match against: the owner's labels, plus the CPU's `arch`."""
+        detected = {} if self.resources is None else {"arch": self.resources.arch}
+        return {**detected, **self.labels}
 
     def has_labels(self, wanted: Mapping[str, str]) -> bool:
-        """Tell whether it has all of these."""
+        """Return whether the proplet has all the given labels."""
         return matches_labels(wanted, self.selected_by)
 
     @property
     def cores(self) -> int:
-        """Its processor cores; 0 if it does not tell."""
+        """The number of CPU cores, or 0 if unknown."""
         return 0 if self.resources is None else self.resources.cpus
 
     @property
     def has_gpu(self) -> bool:
-        """Whether it has a GPU: as its owner says by the label `gpu`, else as it has found."""
-        if (said := self.labels.get("gpu")) is not None:
-            return said.lower() not in _NO
+        """Whether the device has a GPU. The owner's `gpu` label overrides detection."""
+        if (label := self.labels.get("gpu")) is not None:
+            return label.lower() not in _NO
         return self.resources is not None and bool(self.resources.gpu)
 
     def has_hardware(self, cores: int | None, *, gpu: bool | None) -> bool:
-        """Tell whether it has at least so many cores, and a GPU if one is wanted."""
+        """Return whether the device has at least ``cores`` cores, and a GPU if one is required."""
         return self.cores >= (cores or 0) and (not gpu or self.has_gpu)
 
     def has_mounts(self, wanted: Iterable[str]) -> bool:
-        """Tell whether it has all of these data folders; those with a `?` may be missing."""
+        """Return whether the proplet has all the given mounts. Those ending in `?` are optional."""
         return all(name.endswith("?") or name in self.mounts for name in wanted)
 
     def may_read(self, mount: str, image: str) -> bool | None:
@@ -209,33 +209,33 @@ class Presence(Message):
 
     @property
     def reads_topics(self) -> bool:
-        """Whether programs can work on messages there as they come."""
+        """Whether the proplet can stream MQTT messages to programs."""
         return STREAMS in self.runtimes
 
     @property
     def shares_messages(self) -> bool:
-        """Whether it can leave messages to other devices that run the same task."""
+        """Whether the proplet can share a stream's messages with other devices running the task."""
         return SHARES in self.runtimes
 
     @property
     def keeps_up(self) -> bool:
-        """Whether it starts programs again that are to stay up."""
+        """Whether the proplet can run services, restarting them when they exit."""
         return SERVICES in self.runtimes
 
     @property
     def hides_numbers(self) -> bool:
-        """Whether it can hand in to a private sum."""
+        """Whether the proplet can contribute to a secure sum."""
         return SUMS in self.runtimes
 
     @property
     def checks_health(self) -> bool:
-        """Whether it finds out if services are well."""
+        """Whether the proplet can run health checks on services."""
         return HEALTH in self.runtimes
 
     @property
     def unfinished(self) -> tuple[str, ...]:
-        """The tasks that it has yet to end; services never do."""
-        return tuple(each.task_id for each in self.running if not each.service)
+        """The ids of the proplet's unfinished tasks, excluding services, which never finish."""
+        return tuple(task.task_id for task in self.running if not task.service)
 
     @property
     def drain(self) -> str | None:
@@ -245,11 +245,11 @@ class Presence(Message):
 
 _RESTING: Final = ("standby", "paused")
 KEPT_PERIODS: Final = 12
-"""For so many of its periods the broker keeps a telemetry."""
+"""Number of reporting periods for which the broker retains a telemetry message."""
 
 
 class Telemetry(Message):
-    """What a proplet's device feels like, every 10 s."""
+    """Load, memory, battery and temperature of a proplet's device, sent every 10 s."""
 
     load: float | None = Field(default=None, ge=0, description="one-minute load average")
     memory_free_mb: Count | None = None
@@ -290,5 +290,5 @@ class Telemetry(Message):
 
     @property
     def rests(self) -> bool:
-        """Whether the device begins nothing now, such as a phone without its charger."""
+        """Whether the device is not starting new work, like a phone that is off its charger."""
         return self.readiness in _RESTING

@@ -1,4 +1,4 @@
-"""What the manager knows of a proplet, whether that is there or not."""
+"""The manager's record of a proplet, whether it is online or not."""
 
 from pydantic import Field
 from roost.protocol.task.fields import ShortText
@@ -8,7 +8,7 @@ from roost.wire.message import Message
 
 
 class PropletState(Message):
-    """Retained news of a proplet that joined once, until an operator revokes it."""
+    """Retained record of a proplet that has connected, kept until an operator revokes it."""
 
     proplet_id: Id
     status: PresenceStatus

@@ -1,4 +1,4 @@
-"""Refusals of the task protocol (numbers 2xx)."""
+"""Rejection reasons of the task protocol (codes 2xx)."""
 
 from typing import Final
 

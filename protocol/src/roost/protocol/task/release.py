@@ -1,8 +1,8 @@
-"""Versions of Roost for boards, as a site's server offers them.
+"""Roost releases that a site's server offers to its devices.
 
-A board lists `UPDATE` among its programs if it can change its version. A task with that program is
-a service that keeps the board on one version: on the one that its file `RELEASE_FILE` describes;
-without such a file, on the one that ran when the variable `MARK` first had this value.
+A device that can update itself lists `UPDATE` among its programs. A task that runs this program is
+a service that pins the device to one version: the one described in the task's `RELEASE_FILE` or,
+without that file, the one that was running when the variable `MARK` first had its current value.
 """
 
 from collections.abc import Iterable, Mapping
@@ -19,9 +19,9 @@ RELEASE_FILE: Final = "release.json"
 SIGNATURE_FILE: Final = "release.sig"
 MARK: Final = "MARK"
 PYTHON: Final = "python-"
-"""What begins the name of a board's Python among its runtimes, such as ``python-3.11``."""
+"""Prefix of the runtime that gives a device's Python version, such as ``python-3.11``."""
 OWNER: Final = "operator"
-"""Whose blobs a release's packages are."""
+"""The owner of the blobs that hold a release's packages."""
 
 ReleaseName = Annotated[
     str, StringConstraints(pattern=r"^[A-Za-z0-9][A-Za-z0-9.+_-]{0,63}$", max_length=64)
@@ -29,7 +29,7 @@ ReleaseName = Annotated[
 
 
 class Package(Part):
-    """One Python package as an archive: a zip file of what lies in `site-packages`."""
+    """A Python package, as a zip archive of its files in `site-packages`."""
 
     name: FileName
     sha256: Sha256
@@ -37,7 +37,7 @@ class Package(Part):
 
 
 class Release(Message):
-    """A version of Roost, with all packages that it needs on each kind of board."""
+    """A Roost version, with all the packages that it needs on each platform."""
 
     release: ReleaseName = Field(description="its name, which boards tell as the one that they run")
     builds: dict[ShortText, tuple[Package, ...]] = Field(
@@ -46,11 +46,11 @@ class Release(Message):
 
 
 def build_name(runtimes: Iterable[str], arch: str | None) -> str | None:
-    """Return the kind of a board by its presence; None: it does not tell."""
-    python = next((each for each in runtimes if each.startswith(PYTHON)), None)
+    """Return a device's key in ``Release.builds``, or None if its Python or CPU is unknown."""
+    python = next((runtime for runtime in runtimes if runtime.startswith(PYTHON)), None)
     return None if python is None or arch is None else f"{python} {arch}"
 
 
 def packages_of(builds: Mapping[str, tuple[Package, ...]]) -> set[Package]:
-    """Return each package once."""
+    """Return the distinct packages of all builds."""
     return {package for build in builds.values() for package in build}

@@ -1,4 +1,4 @@
-"""What a proplet reports of an attempt."""
+"""The reports that a proplet sends about an attempt."""
 
 from enum import StrEnum
 from typing import ClassVar, Final
@@ -10,11 +10,11 @@ from roost.wire.ids import Id
 from roost.wire.message import AnyJson, Count, Message, Part, Seconds, Whole
 
 MAX_REPORT_BYTES: Final = 262_144
-"""More than the longest line of progress and all other fields take, however they are written."""
+"""Size limit of a report. It fits the longest progress line and all other fields, even escaped."""
 
 
 class FailureReason(StrEnum):
-    """The named ways in which a task fails."""
+    """The reasons for which a task can fail."""
 
     EXIT_CODE = "exit_code"
     TRAP = "trap"
@@ -36,14 +36,14 @@ class FailureReason(StrEnum):
 
 
 class EnergyMeter(StrEnum):
-    """What a device measures energy by."""
+    """The source of a device's energy measurements."""
 
     POWERCAP = "powercap"
     BATTERY = "battery"
 
 
 class Usage(Part):
-    """What a run took."""
+    """The resources that a run used."""
 
     wall_s: Seconds | None = None
     cpu_s: Seconds | None = None
@@ -61,7 +61,7 @@ class Usage(Part):
 
 
 class ReportStatus(StrEnum):
-    """How an attempt stands on its proplet."""
+    """The status of an attempt on its proplet."""
 
     ACCEPTED = "accepted"
     RUNNING = "running"
@@ -71,12 +71,12 @@ class ReportStatus(StrEnum):
 
     @property
     def final(self) -> bool:
-        """Whether nothing follows."""
+        """Whether the attempt has ended."""
         return self in (ReportStatus.SUCCEEDED, ReportStatus.FAILED)
 
 
 class Report(Message):
-    """News of one attempt; a final one is repeated until it is recorded."""
+    """A status report on one attempt. A final report is resent until the manager records it."""
 
     MAX_BYTES: ClassVar[int] = MAX_REPORT_BYTES
 

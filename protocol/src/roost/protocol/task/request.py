@@ -1,4 +1,4 @@
-"""What may be asked of the manager: to run a task, and to end one."""
+"""Requests to the manager to run, rerun or cancel a task."""
 
 import binascii
 from base64 import b64decode
@@ -37,7 +37,7 @@ Proplets = (
     | Annotated[int, Field(ge=1, le=MAX_PROPLETS)]
     | Annotated[tuple[Id, ...], Field(min_length=1, max_length=MAX_PROPLETS)]
 )
-"""Several proplets: all or those online now, so many of them, or these."""
+"""A selection of proplets: all, those online now, a number of them, or a list of ids."""
 
 
 class TaskInput(Part):
@@ -57,10 +57,10 @@ class TaskInput(Part):
         return self
 
     def brought(self) -> bytes | None:
-        """Return the content if it came with the task; None: it is to be fetched.
+        """Return the content of an inline input, or None if it must be fetched.
 
         Raises:
-            ValueError: it cannot be read.
+            ValueError: If the base64 content is invalid.
         """
         if self.text is not None:
             return self.text.encode()
@@ -73,7 +73,7 @@ class TaskInput(Part):
 
 
 class TaskOutput(Part):
-    """One file of ``/out`` that is published when the guest succeeded."""
+    """A file in ``/out`` that is published if the guest succeeds."""
 
     file: FileName = Field(description="file below /out; stdout if the guest wrote no such file")
     topic: TopicName = Field(description="where its bytes are published")
@@ -91,21 +91,21 @@ class TaskOutput(Part):
 
 
 class LineFormat(StrEnum):
-    """How a message becomes a line."""
+    """The format in which a message is passed to a program as a line of input."""
 
     TEXT = "text"
     JSON = "json"
 
 
 class Readers(StrEnum):
-    """Who reads a message, of the devices that run a task."""
+    """Whether each message goes to all devices that run a task, or to only one."""
 
     ALL = "all"
     ONE = "one"
 
 
 class TaskStream(Part):
-    """Topics that a program reads on standard input, and where the lines that it prints go."""
+    """The topics that a program reads on standard input, and the topic for its output lines."""
 
     topics: tuple[TopicFilter, ...] = Field(
         min_length=1, max_length=16, description="MQTT filters; each message becomes a line"
@@ -127,14 +127,14 @@ class TaskStream(Part):
         for first, second in combinations(self.topics, 2):
             if overlaps(first, second):
                 raise ValueError(f"'{first}' and '{second}' overlap: a message would come twice")
-        anywhere = self.to.replace("{proplet}", "+")  # on each device under its own name
-        if any(matches(each, self.to) or overlaps(each, anywhere) for each in self.topics):
+        anywhere = self.to.replace("{proplet}", "+")  # each device substitutes its own id
+        if any(matches(topic, self.to) or overlaps(topic, anywhere) for topic in self.topics):
             raise ValueError(f"it reads what it prints: '{self.to}' is among its topics")
         return self
 
 
 class Limits(Part):
-    """What a guest may use; going over any of them fails the task by that limit's name."""
+    """A guest's resource limits. Exceeding one fails the task with that limit as the reason."""
 
     memory_mb: int = Field(default=256, ge=1, le=4096, description="linear memory")
     wall_s: float | None = Field(
@@ -145,7 +145,7 @@ class Limits(Part):
 
 
 class Restart(StrEnum):
-    """What becomes of a task whose program has ended."""
+    """The restart policy for a task whose program has exited."""
 
     NEVER = "never"
     ALWAYS = "always"
@@ -173,7 +173,7 @@ class TaskSpec(Part):
     )
     restart: Restart = Field(
         default=Restart.NEVER,
-        strict=False,  # bindings fill in texts
+        strict=False,  # bindings substitute strings
         description="always: its proplet starts it again whenever it ends, until it is cancelled",
     )
     health: HealthCheck | None = Field(
@@ -182,17 +182,17 @@ class TaskSpec(Part):
 
     @property
     def stays_up(self) -> bool:
-        """Whether it is a service."""
+        """Whether the task is a service, which is restarted whenever it exits."""
         return self.restart is Restart.ALWAYS
 
     @property
     def is_summed(self) -> bool:
-        """Whether an output leaves its devices only inside a sum."""
+        """Whether any output leaves its devices only as part of a secure sum."""
         return any(output.sum is not None for output in self.outputs)
 
 
 class RunIf(StrEnum):
-    """How the tasks must have ended that another one waits for."""
+    """The condition on the outcome of a task's dependencies under which it runs."""
 
     SUCCEEDED = "succeeded"
     FAILED = "failed"
@@ -200,7 +200,7 @@ class RunIf(StrEnum):
 
 
 class TaskRequest(Message, TaskSpec):
-    """A task request: where and how long beside what (``tasks/launch``)."""
+    """Request to run a task (``tasks/launch``): the `TaskSpec`, plus placement and deadline."""
 
     image: Images = Field(
         description="as in a task; or several with a space between them, the preferred one first: "
@@ -226,7 +226,7 @@ class TaskRequest(Message, TaskSpec):
     )
     gpu: bool | None = Field(
         default=None,
-        strict=False,  # bindings fill in texts
+        strict=False,  # bindings substitute strings
         description="true: run only on a proplet whose device has a GPU",
     )
     priority: int = Field(
@@ -252,7 +252,7 @@ class TaskRequest(Message, TaskSpec):
     )
     run_if: RunIf = Field(
         default=RunIf.SUCCEEDED,
-        strict=False,  # bindings fill in texts
+        strict=False,  # bindings substitute strings
         description="with `after`: run if all of them succeeded, if one did not, or in any case",
     )
 
@@ -297,21 +297,21 @@ class TaskRequest(Message, TaskSpec):
 
     @property
     def images(self) -> tuple[str, ...]:
-        """The images that it names, the preferred one first."""
+        """The requested images, in order of preference."""
         return tuple(self.image.split(" "))
 
     def spec(self, image: str | None = None) -> TaskSpec:
         """Return the part of the request that the proplet needs.
 
         Args:
-            image: Which of its images; None: the preferred one.
+            image: The image to run, or None for the preferred one.
         """
         fields = {name: getattr(self, name) for name in TaskSpec.model_fields}
         return TaskSpec.model_validate({**fields, "image": image or self.images[0]})
 
 
 class LaunchReply(Message):
-    """Answer to a ``tasks/launch`` that named a response topic."""
+    """Reply to a ``tasks/launch`` request that has a response topic."""
 
     task_id: DerivedId | None = None
     accepted: bool
@@ -320,12 +320,12 @@ class LaunchReply(Message):
 
 
 class RerunTask(Message):
-    """Wish to run a task once more, as a new one."""
+    """Request to run a task again under a new id."""
 
     task_id: Id = Field(description="id of the new task")
 
 
 class CancelTask(Message):
-    """Wish to end a task that has not ended yet."""
+    """Request to cancel an unfinished task."""
 
     reason: ShortText = "cancelled"

@@ -1,38 +1,38 @@
-"""What a proplet runs tasks with, and which of them an image needs (rules TASK-110 ff.)."""
+"""The runtimes and capabilities of a proplet, and which an image needs (rules TASK-110 ff.)."""
 
 from collections.abc import Collection
 from typing import Final
 
 WASM: Final = "wasm"
-"""Guests in WebAssembly, from a registry, a blob or a file."""
+"""Runtime for WebAssembly guests from a registry, a blob or a file."""
 PROGRAM: Final = "program"
-"""Commands that the device's owner allowed, by the names that ``Presence.programs`` lists."""
+"""Runtime for commands that the device owner allowed, as listed in ``Presence.programs``."""
 STREAMS: Final = "streams"
-"""Said beside them by a proplet whose programs can read topics."""
+"""Capability: programs can read MQTT topics."""
 SERVICES: Final = "services"
-"""Said beside them by a proplet that starts programs again which are to stay up."""
+"""Capability: the proplet restarts services when they exit."""
 HEALTH: Final = "health"
-"""Said beside them by a proplet that checks whether services are well."""
+"""Capability: the proplet runs health checks on services."""
 SHARES: Final = "shares"
-"""Said beside them by a proplet that leaves messages to others which run the same task."""
+"""Capability: the proplet can share a stream's messages with others that run the same task."""
 LOGS: Final = "logs"
-"""Said beside them by a proplet that keeps what programs print."""
+"""Capability: the proplet stores the output of programs."""
 SUMS: Final = "sums"
-"""Said beside them by a proplet that can hide its numbers in a sum."""
+"""Capability: the proplet can mask its values for a secure sum."""
 COMPILE_ONLY: Final = "ROOST_COMPILE_ONLY"
-"""In the environment of a task without outputs: compile the guest, but do not run it."""
+"""Environment variable for a task without outputs: compile the guest, but do not run it."""
 PROGRAM_SCHEME: Final = f"{PROGRAM}:"
 _SAY_WASM: Final = frozenset({WASM, "wasi-preview1"})
 
 
 def can_run(image: str, runtimes: Collection[str] = (), programs: Collection[str] = ()) -> bool:
-    """Tell whether a proplet can run an image.
+    """Return whether a proplet can run an image.
 
     Args:
         image: One image reference.
-        runtimes: Those of its presence. An agent that names neither ``wasm`` nor ``program`` was
-            written before they had a meaning, and runs guests.
-        programs: Those of its presence.
+        runtimes: The runtimes in the proplet's presence. An agent that lists neither ``wasm`` nor
+            ``program`` predates those names, and runs WebAssembly guests.
+        programs: The programs in the proplet's presence.
     """
     if image.startswith(PROGRAM_SCHEME):
         return image.removeprefix(PROGRAM_SCHEME) in programs

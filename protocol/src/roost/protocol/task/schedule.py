@@ -1,4 +1,4 @@
-"""Schedules: tasks that the manager launches by the clock."""
+"""Schedules: tasks that the manager launches at the times of a cron expression."""
 
 from enum import StrEnum
 
@@ -11,14 +11,14 @@ from roost.wire.message import AnyJson, Message, Part
 
 
 class MissedRule(StrEnum):
-    """What becomes of planned times that passed while the manager could not launch."""
+    """The policy for scheduled runs that were missed while the manager could not launch them."""
 
     SKIP = "skip"
     ONCE = "once"
 
 
 class SetSchedule(Message):
-    """Wish to run a task again and again, at the times of a cron expression."""
+    """Request to run a task repeatedly, at the times of a cron expression."""
 
     cron: ShortText = Field(
         description="minute, hour, day of month, month, day of week, as in a crontab; "
@@ -37,7 +37,7 @@ class SetSchedule(Message):
 
 
 class PauseSchedule(Message):
-    """Order to launch nothing by a schedule for a while; or to go on."""
+    """Request to pause or resume a schedule."""
 
     pause: bool = Field(default=True, description="false ends it")
 
@@ -52,7 +52,7 @@ class ScheduledRun(Part):
 
 
 class SkippedRun(Part):
-    """The last planned time at which a schedule launched nothing."""
+    """The most recent scheduled run that was skipped."""
 
     planned: str
     reason: str

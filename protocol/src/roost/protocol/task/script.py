@@ -1,4 +1,4 @@
-"""Scripts that a task brings: which program runs them, and under which names the files come."""
+"""Names of the program and the input files used to run a script that is sent with a task."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""How a task stands: what the manager publishes of it."""
+"""The task state that the manager publishes."""
 
 from enum import StrEnum
 
@@ -38,7 +38,7 @@ class Durations(Part):
 
 
 class Launch(Part):
-    """Which message launched a task."""
+    """The message that launched a task."""
 
     topic: TopicName
     sha256: Sha256 = Field(description="digest of the launching message's bytes")
@@ -46,7 +46,7 @@ class Launch(Part):
 
 
 class FailedAttempt(Part):
-    """An attempt that failed and was followed by another one."""
+    """An attempt that failed and was retried."""
 
     attempt: Attempt
     proplet: Id
@@ -55,7 +55,7 @@ class FailedAttempt(Part):
 
 
 class Tally(Part):
-    """How a task for several proplets stands."""
+    """The progress of a task that runs on several proplets."""
 
     proplets: Count = Field(description="on how many it runs")
     succeeded: Count = 0
@@ -63,7 +63,7 @@ class Tally(Part):
 
     @property
     def left(self) -> int:
-        """On how many it has not ended."""
+        """The number of proplets on which the task has not ended."""
         return self.proplets - self.succeeded - self.failed
 
 

@@ -1,4 +1,4 @@
-"""Private sums: numbers of many devices of which only the total becomes readable."""
+"""Secure sums: many devices submit masked values, and only their total is revealed."""
 
 from enum import StrEnum
 from typing import Annotated, Final, Self
@@ -9,22 +9,22 @@ from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import Count, Message, Part, Seconds
 
 LEAST: Final = 3
-"""Of a sum of two each device knows the other's numbers."""
+"""Minimum number of devices in a sum. With two, each could work out the other's values."""
 MOST: Final = 2_000
-"""Devices of one sum; more would overflow it."""
+"""Maximum number of devices in a sum. More would overflow it."""
 ORDER_KEPT_S: Final = 3_600
-"""So long after the tasks' deadline the broker keeps an order, for a sum server that was away."""
+"""Seconds past the tasks' deadline that the broker retains a request for an offline sum server."""
 
 Point = Annotated[str, StringConstraints(pattern=r"^04[0-9a-f]{128}$")]
-"""A public key of P-256, uncompressed, in hexadecimal digits."""
+"""An uncompressed P-256 public key, hex-encoded."""
 Signature = Annotated[str, StringConstraints(pattern=r"^[0-9a-f]{128}$")]
-"""ECDSA over P-256 with SHA-256: r and s, in hexadecimal digits."""
+"""An ECDSA signature over P-256 with SHA-256: r and s, hex-encoded."""
 Digits = Annotated[str, StringConstraints(pattern=r"^([0-9a-f]{2})*$")]
-"""Bytes in hexadecimal digits."""
+"""Hex-encoded bytes."""
 
 
 class PrivateSum(Part):
-    """Lets an output leave its devices only inside a sum."""
+    """Settings for an output that leaves its devices only as part of a secure sum."""
 
     at_least: int = Field(
         default=LEAST, ge=LEAST, le=MOST, description="how many devices must be in it"
@@ -50,7 +50,7 @@ class PrivateSum(Part):
 
 
 class OrderSum(Message):
-    """What the manager asks the sum server for, when it launches the tasks."""
+    """Request from the manager to the sum server to start a sum, sent as the tasks launch."""
 
     devices: tuple[Id, ...] = Field(min_length=1, max_length=MOST)
     at_least: int = Field(ge=LEAST, le=MOST)
@@ -63,7 +63,7 @@ class OrderSum(Message):
 
 
 class Card(Part):
-    """A site's word that a signing key is a device's."""
+    """A key certificate, in which a site attests that a signing key belongs to a device."""
 
     until: Count = Field(description="when it ends, in Unix seconds")
     signature: Signature = Field(description="of the device's id, its key and `until`")
@@ -77,13 +77,13 @@ class Card(Part):
 
 
 class CardAnswer(Part):
-    """What a board gets that asks its site for a card."""
+    """The site's reply to a device's request for a key certificate."""
 
     card: Card | None = Field(description="none: nobody has vouched for this key yet")
 
 
 class DeviceKeys(Message):
-    """Retained public keys of a device, by which others hide their numbers from the server."""
+    """Retained public keys of a device, which others use to mask their values in a secure sum."""
 
     sign: Point = Field(description="signs which devices a sum has")
     agree: Point = Field(description="makes the secrets that two devices share")
@@ -95,7 +95,7 @@ class DeviceKeys(Message):
 
 
 class SummingDevice(Part):
-    """A device of a sum, and its keys."""
+    """A device in a secure sum, with its public keys."""
 
     id: Id
     sign: Point
@@ -106,7 +106,10 @@ class SummingDevice(Part):
 
 
 class SumPlan(Message):
-    """Who adds what: retained; its digest goes into every key of the sum, byte for byte."""
+    """Retained plan of a sum: its devices, their keys and its committee.
+
+    The digest of the plan's exact bytes goes into every key of the sum.
+    """
 
     sum_id: DerivedId
     devices: tuple[SummingDevice, ...] = Field(min_length=LEAST, max_length=MOST)
@@ -125,7 +128,7 @@ class SumPlan(Message):
 
     @model_validator(mode="after")
     def _adds_up(self) -> Self:
-        ids = {each.id for each in self.devices}
+        ids = {device.id for device in self.devices}
         members = sorted(set(self.members))
         if len(ids) < len(self.devices) or list(self.members) != members:
             raise ValueError("a device or a member occurs twice")
@@ -135,7 +138,7 @@ class SumPlan(Message):
 
 
 class PartHead(Message):
-    """What a device sends before its masked numbers, on a line of its own."""
+    """The header line that precedes a device's masked values."""
 
     plan: Sha256
     count: Count = Field(description="how many numbers follow, as little-endian uint32")
@@ -144,21 +147,21 @@ class PartHead(Message):
 
 
 class AgreeOnSum(Message):
-    """Asks a member to sign which devices are in a sum."""
+    """Request for a committee member to sign the set of devices in a sum."""
 
     plan: Sha256
     present: tuple[Count, ...]
 
 
 class SumAgreed(Message):
-    """A member's signature of plan and devices, or why there is none."""
+    """A committee member's signature of the plan and devices, or its reason for refusing."""
 
     signature: Signature | None = None
     refused: ShortText | None = None
 
 
 class OpenSum(Message):
-    """Asks a member for its shares, with the proof that enough members signed the same devices."""
+    """Request for a committee member's shares, with proof that enough signed the same devices."""
 
     plan: Sha256
     present: tuple[Count, ...]
@@ -167,14 +170,14 @@ class OpenSum(Message):
 
 
 class SumOpened(Message):
-    """A member's shares of the seeds that are wanted, or why there are none."""
+    """A committee member's shares of the requested seeds, or its reason for refusing."""
 
     shares: Digits | None = None
     refused: ShortText | None = None
 
 
 class SumStatus(StrEnum):
-    """Where a sum stands."""
+    """The status of a secure sum."""
 
     COLLECTING = "collecting"
     OPENING = "opening"
@@ -183,12 +186,12 @@ class SumStatus(StrEnum):
 
     @property
     def final(self) -> bool:
-        """Whether nothing follows."""
+        """Whether the sum has ended."""
         return self in (SumStatus.ADDED, SumStatus.FAILED)
 
 
 class SumState(Message):
-    """Retained state of a sum; expires 7 days after its end."""
+    """Retained state of a sum. It expires 7 days after the sum ends."""
 
     state: SumStatus
     devices: Count = Field(description="how many it was planned with")

@@ -1,4 +1,4 @@
-"""The topic table of the task protocol: the only place with its topic strings."""
+"""The topics of the task protocol. Its topic strings are defined only here."""
 
 from typing import Final
 

@@ -1,4 +1,4 @@
-"""A new version of a service, given to its devices one after the other."""
+"""Rolling updates of a service across its devices."""
 
 from enum import StrEnum
 
@@ -9,7 +9,7 @@ from roost.wire.message import Count, Part
 
 
 class UpdatePolicy(Part):
-    """How a new version replaces the one that runs."""
+    """The settings of a rolling update, in which a new version replaces the running one."""
 
     at_once: int = Field(
         default=1, ge=1, le=10_000, description="how many devices get it at the same time"
@@ -39,7 +39,7 @@ class UpdatePolicy(Part):
 
 
 class UpdateState(StrEnum):
-    """How an update stands."""
+    """The state of a rolling update."""
 
     UPDATING = "updating"
     COMPLETED = "completed"

@@ -1,7 +1,7 @@
-"""The version of the task protocol, and which versions work together (rules TASK-100 ff.).
+"""The version of the task protocol, and which versions are compatible (rules TASK-100 ff.).
 
-It rises when a message means something else than before; a field that readers may ignore is no
-new version. A Roost of version n also speaks n - 1, so that a site is updated machine by machine.
+The version increases when the meaning of a message changes, but not for a new field that readers
+may ignore. Version n also supports n - 1, so a site can be upgraded one machine at a time.
 """
 
 from collections.abc import Mapping
@@ -10,19 +10,19 @@ from typing import Final
 NAME: Final = "task"
 VERSION = 1
 FIRST: Final = 1
-"""What a proplet speaks that does not say."""
+"""The version assumed for a proplet that does not report one."""
 
 
 def spoken() -> dict[str, int]:
-    """Return what this side says of itself in a presence."""
+    """Return the protocol versions to announce in a presence."""
     return {NAME: VERSION}
 
 
 def version_of(protocols: Mapping[str, int]) -> int:
-    """Return the version of who says this of itself."""
+    """Return the task protocol version from the ``protocols`` field of a presence."""
     return protocols.get(NAME, FIRST)
 
 
 def work_together(ours: int, theirs: int) -> bool:
-    """Tell whether one of the two speaks the version of the other."""
+    """Return whether two protocol versions are compatible, that is, at most one apart."""
     return abs(ours - theirs) <= 1

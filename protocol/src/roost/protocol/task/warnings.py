@@ -1,4 +1,4 @@
-"""What a program warns people of: texts in its progress (PROG-013)."""
+"""Warnings that a program reports to users in its progress messages (PROG-013)."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -7,6 +7,6 @@ WARNINGS: Final = "warnings"
 
 
 def warnings_in(progress: Mapping[str, Any] | None) -> tuple[str, ...]:
-    """Return the texts that a task's progress has for people."""
-    found = (progress or {}).get(WARNINGS)
-    return tuple(each for each in found if isinstance(each, str)) if isinstance(found, list) else ()
+    """Return the warnings in a task's progress, ignoring entries that are not strings."""
+    items = (progress or {}).get(WARNINGS)
+    return tuple(item for item in items if isinstance(item, str)) if isinstance(items, list) else ()

@@ -1,4 +1,4 @@
-"""Which workload bindings are in force, and the order to read them again."""
+"""The state of the active workload bindings, and the request to reload them."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ class BindingState(Part):
 
 
 class RefusedLaunch(Part):
-    """A launching message that a binding refused; nobody could be answered."""
+    """A launch message that a binding rejected, recorded because the sender gets no reply."""
 
     topic: str
     sha256: Sha256 = Field(description="digest of the message's bytes")
@@ -32,7 +32,7 @@ class RefusedLaunch(Part):
 
 
 class WorkloadsState(Message):
-    """Retained list of the bindings in force."""
+    """Retained list of the active workload bindings."""
 
     bindings: tuple[BindingState, ...] = ()
     folders: tuple[str, ...] = Field(
@@ -50,6 +50,6 @@ class WorkloadsState(Message):
 
 
 class ReloadWorkloads(Message):
-    """Order to read the binding files again."""
+    """Request to reload the binding files."""
 
     reload_id: Id
