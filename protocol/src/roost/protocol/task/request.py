@@ -152,7 +152,7 @@ class Restart(StrEnum):
 
 
 class TaskSpec(Part):
-    """What a task runs: image, env, args, inputs, outputs, mounts, limits."""
+    """The definition of a task: image, env, args, inputs, outputs, mounts and limits."""
 
     image: ImageRef = Field(
         description="oci://host/name:tag, oci://…@sha256:…, blob:owner/sha256, file:, "
