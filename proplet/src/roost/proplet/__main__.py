@@ -1,6 +1,5 @@
 """Entry point for ``python -m roost.proplet``, configured by environment variables."""
 
-from roost.proplet.adapters.slowdown import Slowdown
 from roost.updater.launch import launch
 
 if __name__ == "__main__":
@@ -45,6 +44,7 @@ with quick_imports():
     from roost.proplet.adapters.restart_pause import RestartPause
     from roost.proplet.adapters.sent_log import SentLog
     from roost.proplet.adapters.shared_streams import Sharing
+    from roost.proplet.adapters.slowdown import Slowdown
     from roost.proplet.adapters.streams import Streams
     from roost.proplet.adapters.sum_keys import SumKeys
     from roost.proplet.adapters.sum_plans import SumPlans
