@@ -1,8 +1,8 @@
-"""Everything about federated rounds: quorum, averaging, model numbers, experiments.
+"""The coordinator of federated rounds: quorums, aggregation, model versions and experiments.
 
-Error tree of this package::
+The package's exception hierarchy::
 
     CoordinatorError
-    ├── StrategyFailed      a strategy raised an exception, or did not return what it should
-    └── IllegalTransition   a round was pushed where its table does not lead: a bug of ours
+    ├── StrategyFailed      a strategy raised an exception or returned an invalid result
+    └── IllegalTransition   a round made a transition that is not allowed, which is a bug
 """

@@ -1,4 +1,4 @@
-"""The coordinator's process: ``python -m roost.coordinator``."""
+"""The coordinator's entry point: ``python -m roost.coordinator``."""
 
 import itertools
 import sys
@@ -19,7 +19,7 @@ with quick_imports():
 
 
 def build(settings: CoordinatorSettings, context: Context) -> Wiring:
-    """Put the coordinator's parts together."""
+    """Wire up the coordinator's core and adapters."""
     if settings.strategies is not None:
         add_folder(str(settings.strategies))
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
@@ -42,7 +42,7 @@ def build(settings: CoordinatorSettings, context: Context) -> Wiring:
 
 
 def main() -> int:
-    """Run the coordinator until it is told to end."""
+    """Run the coordinator until it is stopped."""
     settings = load_settings(CoordinatorSettings)
     return serve("coordinator", settings, lambda context: build(settings, context))
 

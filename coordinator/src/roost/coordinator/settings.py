@@ -7,7 +7,7 @@ from roost.chassis.settings import ServiceSettings
 
 
 class CoordinatorSettings(ServiceSettings):
-    """What the coordinator can be told."""
+    """The coordinator's settings."""
 
     state_dir: Path = Field(
         default=Path(".roost/coordinator"), description="folder of the coordinator's own state"

@@ -1,1 +1,1 @@
-"""Files, messages and arrays around the coordinator's core."""
+"""Adapters that handle files, messages and arrays for the coordinator's core."""

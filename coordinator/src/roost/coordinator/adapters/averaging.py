@@ -1,8 +1,8 @@
-"""Averaging spooled updates into a file, block by block.
+"""Blockwise aggregation of spooled updates into a model file.
 
-Memory: one block of each buffer, whatever the size of the model and the number of updates. A
-strategy that needs all updates at once gets shorter blocks the more there are. The file is written
-in the order of the tensors' names, so the model's digest comes along for free.
+Memory use is one block per buffer, regardless of the model size and the number of updates. A
+strategy that needs all updates at once gets smaller blocks as their number grows. Tensors are
+written in name order, so the model's digest is computed in the same pass.
 """
 
 import functools
@@ -25,7 +25,7 @@ from roost.protocol.round.tensorfile import DTYPES, Entry, Layout, blocks, diges
 from roost.wire.refusal import Refused
 
 _AT_ONCE: Final = 2_000_000
-"""So many numbers of all updates together are in memory for those that need them at once."""
+"""The number of values, across all updates, in memory for a strategy that needs them at once."""
 _SHORTEST: Final = 256
 _ROUNDS: Final = "rounds"
 _KEPT_AS: Final = {DTYPES["F16"]: DTYPES["F32"]}
@@ -33,15 +33,15 @@ _KEPT_AS: Final = {DTYPES["F16"]: DTYPES["F32"]}
 
 @dataclass(frozen=True, slots=True)
 class Recipe:
-    """How updates are averaged.
+    """An aggregation strategy together with its inputs and state files.
 
     Attributes:
-        strategy: What makes the model's numbers.
-        metrics: Of each update.
-        base: The base model's safetensors file; FedAvg needs none.
-        states: Files of what the strategy kept with the base, in the order of its `state`; none
-            if it begins anew.
-        next_states: Where what it keeps with the new model is written.
+        strategy: The strategy that computes the new model.
+        metrics: The training metrics of each update.
+        base: The base model's safetensors file. FedAvg does not need it.
+        states: The files with the strategy's state for the base model, in the order of its
+            `state`. Empty if the strategy starts from scratch.
+        next_states: The files to which the strategy's state for the new model is written.
     """
 
     strategy: Strategy
@@ -56,12 +56,12 @@ FEDAVG: Final = Recipe(FedAvg())
 
 @dataclass(frozen=True, slots=True)
 class Made:
-    """The model that came out.
+    """The result of an aggregation.
 
     Attributes:
-        digest: Over its tensors.
-        non_trainable: How many of them training does not learn.
-        unchanged: Places of the updates that have the base model's parameters.
+        digest: The digest of the new model's tensors.
+        non_trainable: The number of non-trainable tensors.
+        unchanged: The indices of the updates whose trainable parameters equal the base model's.
     """
 
     digest: str
@@ -70,14 +70,14 @@ class Made:
 
 
 class _Kept(dict[str, Floats]):
-    """What a strategy keeps, by the names in its `state`."""
+    """A strategy's state for one block, keyed by the names in its `state`."""
 
     def __missing__(self, name: str) -> Floats:
         raise LookupError(f"its `state` does not name '{name}'")
 
 
 class _Pieces:
-    """All that a strategy gets, block by block."""
+    """The source of the blocks that a strategy receives."""
 
     def __init__(
         self,
@@ -92,26 +92,26 @@ class _Pieces:
         self.updates = stack.enter_context(Updates(paths, origin, late))
         self._base = stack.enter_context(Updates([recipe.base] if recipe.base else []))
         self._states = stack.enter_context(Updates(recipe.states))
-        kept = [file_layout(path).metadata for path in recipe.states[:1]]
-        self.rounds = 1 + sum(int(each[_ROUNDS]) for each in kept)
+        metadata = [file_layout(path).metadata for path in recipe.states[:1]]
+        self.rounds = 1 + sum(int(fields[_ROUNDS]) for fields in metadata)
         self._step = BLOCK
         if not recipe.strategy.sums_only:
             self._step = max(_SHORTEST, min(BLOCK, _AT_ONCE // len(paths)))
         self._measured = np.zeros(0)
 
     def measure(self, entries: Sequence[Entry]) -> None:
-        """Let the strategy see the whole updates, if it wants to."""
+        """Run the strategy's `measure` pass over the whole model, if it defines one."""
         strategy = self._recipe.strategy
         if type(strategy).measure is not Strategy.measure:
-            every = (
+            all_blocks = (
                 block for tensor in range(len(entries)) for _, block in self.of(tensor, entries)
             )
             with _named(strategy):
-                measured = map(strategy.measure, every)
+                measured = map(strategy.measure, all_blocks)
                 self._measured = functools.reduce(np.add, measured, np.zeros(()))
 
     def of(self, tensor: int, entries: Sequence[Entry]) -> Iterator[tuple[int, Block]]:
-        """Yield a tensor's blocks, and where each begins."""
+        """Yield the start offset and the content of each block of a tensor."""
         for start, stop in blocks(entries[tensor].size, self._step):
             yield start, self._block(tensor, start, stop)
 
@@ -125,8 +125,10 @@ class _Pieces:
             self._recipe.metrics,
         )
         names = self._recipe.strategy.state
-        kept = [np.array(each, np.float64) for each in self._states.read(*where)]
-        block.state = _Kept(zip(names, kept or [np.zeros(block.size) for _ in names], strict=True))
+        stored = [np.array(values, np.float64) for values in self._states.read(*where)]
+        block.state = _Kept(
+            zip(names, stored or [np.zeros(block.size) for _ in names], strict=True)
+        )
         block.rounds, block.measured = self.rounds, self._measured
         return block
 
@@ -142,78 +144,81 @@ def average(
     *,
     learns_all: bool = False,
 ) -> Made:
-    """Write the average of updates as a safetensors file.
+    """Aggregate updates and write the result as a safetensors file.
 
     Args:
-        paths: The updates' files, in the order of summation.
-        weights: Their ``num_samples``.
-        base: Names, types and shapes of the result; its metadata goes along.
-        into: Written, neither synced nor renamed.
-        recipe: How they are averaged.
-        origin: The base model's safetensors file, to which updates that are differences are added.
-        late: Which updates were trained from older models.
-        learns_all: Treat tensors that training does not learn as all others, like rounds of earlier
-            versions of Roost.
+        paths: The updates' files, in summation order.
+        weights: The ``num_samples`` of each update.
+        base: The tensor names, types and shapes of the result. Its metadata is copied too.
+        into: The output file. It is neither synced nor renamed.
+        recipe: The strategy and its inputs.
+        origin: The base model's safetensors file, which delta updates are added to.
+        late: The stale updates, which were trained from older models.
+        learns_all: Whether to treat non-trainable tensors like all others, as earlier Roost
+            releases did.
 
     Raises:
-        Refused: not_finite, when a number leaves the range of its type.
-        StrategyFailed: it raised an exception, or does not return what it should.
+        Refused: If a value exceeds the range of its type (not_finite).
+        StrategyFailed: If the strategy raises an exception or returns an invalid result.
     """
     sha, entries = hashlib.sha256(), base.entries
     with ExitStack() as stack:
-        stack.enter_context(np.errstate(all="ignore"))  # what is not finite is refused
+        stack.enter_context(np.errstate(all="ignore"))  # Non-finite results are rejected.
         pieces = _Pieces(recipe, paths, weights, origin, late, stack)
-        said = pieces.updates.non_trainable
+        declared = pieces.updates.non_trainable
         names = [entry.name for entry in entries]
-        fixed = frozenset[str]() if learns_all else non_trainable(names, said, base.metadata)
+        fixed = frozenset[str]() if learns_all else non_trainable(names, declared, base.metadata)
         pieces.updates.measured = {i for i, name in enumerate(names) if name in fixed}
         pieces.measure(entries)
-        by = recipe.strategy
-        what = "the mean" if isinstance(by, FedAvg) else f"what strategy '{by.name}' makes"
-        about = {**base.metadata, **({NON_TRAINABLE: as_text(fixed)} if fixed else {})}
-        model = stack.enter_context(Written(into, entries, about, what))
-        wide = [replace(each, dtype=_KEPT_AS.get(each.dtype, each.dtype)) for each in entries]
+        strategy = recipe.strategy
+        subject = (
+            "the mean" if isinstance(strategy, FedAvg) else f"what strategy '{strategy.name}' makes"
+        )
+        metadata = {**base.metadata, **({NON_TRAINABLE: as_text(fixed)} if fixed else {})}
+        model = stack.enter_context(Written(into, entries, metadata, subject))
+        wide = [replace(e, dtype=_KEPT_AS.get(e.dtype, e.dtype)) for e in entries]
         rounds = {_ROUNDS: str(pieces.rounds)}
-        what = f"what strategy '{by.name}' keeps"
+        subject = f"what strategy '{strategy.name}' keeps"
         states = [
-            stack.enter_context(Written(each, wide, rounds, what)) for each in recipe.next_states
+            stack.enter_context(Written(path, wide, rounds, subject)) for path in recipe.next_states
         ]
         for tensor, entry in enumerate(entries):
             sha.update(digest_entry_header(entry.name, entry.dtype, entry.shape))
             for start, block in pieces.of(tensor, entries):
-                make = by.average_non_trainable if entry.name in fixed else by.average
-                sha.update(model.write(tensor, start, _made(by, make, block)))
-                for file, numbers in zip(states, block.state.values(), strict=True):
-                    file.write(tensor, start, numbers)
+                make = strategy.average_non_trainable if entry.name in fixed else strategy.average
+                sha.update(model.write(tensor, start, _made(strategy, make, block)))
+                for file, values in zip(states, block.state.values(), strict=True):
+                    file.write(tensor, start, values)
         unchanged = pieces.updates.unchanged if len(fixed) < len(names) else ()
         return Made(sha.hexdigest(), len(fixed), tuple(sorted(unchanged)))
 
 
 def _made(strategy: Strategy, make: Callable[[Block], Floats], block: Block) -> Floats:
-    """Return what a strategy makes of a block, by one of its functions.
+    """Call one of a strategy's methods on a block, and validate and return its result.
 
     Raises:
-        StrategyFailed: it is not as long as the block, or the state has other names.
+        StrategyFailed: If the method raises an exception, if the result or state is not as long
+            as the block, or if the state has undeclared names.
     """
     with _named(strategy):
-        made = make(block)
-    who = f"strategy '{strategy.name}'"
-    if made is None:
-        raise StrategyFailed(f"{who}: `{make.__name__}` returns nothing")
-    for name, numbers in {"the result": made, **block.state}.items():
-        if np.shape(numbers) != (block.size,):
-            found = f"the shape {np.shape(numbers)}, the block has {block.size} numbers"
-            raise StrategyFailed(f"{who}: {name} has {found}")
+        result = make(block)
+    subject = f"strategy '{strategy.name}'"
+    if result is None:
+        raise StrategyFailed(f"{subject}: `{make.__name__}` returns nothing")
+    for name, values in {"the result": result, **block.state}.items():
+        if np.shape(values) != (block.size,):
+            mismatch = f"the shape {np.shape(values)}, the block has {block.size} numbers"
+            raise StrategyFailed(f"{subject}: {name} has {mismatch}")
     if tuple(block.state) != strategy.state:
-        raise StrategyFailed(f"{who} keeps {[*block.state]}: see its `state`")
-    return made
+        raise StrategyFailed(f"{subject} keeps {[*block.state]}: see its `state`")
+    return result
 
 
 @contextmanager
 def _named(strategy: Strategy) -> Iterator[None]:
-    """Name the strategy, and the line of its file, in what it raises.
+    """Convert a strategy's exceptions to `StrategyFailed`, naming the strategy and source line.
 
-    What goes wrong while it reads updates is none of its faults, and stays as it is.
+    Errors from reading the updates are not the strategy's fault, and propagate unchanged.
     """
     try:
         yield
@@ -224,5 +229,5 @@ def _named(strategy: Strategy) -> Iterator[None]:
         frames = traceback.extract_tb(error.__traceback__)
         lines = [frame.lineno for frame in frames if frame.filename == file]
         where = f", line {lines[-1]}" if lines else ""
-        why = f"{type(error).__name__}: {error}"
-        raise StrategyFailed(f"strategy '{strategy.name}'{where}: {why}") from error
+        reason = f"{type(error).__name__}: {error}"
+        raise StrategyFailed(f"strategy '{strategy.name}'{where}: {reason}") from error

@@ -1,4 +1,4 @@
-"""Messages to events. What cannot be read is refused here, with its reason, and still told."""
+"""Decoding of MQTT messages into events. Invalid requests become rejection events with a reason."""
 
 import hashlib
 import re
@@ -69,7 +69,7 @@ from roost.wire.json import read_object
 from roost.wire.refusal import MALFORMED, RETAINED_ORDER, Refused
 from roost.wire.topic import matches
 
-# The index comes before orders, so that a start after a connect finds it.
+# Subscribe to the index first, so that it is known when a request arrives after a connect.
 SUBSCRIPTIONS: Final = (
     MODEL_INDEX,
     PRESENCE,
@@ -97,17 +97,17 @@ _LOAD: Final = re.compile(rb'"load"\s*:\s*([0-9]+)')
 _HOT: Final = ("serious", "critical")
 _LONGEST_DETAIL: Final = 300
 _BY_SIGNAL: Final = "it was ended by SIG"
-# The guest itself says best why it gave up or broke.
+# For these failures, the guest's own output is the best explanation.
 _SAID_BY_GUEST: Final = (FailureReason.EXIT_CODE, FailureReason.TRAP)
 
 Decoder: TypeAlias = Callable[[Received, float], Any]
 
 
 class Decode:
-    """Turns messages into events; updates are on disk when their event exists."""
+    """The decoder from messages to events. An update is spooled before its event is created."""
 
     def __init__(self, spool: Spool) -> None:
-        """Keep updates in this spool."""
+        """Create a decoder that stores updates in `spool`."""
         self._spool = spool
         self._power: dict[str, Power] = {}
         self._cpus: dict[str, int] = {}
@@ -123,10 +123,10 @@ class Decode:
         }
 
     def __call__(self, received: Received, at: float) -> Any:
-        """Return the event that a message means, or None.
+        """Return the event for a message, or None if the message is irrelevant.
 
         Raises:
-            Refused: others' retained topic holds what cannot be read.
+            Refused: If another service's retained message is malformed.
         """
         decoder = self._exact.get(received.topic)
         if decoder is not None:
@@ -144,26 +144,28 @@ class Decode:
     def _presence(
         self, received: Received, at: float, proplet_id: str
     ) -> PropletSeen | PropletGone:
-        """Take a presence in; one that cannot be read still tells that there is such a proplet."""
+        """Decode a presence message. Even a malformed one shows that the proplet exists."""
         if not received.payload:
             self._cpus.pop(proplet_id, None)
             return PropletGone(at, proplet_id)
         try:
-            told = Presence.decode(received.payload)
+            presence = Presence.decode(received.payload)
         except Refused:
             return PropletSeen(at, proplet_id)
-        if told.resources is not None:
-            self._cpus[proplet_id] = told.resources.cpus
-        return PropletSeen(at, proplet_id, told.status is PresenceStatus.OFFLINE, _card(told))
+        if presence.resources is not None:
+            self._cpus[proplet_id] = presence.resources.cpus
+        return PropletSeen(
+            at, proplet_id, presence.status is PresenceStatus.OFFLINE, _card(presence)
+        )
 
     def _telemetry(self, received: Received, at: float, proplet_id: str) -> PowerChanged | None:
-        """Tell of a device when that changes something: telemetry comes every 10 s from all."""
+        """Return an event only if the power state changed, since all devices report every 10 s."""
         load, power = _LOAD.search(received.payload), MAINS
         if _NOT_MAINS.search(received.payload) is not None:
-            told = Telemetry.decode(received.payload)
-            is_low = told.battery is not None and told.battery < LOW
-            power = Power(is_low, told.on_power is True, told.thermal in _HOT)
-            power = replace(power, unplugged=told.on_power is False, rests=told.rests)
+            telemetry = Telemetry.decode(received.payload)
+            is_low = telemetry.battery is not None and telemetry.battery < LOW
+            power = Power(is_low, telemetry.on_power is True, telemetry.thermal in _HOT)
+            power = replace(power, unplugged=telemetry.on_power is False, rests=telemetry.rests)
         cpus = self._cpus.get(proplet_id)
         if load is not None and cpus is not None:
             power = replace(power, busy=int(load[1]) >= cpus)
@@ -174,9 +176,9 @@ class Decode:
 
     def _update(self, received: Received, at: float) -> Any:
         sources = [value for name, value in received.properties if name == SOURCE_TOPIC]
-        # The manager removes all that came and adds one. Where there are more, it was not he.
-        if len(sources) == 1 and (of := ROUND_TOTAL.match(sources[0])) is not None:
-            return self._total(received, at, of["round_id"])
+        # The manager replaces all source topics with one. Any other count is not from the manager.
+        if len(sources) == 1 and (total_ids := ROUND_TOTAL.match(sources[0])) is not None:
+            return self._total(received, at, total_ids["round_id"])
         ids = ROUND_UPDATE.match(sources[0]) if len(sources) == 1 else None
         if ids is None:
             detail = f"an update with the source topics {sources[:3]!r:.200}"
@@ -215,12 +217,12 @@ def _card(told: Presence) -> Card:
         sums_of=told.sums_of,
         budgets=frozenset(told.budgets),
         readers=told.readers or {},
-        works_for=frozenset(each.partition(DERIVED_SEPARATOR)[0] for each in told.unfinished),
+        works_for=frozenset(task_id.partition(DERIVED_SEPARATOR)[0] for task_id in told.unfinished),
     )
 
 
 def _order(decoder: Decoder) -> Decoder:
-    """Refuse retained orders, and make every refusal an event that is counted and shown."""
+    """Wrap a request decoder to reject retained messages and turn rejections into events."""
 
     def decode(received: Received, at: float) -> Any:
         if received.retain:
@@ -248,20 +250,20 @@ def _round_start(received: Received, at: float) -> RoundOrdered | RoundUnreadabl
         if round_id is None:
             raise
         return RoundUnreadable(at, round_id, sha256, error.refusal, error.detail)
-    # A call of a reserve is for the manager; the round that it is for has made it.
+    # A reserve call is meant for the manager. This coordinator sent it for an existing round.
     return None if start.reserve_for else RoundOrdered(at, start, payload.decode(), sha256)
 
 
 def _readable_id(payload: bytes) -> str | None:
-    """Return the round_id of a start that cannot be read as a whole, if it has one."""
+    """Extract the round id from an invalid start request, or return None if it has no valid one."""
     try:
         text = read_object(payload).get("round_id")
     except Refused:
-        found = _ROUND_ID.search(payload)
-        said = found[1].decode() if found else ""
+        match = _ROUND_ID.search(payload)
+        round_id = match[1].decode() if match else ""
     else:
-        said = str(text) if isinstance(text, str) and _ID.fullmatch(text) else ""
-    return said if 0 < len(said) <= MAX_DERIVED_LENGTH else None
+        round_id = str(text) if isinstance(text, str) and _ID.fullmatch(text) else ""
+    return round_id if 0 < len(round_id) <= MAX_DERIVED_LENGTH else None
 
 
 def _rollback(received: Received, at: float) -> RollbackOrdered:
@@ -291,22 +293,22 @@ def _index(received: Received, at: float) -> IndexRead | None:
 
 
 def _starts_refused(received: Received, at: float) -> StartsRefused:
-    """Take in which starts the manager refused; of other launches nothing is known here."""
+    """Decode the manager's rejected round starts, ignoring launches from other topics."""
     payload = received.payload
     if not payload:
         return StartsRefused(at, {})
     state = WorkloadsState.decode(payload)
-    own = [each for each in state.refused_launches if each.topic in _STARTS]
+    rejected = [launch for launch in state.refused_launches if launch.topic in _STARTS]
     topics = (topic for binding in state.bindings for topic in binding.launches)
     return StartsRefused(
         at,
-        {each.sha256: each.reason for each in own[-MAX_REFUSED_LAUNCHES:]},
+        {launch.sha256: launch.reason for launch in rejected[-MAX_REFUSED_LAUNCHES:]},
         unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
     )
 
 
 def _task_state(received: Received, at: float, task_id: str) -> TaskChanged | None:
-    """Take a state in if a start launched the task; the launch's key is the round's id."""
+    """Decode a task state if a round launched the task. The launch key is the round's id."""
     if not any(topic.encode() in received.payload for topic in _STARTS):
         return None
     state = TaskState.decode(received.payload)
@@ -325,17 +327,17 @@ def _task_state(received: Received, at: float, task_id: str) -> TaskChanged | No
 
 
 def _ran_s(state: TaskState) -> float | None:
-    """Return how long a task has run, if that tells how fast its device is."""
-    usage, spent = state.usage, state.durations
-    began = state.state is TaskStatus.RUNNING or spent.running_s or usage is not None
+    """Return a task's run time in seconds, or None if it does not reflect the device's speed."""
+    usage, durations = state.usage, state.durations
+    began = state.state is TaskStatus.RUNNING or durations.running_s or usage is not None
     if not began or state.attempt > 1 or (usage is not None and usage.resumed):
         return None
-    # The device's own figure has neither a first compilation in it, nor a manager that is behind.
-    return spent.running_s if usage is None or usage.wall_s is None else usage.wall_s
+    # Prefer the device's own timing, which excludes first compilation and manager lag.
+    return durations.running_s if usage is None or usage.wall_s is None else usage.wall_s
 
 
 def _sum_state(received: Received, at: float, sum_id: str) -> SumEnded | None:
-    """Take in how a sum has ended; rounds and their sums have the same ids."""
+    """Decode the outcome of a finished secure sum. A round and its sum share the same id."""
     state = SumState.decode(received.payload) if received.payload else None
     if state is None or not state.state.final:
         return None
@@ -344,19 +346,19 @@ def _sum_state(received: Received, at: float, sum_id: str) -> SumEnded | None:
 
 
 def _detail(state: TaskState) -> str | None:
-    """Say in one line why a task failed or waits: the guest's own words, or its message."""
+    """Summarize in one line why a task failed or is waiting, from its stderr or state message."""
     message = state.message or ""
-    why = complaint(state.stderr_tail or "") if state.reason in _SAID_BY_GUEST else ""
-    said = [why]
-    if why and state.reason == FailureReason.TRAP and why in message:
-        said = [message]
-    elif not why or state.reason != FailureReason.EXIT_CODE:
-        said.append(message)
+    guest_error = complaint(state.stderr_tail or "") if state.reason in _SAID_BY_GUEST else ""
+    parts = [guest_error]
+    if guest_error and state.reason == FailureReason.TRAP and guest_error in message:
+        parts = [message]
+    elif not guest_error or state.reason != FailureReason.EXIT_CODE:
+        parts.append(message)
     elif message.startswith(_BY_SIGNAL):
-        said = [message]  # what it wrote before says less than what ended it
-    elif (at := message.find(f": {why} (")) >= 0:
-        said = [message[at + 2 :]]  # the same, and which right the device's owner did not give
-    line = " ".join("; ".join(filter(None, said)).split())
+        parts = [message]  # The signal is more informative than the earlier output.
+    elif (offset := message.find(f": {guest_error} (")) >= 0:
+        parts = [message[offset + 2 :]]  # The same error, plus the missing permission.
+    line = " ".join("; ".join(filter(None, parts)).split())
     if len(line) > _LONGEST_DETAIL:
         line = line[: _LONGEST_DETAIL - 1] + "…"
     return line or None

@@ -1,4 +1,4 @@
-"""How learning goes, for ``/metrics``: the last round of each model, read when somebody asks."""
+"""Training gauges for ``/metrics``, read on each scrape from the last round of each model."""
 
 import sqlite3
 from collections.abc import Mapping
@@ -23,38 +23,38 @@ _NEWEST: Final = "SELECT payload FROM retained WHERE topic LIKE ? ORDER BY rowid
 
 
 def read_models(state: Path) -> Mapping[str, Mapping[str, float]]:
-    """Return the gauges of each model by the outcomes that the coordinator keeps.
+    """Return the gauge values of each model, based on the coordinator's stored round outcomes.
 
     Args:
-        state: Its state file, which is only read.
+        state: The coordinator's state database, which is opened read-only.
     """
-    found: dict[str, dict[str, float]] = {}
+    gauges: dict[str, dict[str, float]] = {}
     try:
         with reading(state) as database:
             for (payload,) in database.execute(_NEWEST, (ROUND_COMPLETE.filter.replace("+", "%"),)):
-                _add(found, payload)
-    except sqlite3.Error:  # it is being made, or the disk is ill: others tell of that
+                _add(gauges, payload)
+    except sqlite3.Error:  # Still being created, or a disk fault that is reported elsewhere.
         return {}
-    return found
+    return gauges
 
 
 def _add(found: dict[str, dict[str, float]], payload: bytes) -> None:
-    """Add an outcome, unless a newer one of the model is there."""
+    """Add a completed round's gauges, unless a newer outcome for its model was already added."""
     try:
-        end = RoundComplete.decode(payload)
+        outcome = RoundComplete.decode(payload)
     except Refused:
         return
-    made = MODEL.match(end.model_topic or "")
-    if made is None or end.outcome is not RoundStatus.COMPLETED or made["name"] in found:
+    model = MODEL.match(outcome.model_topic or "")
+    if model is None or outcome.outcome is not RoundStatus.COMPLETED or model["name"] in found:
         return
-    said: dict[str, Any] = {
-        "roost_model_version": end.model_version,
-        "roost_model_accuracy": end.base_evaluation.get("accuracy"),
-        "roost_model_loss": end.base_evaluation.get("loss"),
-        "roost_round_seconds": end.duration_s,
-        "roost_round_bytes": end.traffic,
-        "roost_round_updates": end.updates,
+    values: dict[str, Any] = {
+        "roost_model_version": outcome.model_version,
+        "roost_model_accuracy": outcome.base_evaluation.get("accuracy"),
+        "roost_model_loss": outcome.base_evaluation.get("loss"),
+        "roost_round_seconds": outcome.duration_s,
+        "roost_round_bytes": outcome.traffic,
+        "roost_round_updates": outcome.updates,
     }
-    found[made["name"]] = {
-        name: float(value) for name, value in said.items() if isinstance(value, int | float)
+    found[model["name"]] = {
+        name: float(value) for name, value in values.items() if isinstance(value, int | float)
     }

@@ -1,4 +1,4 @@
-"""Model files by digest: bases that were fetched, averages that were made, labels for sending."""
+"""The model cache, keyed by digest: fetched base models, aggregates and labelled outgoing files."""
 
 import os
 import time
@@ -40,12 +40,12 @@ from roost.protocol.round.tensorfile import (
 from roost.wire.refusal import Refused
 
 _COPY_BYTES: Final = 1024 * 1024
-_LABEL_BYTES: Final = 256 * 1024  # of two times 64 metrics with long names
+_LABEL_BYTES: Final = 256 * 1024  # Room for two sets of 64 metrics with long names.
 
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """What the core needs to know of a model file."""
+    """The tensor names, shapes and F16 tensors of a model file, as the core needs them."""
 
     shapes: str
     tensors: Tensors
@@ -63,10 +63,10 @@ class Description:
 
 
 class Models:
-    """The coordinator's folder of model files, each named by its model's digest.
+    """The coordinator's directory of model files, each named by its model's digest.
 
     Attributes:
-        states: What strategies keep with them.
+        states: The strategy states that are stored with the models.
     """
 
     def __init__(
@@ -75,12 +75,12 @@ class Models:
         clock: Callable[[], float] = time.time,
         sync_later: Callable[[Path], None] = sync,
     ) -> None:
-        """Use a folder; it is created, and what a killed process left half-done goes.
+        """Open or create the directory, and delete partial files left by a killed process.
 
         Args:
-            folder: The folder.
-            clock: The service's clock, as in the core's events.
-            sync_later: Makes a new average durable before the next commit tells of it.
+            folder: The directory.
+            clock: The service's clock, the same as in the core's events.
+            sync_later: Makes a new aggregate durable before the next commit refers to it.
         """
         self._folder, self._clock, self._sync_later = folder, clock, sync_later
         self._outgoing, self._working = folder / "outgoing", folder / "working"
@@ -89,15 +89,15 @@ class Models:
         self.states = StrategyStates(folder / "states", clock)
 
     def path(self, model_digest: str) -> Path:
-        """Return where a model lies or would lie."""
+        """Return the path of a model's file, whether or not it exists."""
         return self._folder / model_digest
 
     def incoming(self, for_id: str) -> Path:
-        """Return where a model is fetched to before it is adopted."""
+        """Return the temporary path that a model is fetched to before `adopt`."""
         return self._working / f"fetch.{for_id}"
 
     def has(self, model_digest: str) -> bool:
-        """Tell whether a model is here, and keep it from being tidied away just now."""
+        """Return whether a model is cached, and touch it so that a pending cleanup spares it."""
         try:
             self._stamp(self.path(model_digest))
         except FileNotFoundError:
@@ -105,15 +105,15 @@ class Models:
         return True
 
     def _stamp(self, path: Path) -> None:
-        """Give a file the time by which it is tidied; the disk's clock may jump."""
+        """Set a file's timestamp for cleanup from the service's clock, as the system's may jump."""
         now = self._clock()
         os.utime(path, (now, now))
 
     def adopt(self, path: Path, model_digest: str) -> None:
-        """Keep a fetched file under its digest.
+        """Verify a fetched file and move it into the cache under its digest.
 
         Raises:
-            Refused: it is no model, or has another digest; the file is deleted.
+            Refused: If it is not a model or has a different digest. The file is deleted.
         """
         try:
             _check_digest(path, model_digest)
@@ -125,10 +125,10 @@ class Models:
         path.replace(self.path(model_digest))
 
     def describe(self, model_digest: str) -> Description:
-        """Say what updates of a model that is here must look like.
+        """Describe the tensors that updates to a cached model must have.
 
         Raises:
-            Refused: the file is damaged; it is deleted, so that the model is fetched again.
+            Refused: If the file is damaged. It is deleted so that the model is fetched again.
         """
         path = self.path(model_digest)
         try:
@@ -139,7 +139,7 @@ class Models:
             raise
 
     def layout(self, model_digest: str) -> Layout:
-        """Return names, shapes and types of a model that is here."""
+        """Return the tensor names, shapes and types of a cached model."""
         with mapped(self.path(model_digest)) as content:
             return _layout(content)
 
@@ -155,68 +155,72 @@ class Models:
         *,
         learns_all: bool = False,
     ) -> Made:
-        """Average updates into a model of the base's form.
+        """Aggregate updates into a new cached model, in the same format as the base model.
 
         Args:
-            base_digest: The model that they were trained from, but for late ones.
-            updates: Their files.
-            weights: Their numbers of samples.
-            name: Of the files that are written meanwhile.
-            by: None is FedAvg. What a strategy keeps is on the disk before its model is.
-            metrics: Of each update.
-            late: What late ones were trained from; those models are here as well.
-            learns_all: As earlier versions of Roost averaged, see `averaging.average`.
+            base_digest: The model that the updates were trained from, except for stale ones.
+            updates: The updates' files.
+            weights: The sample count of each update.
+            name: A name for the temporary files.
+            by: The strategy, or None for FedAvg. Its state is stored before the model is.
+            metrics: The training metrics of each update.
+            late: The origin of each stale update. Those models must be cached too.
+            learns_all: Whether to aggregate as earlier releases did. See `averaging.average`.
 
         Raises:
-            Refused: not_finite; bad_model, if it is too long for JSON.
+            Refused: If the result is not finite (not_finite) or too large for JSON (bad_model).
         """
         with mapped(self.path(base_digest)) as content:
             form = ModelForm.JSON if is_json(content) else ModelForm.SAFETENSORS
             base = _layout(content)
-            said = parse_model(content).metadata if form is ModelForm.JSON else base.metadata
-        metadata = without_label(said)
+            base_metadata = (
+                parse_model(content).metadata if form is ModelForm.JSON else base.metadata
+            )
+        metadata = without_label(base_metadata)
         part = self._working / f"average.{name}"
         binary = form is ModelForm.SAFETENSORS
         target = Layout(base.entries, metadata if binary else {})
-        late, measured = late or {}, metrics or [{} for _ in updates]
-        models = {base_digest, *(each.digest for each in late.values())}
+        late, all_metrics = late or {}, metrics or [{} for _ in updates]
+        models = {base_digest, *(origin_model.digest for origin_model in late.values())}
         try:
             with self._as_safetensors(models, name) as files:
                 origin = files[base_digest]
                 steps = {path: LateStep(files[e.digest], e.share) for path, e in late.items()}
-                with self.states.recipe(by, measured, base_digest, origin, part) as recipe:
-                    how = {"learns_all": learns_all}
-                    made = average(updates, weights, target, part, recipe, origin, steps, **how)
-                    self.states.keep(recipe, made.digest)
+                with self.states.recipe(by, all_metrics, base_digest, origin, part) as recipe:
+                    options = {"learns_all": learns_all}
+                    result = average(
+                        updates, weights, target, part, recipe, origin, steps, **options
+                    )
+                    self.states.keep(recipe, result.digest)
             if binary:
                 self._stamp(part)
-                part.replace(self.path(made.digest))
-                self._sync_later(self.path(made.digest))
+                part.replace(self.path(result.digest))
+                self._sync_later(self.path(result.digest))
             else:
                 tensors = parse_model(part.read_bytes()).tensors
                 text = encode_model(Model(form, tensors, metadata))
                 _check_length(text)
-                write_whole(self.path(made.digest), text, at=self._clock())
+                write_whole(self.path(result.digest), text, at=self._clock())
         finally:
             part.unlink(missing_ok=True)
-        return made
+        return result
 
     @contextmanager
     def _as_safetensors(self, models: Iterable[str], name: str) -> Iterator[Mapping[str, Path]]:
-        """Give files of models by digest; those of JSON models are gone in the end."""
-        files = {each: self.path(each) for each in models}
+        """Yield the models' safetensors files by digest, converting JSON models temporarily."""
+        files = {key: self.path(key) for key in models}
         with ExitStack() as stack:
-            for each, path in files.items():
+            for key, path in files.items():
                 with mapped(path) as content:
                     if is_json(content):
-                        files[each] = self._working / f"origin.{name}.{each}"
-                        stack.callback(files[each].unlink, missing_ok=True)
-                        numbers = encode_safetensors(parse_model(content).tensors, {})
-                        files[each].write_bytes(numbers)
+                        files[key] = self._working / f"origin.{name}.{key}"
+                        stack.callback(files[key].unlink, missing_ok=True)
+                        encoded = encode_safetensors(parse_model(content).tensors, {})
+                        files[key].write_bytes(encoded)
             yield files
 
     def labelled(self, model_digest: str, publish_id: str, label: ModelLabel) -> Path:
-        """Write a model that is here with its label, ready to be sent."""
+        """Write a copy of a cached model with its label, ready to be sent, and return its path."""
         into = self._outgoing / publish_id
         with mapped(self.path(model_digest)) as content:
             if is_json(content):
@@ -228,11 +232,11 @@ class Models:
         return into
 
     def outgoing(self, publish_id: str) -> Path:
-        """Return where a labelled model lies until the index lists it."""
+        """Return the path where a labelled model is staged until the index lists it."""
         return self._outgoing / publish_id
 
     def tidy(self, keep: Iterable[str], before: float) -> None:
-        """Delete all models but these and what is newer than ``before``, in epoch seconds."""
+        """Delete all models except those in ``keep`` or newer than ``before``, in epoch seconds."""
         kept = set(keep)
         for path in self._folder.iterdir():
             if path.is_file() and path.name not in kept and path.stat().st_mtime < before:
@@ -243,16 +247,18 @@ def _check_digest(path: Path, wanted: str) -> None:
     if path.stat().st_size == 0:
         raise Refused(WRONG_DIGEST, "the topic is empty")
     with mapped(path) as content:
-        found = _digest(content)
-    if found != wanted:
-        raise Refused(WRONG_DIGEST, f"the topic holds {found}, the index says {wanted}")
+        actual = _digest(content)
+    if actual != wanted:
+        raise Refused(WRONG_DIGEST, f"the topic holds {actual}, the index says {wanted}")
 
 
 def _check_length(text: bytes) -> None:
-    """Refuse a model that nobody could read once it has its label.
+    """Reject a JSON model that would exceed the size limit once its label is added.
+
+    An aggregate can outgrow its inputs, because means have more digits.
 
     Raises:
-        Refused: bad_model. Means have more digits than what they are made of.
+        Refused: If the model is too large (bad_model).
     """
     if len(text) + _LABEL_BYTES > MAX_JSON_BYTES:
         size = f"the average has {len(text)} bytes as JSON, {MAX_JSON_BYTES} are allowed"
@@ -260,7 +266,7 @@ def _check_length(text: bytes) -> None:
 
 
 def _layout(content: memoryview) -> Layout:
-    """Return a model's layout; a JSON model's as if it were a file of float64."""
+    """Return a model's layout, treating a JSON model as a float64 safetensors file."""
     if not is_json(content):
         return read_layout(content)
     return read_layout(encode_safetensors(parse_model(content).tensors, {}))
@@ -273,7 +279,7 @@ def _digest(content: memoryview) -> str:
 
 
 def _relabel(content: memoryview, label: ModelLabel, into: Path) -> None:
-    """Copy a safetensors file tensor by tensor below a header with the new label."""
+    """Copy a safetensors file tensor by tensor, under a header with the new label."""
     layout = read_layout(content)
     sources = {entry.name: entry for entry in layout.entries}
     metadata = with_label(ModelForm.SAFETENSORS, layout.metadata, label)
@@ -282,7 +288,7 @@ def _relabel(content: memoryview, label: ModelLabel, into: Path) -> None:
     )
     with into.open("wb") as file:
         file.write(header)
-        for entry in sorted(target.entries, key=lambda each: (each.start, each.stop)):
+        for entry in sorted(target.entries, key=lambda e: (e.start, e.stop)):
             source = sources[entry.name]
             for start in range(source.start, source.stop, _COPY_BYTES):
                 file.write(content[start : min(start + _COPY_BYTES, source.stop)])

@@ -1,4 +1,4 @@
-"""What the core's effects do outside: fetch, average, publish, tidy. Each answers with events."""
+"""Implementations of the core's effects: fetch, aggregate, publish and clean up."""
 
 import itertools
 from collections.abc import Callable, Iterable, Mapping
@@ -55,16 +55,16 @@ FETCH_TIMEOUT_S: Final = 10.0
 SEND_TIMEOUT_S: Final = 30.0
 OWNER: Final = "coordinator"
 IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
-"""Smaller updates are written once, not to a file of their own first."""
+"""Updates up to this size are fetched into memory, which avoids writing them to disk twice."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Sent:
-    """A large model that was sent.
+    """A large model that has been sent.
 
     Attributes:
-        version: Its number.
-        until: Until when the model server may be fetching it.
+        version: The version number it was sent with.
+        until: The time until which the model server may still be fetching it.
     """
 
     version: int
@@ -73,11 +73,11 @@ class _Sent:
 
 @dataclass(frozen=True, slots=True)
 class _Offer:
-    """A model that lies ready to be sent.
+    """A model that is staged for sending.
 
     Attributes:
-        label: What its file says of it.
-        manifest: Of its blob; None: it is small.
+        label: The label in its file.
+        manifest: The manifest of its blob, or None if it is small enough to send inline.
     """
 
     label: ModelLabel
@@ -85,7 +85,7 @@ class _Offer:
 
 
 class Performers:
-    """The coordinator's effects on the world."""
+    """The handlers that perform the coordinator's effects and report the results as events."""
 
     def __init__(
         self,
@@ -96,15 +96,15 @@ class Performers:
         clock: Callable[[], float],
         blobs: BlobFolder | None = None,
     ) -> None:
-        """Use these parts."""
+        """Store the dependencies."""
         self._session, self._fetcher, self._blobs = session, fetcher, blobs or BlobFolder()
         self._spool, self._models, self._clock = spool, models, clock
         self._sent: dict[str, _Sent] = {}
         self._offers: dict[str, _Offer] = {}
-        self._only_here: set[str] = set()  # in the folder of blobs, and not at the broker
+        self._only_here: set[str] = set()  # In the local blob directory, but not on the broker.
 
     def table(self) -> Mapping[type[Any], Callable[[Any], Iterable[Any] | None]]:
-        """Return the function of each effect."""
+        """Return the handler for each effect type."""
         return {
             FetchModel: self.fetch_model,
             FetchUpdate: self.fetch_update,
@@ -119,14 +119,14 @@ class Performers:
         }
 
     def fetch_model(self, effect: FetchModel) -> Iterable[Any]:
-        """Have a model at hand and say what its updates must look like."""
+        """Fetch a model unless it is cached, and report its tensor names and shapes."""
         try:
             self._have(effect.for_id, effect.model_uri, effect.digest)
-            found = self._models.describe(effect.digest)
+            model = self._models.describe(effect.digest)
         except (ChassisError, Refused, OSError) as error:
             return [BaseUnavailable(self._clock(), effect.for_id, str(error))]
         at, for_id = self._clock(), effect.for_id
-        return [BaseRead(at, for_id, found.shapes, found.tensors, found.f16)]
+        return [BaseRead(at, for_id, model.shapes, model.tensors, model.f16)]
 
     def _have(self, for_id: str, model_uri: str, digest: str) -> None:
         if not self._models.has(digest):
@@ -135,9 +135,9 @@ class Performers:
             self._models.adopt(into, digest)
 
     def fetch_update(self, effect: FetchUpdate) -> Iterable[Any]:
-        """Fetch a large update and take it in as if it had come whole."""
-        came = self._fetched(effect)
-        return [came, FetchOver(self._clock(), effect)]
+        """Fetch a large update and spool it as if it had arrived inline."""
+        result = self._fetched(effect)
+        return [result, FetchOver(self._clock(), effect)]
 
     def _fetched(self, effect: FetchUpdate) -> UpdateArrived | UpdateUnreadable:
         round_id, sender = effect.round_id, effect.sender
@@ -153,7 +153,7 @@ class Performers:
 
     def _take_in(self, effect: FetchUpdate) -> Arrival:
         round_id, sender, manifest = effect.round_id, effect.sender, effect.manifest
-        # Others' large updates wait for this one.
+        # Other large updates are queued behind this one, so do not wait long for it.
         late_s = FETCH_TIMEOUT_S
         if manifest.size <= IN_MEMORY_BYTES:
             content = self._fetcher.fetch_bytes(manifest, FETCH_TIMEOUT_S, late_s=late_s)
@@ -166,7 +166,7 @@ class Performers:
             into.unlink(missing_ok=True)
 
     def fetch_total(self, effect: FetchTotal) -> Iterable[Any]:
-        """Fetch the sum of a round's updates."""
+        """Fetch and spool a round's secure aggregation total."""
         round_id = effect.round_id
         try:
             content = self._fetcher.fetch_bytes(
@@ -174,62 +174,65 @@ class Performers:
             )
             total = self._spool.take_in_total(round_id, content)
         except ChassisError:
-            return [TotalOffered(self._clock(), round_id, effect.manifest)]  # until its time is up
+            return [TotalOffered(self._clock(), round_id, effect.manifest)]  # Retry until timeout.
         except Refused as error:
             return [OrderRefused(self._clock(), error.refusal, error.detail)]
         return [TotalArrived(self._clock(), round_id, total)]
 
     def find_lost(self, effect: FindLost) -> Iterable[Any]:
-        """Look for the manifests, which their owners publish after the chunks."""
+        """Find lost updates by their missing manifests, which are published after the chunks."""
         topics = {
-            each: BLOB_MANIFEST.format(owner=each.manifest.owner, sha256=each.manifest.sha256)
-            for each in effect.offers
+            update: BLOB_MANIFEST.format(owner=update.manifest.owner, sha256=update.manifest.sha256)
+            for update in effect.offers
         }
         held = self._fetcher.held(sorted(set(topics.values())), FETCH_TIMEOUT_S)
-        lost = tuple(each for each, topic in topics.items() if topic not in held)
+        lost = tuple(update for update, topic in topics.items() if topic not in held)
         return [LostFound(self._clock(), lost)]
 
     def average(self, effect: Average) -> Iterable[Any]:
-        """Average spooled updates in the order given."""
-        paths = [self._spool.path(each.spool) for each in effect.updates]
-        weights = [each.num_samples for each in effect.updates]
-        metrics = [each.metrics for each in effect.updates]
-        late = {self._spool.path(each.spool): each.late for each in effect.updates if each.late}
-        base, wanted, resumed = effect.base_digest, effect.averaging, None
+        """Aggregate spooled updates in the given order."""
+        paths = [self._spool.path(update.spool) for update in effect.updates]
+        weights = [update.num_samples for update in effect.updates]
+        metrics = [update.metrics for update in effect.updates]
+        late = {
+            self._spool.path(update.spool): update.late for update in effect.updates if update.late
+        }
+        base, averaging, resumed = effect.base_digest, effect.averaging, None
         try:
             self._have(effect.round_id, effect.model_uri, base)
             for older in late.values():
                 self._have(effect.round_id, older.model_uri, older.digest)
-            for each in effect.updates:
-                if each.share is not None:
-                    self._spool.as_update(each.spool, each.share, self._models.layout(base))
-            by = load(wanted.strategy, wanted.settings) if wanted else None
-            if by is not None and by.state:
-                resumed = bool(self._models.states.found(base, by))
+            for update in effect.updates:
+                if update.share is not None:
+                    self._spool.as_update(update.spool, update.share, self._models.layout(base))
+            strategy = load(averaging.strategy, averaging.settings) if averaging else None
+            if strategy is not None and strategy.state:
+                resumed = bool(self._models.states.found(base, strategy))
             name = effect.round_id
-            made = self._models.average(base, paths, weights, name, by, metrics, late)
+            result = self._models.average(base, paths, weights, name, strategy, metrics, late)
         except Refused as error:
-            why = error.detail
+            detail = error.detail
             if error.refusal is NOT_FINITE:
-                whose = self._spool.furthest(each.spool for each in effect.updates)
-                why = f"{why}; {whose}. {NOT_FINITE.cure}"
-            return [AverageFailed(self._clock(), effect.round_id, error.refusal, why)]
+                culprit = self._spool.furthest(update.spool for update in effect.updates)
+                detail = f"{detail}; {culprit}. {NOT_FINITE.cure}"
+            return [AverageFailed(self._clock(), effect.round_id, error.refusal, detail)]
         except Exception as error:
-            # Whatever it is: the round has no other way to end.
+            # Catch everything, since the round has no other way to finish.
             if is_temporary(error):
-                raise  # a full disk fails no round: the runner tries again
+                raise  # A full disk does not fail the round. The runner retries.
             get_logger().error("average.failed", round_id=effect.round_id, exc_info=True)
             named = isinstance(error, StrategyFailed)
-            why = str(error) if named else f"{type(error).__name__}: {error}"
-            return [AverageFailed(self._clock(), effect.round_id, AVERAGE_FAILED, why)]
-        unchanged = tuple(effect.updates[place].spool for place in made.unchanged)
-        told = (made.digest, resumed, made.non_trainable, unchanged)
-        return [Averaged(self._clock(), effect.round_id, *told)]
+            detail = str(error) if named else f"{type(error).__name__}: {error}"
+            return [AverageFailed(self._clock(), effect.round_id, AVERAGE_FAILED, detail)]
+        unchanged = tuple(effect.updates[index].spool for index in result.unchanged)
+        fields = (result.digest, resumed, result.non_trainable, unchanged)
+        return [Averaged(self._clock(), effect.round_id, *fields)]
 
     def publish_model(self, effect: PublishModel) -> Iterable[Any]:
-        """Send a model to the model server; what fails is sent again by the core's timer.
+        """Send a model to the model server. After a failure, the core's timer triggers a resend.
 
-        That does not know how long the sending takes, and may have wanted it again meanwhile.
+        The timer does not know how long sending takes, so a resend is skipped if it was requested
+        while the model server may still have been fetching the model.
         """
         sent = self._sent.get(effect.publish_id)
         if sent is not None and sent.version == effect.version and effect.at < sent.until:
@@ -259,24 +262,24 @@ class Performers:
             self._send_large(effect, path, manifest)
 
     def _prepare(self, effect: PublishModel, label: ModelLabel) -> Manifest | None:
-        """Have the labelled file ready; a large one is read whole for that, and once alone."""
-        known = self._offers.get(effect.publish_id)
-        if known is not None and known.label == label:
-            return known.manifest  # hours may pass until a model server takes it
-        before = self._offered(effect.publish_id)
+        """Stage the labelled file and return its manifest, if any. A large file is hashed once."""
+        staged = self._offers.get(effect.publish_id)
+        if staged is not None and staged.label == label:
+            return staged.manifest  # It may take hours until a model server accepts it.
+        previous = self._offered(effect.publish_id)
         self._models.labelled(effect.digest, effect.publish_id, label)
         self._offers.pop(effect.publish_id, None)
         manifest = self._offered(effect.publish_id)
-        if before is not None and before != manifest:
-            # It had another number; nobody takes it under that one any more.
-            self._withdraw(effect.publish_id, before)
-        elif before is None:
+        if previous is not None and previous != manifest:
+            # The old blob has a different version number, under which it is no longer accepted.
+            self._withdraw(effect.publish_id, previous)
+        elif previous is None:
             self._only_here.add(effect.publish_id)
         self._offers[effect.publish_id] = _Offer(label, manifest)
         return manifest
 
     def _send_large(self, effect: PublishModel, path: Path, manifest: Manifest) -> None:
-        """Send a blob; at first only what it is called, if the model server may find it here."""
+        """Send a model as a blob. The first try omits the chunks if they are available locally."""
         began, publish_id = self._clock(), effect.publish_id
         messages: Iterable[Publish] = [manifest_message(MODEL_PUBLISH.template, manifest)]
         is_here = self._blobs.put(manifest, path)
@@ -285,7 +288,7 @@ class Performers:
             messages = itertools.chain(offer(manifest, path), messages)
         send_all(self._session, messages, SEND_TIMEOUT_S)
         ended = self._clock()
-        # The model server fetches it, then publishes it: each takes about as long as this did.
+        # The model server fetches it and then publishes it. Each takes about as long as this did.
         until = ended + 2 * (ended - began)
         self._sent[publish_id] = _Sent(effect.version, until)
 
@@ -295,7 +298,7 @@ class Performers:
             send_all(self._session, withdraw(manifest), SEND_TIMEOUT_S)
 
     def _offered(self, publish_id: str) -> Manifest | None:
-        """Return the manifest of a labelled model that is large; None: there is none."""
+        """Return the manifest of a staged model, or None if it is small or not staged."""
         if publish_id in self._offers:
             return self._offers[publish_id].manifest
         path = self._models.outgoing(publish_id)
@@ -303,7 +306,7 @@ class Performers:
         return self._blobs.manifest_of(OWNER, path) if is_large else None
 
     def drop_outgoing(self, effect: DropOutgoing) -> Iterable[Any]:
-        """Clear the labelled file and, if it went as a blob, its chunks."""
+        """Delete the staged file and, if it was sent as a blob, withdraw its chunks."""
         offered = self._offered(effect.publish_id)
         self._sent.pop(effect.publish_id, None)
         if offered is not None:
@@ -314,12 +317,12 @@ class Performers:
         return ()
 
     def drop_spools(self, effect: DropSpools) -> Iterable[Any]:
-        """Delete refused updates."""
+        """Delete the spool files of rejected updates."""
         self._spool.drop(effect.spools)
         return ()
 
     def tidy(self, effect: Tidy) -> Iterable[Any]:
-        """Delete what nothing needs any more."""
+        """Delete the updates, models and strategy states that are no longer needed."""
         self._spool.tidy(effect.rounds, effect.before, effect.spools)
         if effect.models is not None:
             self._models.tidy(effect.models, effect.before)

@@ -1,7 +1,7 @@
-"""A round's average made again from its kept updates, by whoever doubts the model.
+"""Verification of a round's model by aggregating its retained updates again.
 
-Another process does so beside the coordinator: it reads a copy of the database and the files of
-the spool, and changes neither.
+This runs in a separate process from the coordinator. It reads a copy of the database and the spool
+files, and modifies neither.
 """
 
 import time
@@ -29,19 +29,19 @@ from roost.coordinator.core.summed_updates import SUMMED, Summed
 from roost.protocol.round.tensorfile import UPDATE_DTYPES, digest_file, read_layout
 
 SUM_OF_ALL: Final = "all"
-"""Stands for the participants where only the sum of their updates came."""
+"""The placeholder participant id for a secure aggregation total."""
 
 
 @dataclass(frozen=True, slots=True)
 class CountedUpdate:
-    """An update that is in a round's average.
+    """An update that was included in a round's aggregate.
 
     Attributes:
-        participant: Who sent it.
-        num_samples: Its weight.
+        participant: The id of the sender.
+        num_samples: The update's weight.
         path: Its safetensors file in the spool.
-        metrics: What its participant measured while it trained.
-        late: From which older model it was trained; None: from the round's base.
+        metrics: The participant's training metrics.
+        late: The older model that it was trained from, or None for the round's base model.
     """
 
     participant: str
@@ -51,23 +51,23 @@ class CountedUpdate:
     late: Late | None = None
 
     def digest(self) -> str:
-        """Return the digest of its tensors.
+        """Return the digest of the update's tensors.
 
         Raises:
-            FileNotFoundError: it is not kept any more.
-            roost.wire.refusal.Refused: the file is damaged.
+            FileNotFoundError: If the update is no longer retained.
+            roost.wire.refusal.Refused: If the file is damaged.
         """
         with mapped(self.path) as content:
             return digest_file(content, read_layout(content, UPDATE_DTYPES))
 
 
 def counted_updates(store: Store, spool: Path, round_id: str) -> list[CountedUpdate]:
-    """Return the updates that a round averaged, in that order; none if they are not kept any more.
+    """Return a round's updates in aggregation order, or none if they are no longer retained.
 
     Args:
-        store: The coordinator's, or a copy.
-        spool: The coordinator's folder of updates.
-        round_id: The round.
+        store: The coordinator's store, or a copy of it.
+        spool: The coordinator's spool directory.
+        round_id: The id of the round.
     """
     total: Summed | None = store.get((SUMMED, round_id))
     round_: Round | None = store.get(("round", round_id))
@@ -75,14 +75,16 @@ def counted_updates(store: Store, spool: Path, round_id: str) -> list[CountedUpd
         samples = total.samples(round_.policy.max_samples)
         return [CountedUpdate(SUM_OF_ALL, samples, spool / total.spool, total.metrics)]
     invited: Invited | None = store.get((INVITED, round_id))
-    found = []
-    for who in invited.participants if invited else ():
-        participant: Participant | None = store.get((PARTICIPANT, participant_key(round_id, who)))
+    updates = []
+    for name in invited.participants if invited else ():
+        participant: Participant | None = store.get((PARTICIPANT, participant_key(round_id, name)))
         if participant is not None and participant.accepted is not None:
-            one = participant.accepted
-            path = spool / one.spool
-            found.append(CountedUpdate(who, one.num_samples, path, one.metrics, one.late))
-    return found
+            update = participant.accepted
+            path = spool / update.spool
+            updates.append(
+                CountedUpdate(name, update.num_samples, path, update.metrics, update.late)
+            )
+    return updates
 
 
 def average_again(
@@ -95,20 +97,20 @@ def average_again(
     *,
     learns_all: bool = False,
 ) -> str:
-    """Return the digest of the updates' average, made as the coordinator makes it.
+    """Aggregate updates exactly as the coordinator does, and return the result's digest.
 
     Args:
-        base: The model that the round started from, as its topic holds it.
-        base_digest: What the digest of its tensors must be.
-        updates: All that counted, in order.
-        by: The round's strategy; None is FedAvg.
-        resumed: The coordinator's folder of models, if the strategy went on from its state there.
-        older: By digest, the models that late updates were trained from.
-        learns_all: As earlier versions of Roost averaged, see `averaging.average`.
+        base: The round's base model, as published on its topic.
+        base_digest: The expected digest of its tensors.
+        updates: All accepted updates, in order.
+        by: The round's strategy, or None for FedAvg.
+        resumed: The coordinator's model directory, if the strategy resumed from a state in it.
+        older: The models that stale updates were trained from, by digest.
+        learns_all: Whether to aggregate as earlier releases did. See `averaging.average`.
 
     Raises:
-        FileNotFoundError: an update, or the strategy's state, is not kept any more.
-        roost.wire.refusal.Refused: a model is another one, or a file is damaged.
+        FileNotFoundError: If an update or the strategy's state is no longer retained.
+        roost.wire.refusal.Refused: If a model has the wrong digest or a file is damaged.
     """
     with TemporaryDirectory(prefix="roost-") as folder:
         models = Models(Path(folder))
@@ -117,16 +119,16 @@ def average_again(
             incoming.write_bytes(content)
             models.adopt(incoming, digest)
         if by is not None and resumed is not None:
-            there = StrategyStates(resumed / "states", time.time)
+            stored = StrategyStates(resumed / "states", time.time)
             for path, copy in zip(
-                there.paths(base_digest, by), models.states.paths(base_digest, by), strict=True
+                stored.paths(base_digest, by), models.states.paths(base_digest, by), strict=True
             ):
                 copy.symlink_to(path.resolve(strict=True))
-        weights = [each.num_samples for each in updates]
-        metrics = [each.metrics for each in updates]
-        paths = [each.path for each in updates]
-        late = {each.path: each.late for each in updates if each.late}
-        made = models.average(
+        weights = [update.num_samples for update in updates]
+        metrics = [update.metrics for update in updates]
+        paths = [update.path for update in updates]
+        late = {update.path: update.late for update in updates if update.late}
+        result = models.average(
             base_digest, paths, weights, "again", by, metrics, late, learns_all=learns_all
         )
-        return made.digest
+        return result.digest

@@ -1,4 +1,4 @@
-"""Blocks of an update that holds only its largest differences."""
+"""Blockwise reading of a top-k sparsified update."""
 
 from collections.abc import Callable
 from typing import Final
@@ -12,44 +12,44 @@ _PAIR_BYTES: Final = 2
 _NOWHERE: Final = (-1, 0, 0, -1)
 
 Fill = Callable[[memoryview, int], None]
-"""Fills memory with a file's bytes from an offset on."""
+"""A callback that fills a buffer with a file's bytes, starting at an offset."""
 
 
 class SparseBlocks:
-    """Reads blocks of one update: fast in their order, and right in any other."""
+    """A block reader for one sparse update. Sequential reads are fast, and any order is correct."""
 
     def __init__(self, tensors: tuple[SparseTensor, ...], fill: Fill) -> None:
-        """Begin with none.
+        """Create a reader positioned before the first block.
 
         Args:
-            tensors: Where the differences are.
-            fill: Reads the update's file.
+            tensors: The location of each tensor's deltas in the file.
+            fill: Reads from the update's file.
         """
         self._tensors, self._fill = tensors, fill
-        # Tensor and begin of the last block, and where its pairs begin: number, place before it.
+        # The last block's tensor, start offset, first pair and the element index before that pair.
         self._last = _NOWHERE
 
     def read(self, tensor: int, start: int, stop: int) -> npt.NDArray[np.float32]:
-        """Return elements ``start`` to ``stop`` of a tensor's differences."""
+        """Return elements ``start`` to ``stop`` of a tensor's deltas as a dense array."""
         source, block = self._tensors[tensor], np.zeros(stop - start, np.float32)
-        at, begin, pair, place = self._last
-        if at != tensor or begin > start:
-            pair, place = 0, -1
-        self._last = (tensor, start, pair, place)
-        while pair < source.pairs and place < stop - 1:
-            # Each pair is one place further at least.
-            pairs = self._pairs(source, pair, min(stop - 1 - place, _PAIRS_AT_ONCE))
-            places = place + np.cumsum(pairs[:, 0], dtype=np.int64)
-            first, end = np.searchsorted(places, (start, stop))
-            block[places[first:end] - start] = pairs[first:end, 1] * source.scale
-            if place < start:
-                before = int(places[first - 1]) if first else place
+        last_tensor, last_start, pair, index = self._last
+        if last_tensor != tensor or last_start > start:
+            pair, index = 0, -1
+        self._last = (tensor, start, pair, index)
+        while pair < source.pairs and index < stop - 1:
+            # Each pair advances by at least one element.
+            pairs = self._pairs(source, pair, min(stop - 1 - index, _PAIRS_AT_ONCE))
+            indices = index + np.cumsum(pairs[:, 0], dtype=np.int64)
+            first, end = np.searchsorted(indices, (start, stop))
+            block[indices[first:end] - start] = pairs[first:end, 1] * source.scale
+            if index < start:
+                before = int(indices[first - 1]) if first else index
                 self._last = (tensor, start, pair + int(first), before)
-            pair, place = pair + len(pairs), int(places[-1])
+            pair, index = pair + len(pairs), int(indices[-1])
         return block
 
     def _pairs(self, source: SparseTensor, first: int, most: int) -> npt.NDArray[np.int8]:
         count = min(most, source.pairs - first)
-        found = bytearray(count * _PAIR_BYTES)
-        self._fill(memoryview(found), source.start + first * _PAIR_BYTES)
-        return np.frombuffer(found, np.int8).reshape(count, _PAIR_BYTES)
+        buffer = bytearray(count * _PAIR_BYTES)
+        self._fill(memoryview(buffer), source.start + first * _PAIR_BYTES)
+        return np.frombuffer(buffer, np.int8).reshape(count, _PAIR_BYTES)

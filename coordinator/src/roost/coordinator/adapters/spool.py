@@ -1,12 +1,12 @@
-"""Updates on disk: each a safetensors file, durable before its message is acknowledged.
+"""The update spool: one safetensors file per update, durable before its message is acknowledged.
 
-Writing one and making it durable are two steps, so that a group of messages waits for the disk
-once (``unsynced``, right before their commit). What a process left that ended in between is deleted
-at the next start, and comes again.
+Writing and syncing are separate steps, so a batch of messages waits for the disk only once
+(``unsynced``, just before the commit). If the process exits in between, the files are deleted at
+the next start and the messages are redelivered.
 
-``spool/{round_id}/{sender}.{nonce}``. The nonce makes every arrival's file its own, so dropping
-a refused update can never touch an accepted one with the same bytes. What is still being fetched
-is in ``spool/.working``, which no tidying touches.
+Files are named ``spool/{round_id}/{sender}.{nonce}``. The nonce gives each arrival its own file, so
+deleting a rejected update never affects an accepted one with the same bytes. Downloads in progress
+are in ``spool/.working``, which cleanup skips.
 """
 
 import contextlib
@@ -35,13 +35,13 @@ from roost.protocol.round.update import Update, parse_update
 
 _WORKING: Final = ".working"
 _TOTAL: Final = "total"
-# What rounds to infinity as IEEE 754 binary16: half a step above its largest number, 65,504.
+# The smallest value that rounds to infinity in binary16: half a step above the maximum, 65,504.
 _F16_OVERFLOWS: Final = 65_520.0
 _NEVER_BEYOND: Final = (UPDATE_DTYPES["F16"], UPDATE_DTYPES["I8"])
 
 
 def arrival(sender: str, name: str, update: Update, size: int) -> Arrival:
-    """Return what the core judges of an update of so many bytes that lies in the spool."""
+    """Summarize a spooled update for validation by the core. `size` is its payload in bytes."""
     tensors = update.shapes
     return Arrival(
         sender=sender,
@@ -63,7 +63,7 @@ def arrival(sender: str, name: str, update: Update, size: int) -> Arrival:
 
 def _beyond_f16(update: Update) -> Iterator[str]:
     for entry in update.layout.entries:
-        # What is in steps is a difference, and ends at the border (UPDATE-012).
+        # Quantized values are deltas, whose result is clipped to the type's range (UPDATE-012).
         if entry.dtype in _NEVER_BEYOND or not entry.size:
             continue
         if _size(view(update.file, entry)) >= _F16_OVERFLOWS:
@@ -71,37 +71,37 @@ def _beyond_f16(update: Update) -> Iterator[str]:
 
 
 def _size(numbers: Array) -> float:
-    """Return the largest number, whatever its sign."""
+    """Return the largest absolute value."""
     return max(float(numbers.max(initial=0)), -float(numbers.min(initial=0)))
 
 
 def _latest(folder: Path) -> float:
-    """Return the time of the newest file in a folder; an empty one's own."""
+    """Return the modification time of a directory's newest file, or its own if it is empty."""
     return max((path.stat().st_mtime for path in folder.iterdir()), default=folder.stat().st_mtime)
 
 
 def renew(folder: Path) -> None:
-    """Make a folder, or make it empty."""
+    """Create a directory, or empty it if it exists."""
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)
 
 
 class Spool:
-    """The coordinator's folder of updates.
+    """The coordinator's directory of received updates.
 
     Attributes:
-        unsynced: Those that were written since the last commit.
+        unsynced: The files written since the last commit.
     """
 
     def __init__(
         self, folder: Path, nonce: Callable[[], str], clock: Callable[[], float] = time.time
     ) -> None:
-        """Use a folder.
+        """Open or create the directory, and delete partial downloads left by a killed process.
 
         Args:
-            folder: Created; what a killed process left half-done in it goes.
-            nonce: Returns a text that no earlier arrival had.
-            clock: The service's clock, as in the core's events.
+            folder: The directory.
+            nonce: Returns a string that is unique across all arrivals.
+            clock: The service's clock, the same as in the core's events.
         """
         self._folder, self._nonce, self._clock = folder, nonce, clock
         self._working = folder / _WORKING
@@ -110,10 +110,10 @@ class Spool:
         renew(self._working)
 
     def take_in(self, round_id: str, sender: str, payload: bytes | memoryview) -> Arrival:
-        """Read an update, keep its tensors, and return what the core judges.
+        """Parse an update, spool its tensors, and return its summary for the core.
 
         Raises:
-            roost.wire.refusal.Refused: it cannot be read, or holds NaN or infinity.
+            roost.wire.refusal.Refused: If it is malformed or contains NaN or infinity.
         """
         update = parse_update(payload)
         name = f"{round_id}/{sender}.{self._nonce()}"
@@ -121,27 +121,27 @@ class Spool:
         return arrival(sender, name, update, len(payload))
 
     def take_in_total(self, round_id: str, payload: bytes | memoryview) -> Summed:
-        """Keep the sum of all updates of a round, and return what the core judges.
+        """Spool a round's secure aggregation total, and return its summary for the core.
 
         Raises:
-            roost.wire.refusal.Refused: it cannot be read.
+            roost.wire.refusal.Refused: If it is malformed.
         """
-        found = read_total(payload)
+        total = read_total(payload)
         name = f"{round_id}/{_TOTAL}.{self._nonce()}"
         self._write(self._folder / name, payload)
         return Summed(
             name,
-            found.share,
-            found.base_share,
-            found.parameters,
-            found.metrics,
-            found.evaluation,
+            total.share,
+            total.base_share,
+            total.parameters,
+            total.metrics,
+            total.evaluation,
             len(payload),
-            extension=found.extension,
+            extension=total.extension,
         )
 
     def as_update(self, name: str, share: float, base: Layout) -> None:
-        """Make of a total an update as all others: done again it changes nothing."""
+        """Convert a spooled total into a regular delta update in place. This is idempotent."""
         path = self._folder / name
         with mapped(path) as content:
             header = differences_header(base.entries)
@@ -151,8 +151,8 @@ class Spool:
         write_whole(path, update, at=self._clock())
 
     def _write(self, path: Path, content: Buffer) -> None:
-        """Write a file under its own name: nothing knows of it before it is synced."""
-        with self._folders:  # one that is empty just now may be dropped
+        """Write a file directly to its final path. Nothing refers to it until it is synced."""
+        with self._folders:  # `drop` may remove the directory while it is empty.
             path.parent.mkdir(parents=True, exist_ok=True)
             path.touch()
         at = self._clock()
@@ -160,31 +160,31 @@ class Spool:
             path.write_bytes(content)
             os.utime(path, (at, at))
         except OSError:
-            # A full disk: it is tried again, and halves of files would not make room.
+            # The disk is full. Remove the partial file to free its space for the retry.
             path.unlink(missing_ok=True)
             raise
         self.unsynced.add(path)
 
     def take_in_file(self, round_id: str, sender: str, path: Path) -> Arrival:
-        """Read an update that was fetched to a file; the file is mapped, not loaded."""
+        """Spool an update that was fetched to a file, which is memory-mapped rather than loaded."""
         with mapped(path) as view:
             return self.take_in(round_id, sender, view)
 
     def path(self, name: str) -> Path:
-        """Return where an update lies."""
+        """Return the path of a spooled update."""
         return self._folder / name
 
     def furthest(self, names: Iterable[str]) -> str:
-        """Say whose update has the largest number: a training that diverged is not always NaN."""
-        found = {name: self._largest(name) for name in names}
-        name = max(found, key=lambda each: found[each])
-        who = name.partition("/")[2].rpartition(".")[0]
-        return f"of the updates that of {who} has the largest number, {found[name]:.3g}"
+        """Describe which update has the largest value, as divergence does not always give NaN."""
+        largest = {name: self._largest(name) for name in names}
+        name = max(largest, key=lambda key: largest[key])
+        sender = name.partition("/")[2].rpartition(".")[0]
+        return f"of the updates that of {sender} has the largest number, {largest[name]:.3g}"
 
     def _largest(self, name: str) -> float:
         with mapped(self._folder / name) as content:
             entries = read_layout(content, UPDATE_DTYPES).entries
-            # Steps are no numbers of the model.
+            # I8 values are quantization steps, not parameter values.
             sizes = [_size(view(content, e)) for e in entries if e.dtype != UPDATE_DTYPES["I8"]]
         return max(sizes, default=0.0)
 
@@ -193,23 +193,23 @@ class Spool:
         return self._working / self._nonce()
 
     def drop(self, names: Iterable[str]) -> None:
-        """Delete refused updates, and folders that hold no other."""
+        """Delete rejected updates, and any round directories that become empty."""
         for name in names:
             path = self._folder / name
             path.unlink(missing_ok=True)
-            # Others of its round may lie there, or it went before.
+            # The directory may hold other updates of the round, or may already be gone.
             with self._folders, contextlib.suppress(OSError):
                 path.parent.rmdir()
 
     def tidy(
         self, rounds: Iterable[str], before: float, spools: Iterable[str] | None = None
     ) -> None:
-        """Delete all updates but these and what is newer than ``before``.
+        """Delete all updates except those listed and those newer than ``before``.
 
         Args:
-            rounds: Whose updates stay.
-            before: Epoch seconds.
-            spools: Which of those rounds' updates stay; None: all.
+            rounds: The rounds whose updates are retained.
+            before: The cutoff in epoch seconds.
+            spools: The updates to retain within those rounds, or None to retain all.
         """
         keep = {*rounds, _WORKING}
         for path in self._folder.iterdir():
@@ -219,7 +219,7 @@ class Spool:
             self._drop_unknown(set(spools), before)
 
     def _drop_unknown(self, known: set[str], before: float) -> None:
-        """Delete what a killed process wrote and never took in: its message came again."""
+        """Delete files that a killed process never recorded. Their messages are redelivered."""
         for path in self._folder.glob("*/*"):
             name = str(path.relative_to(self._folder))
             is_ours = not name.startswith(f"{_WORKING}/")

@@ -1,8 +1,8 @@
-"""What strategies keep between rounds, such as momentum: files beside the models.
+"""Storage for the state that strategies carry between rounds, such as momentum.
 
-A file belongs to the model whose round made it. So the next round goes on from there, a rollback
-finds what was kept with the older version, and a round that a killed process repeats begins as
-before. For that a file is never overwritten, like a model.
+Each state file belongs to the model that its round produced. The next round resumes from it, a
+rollback finds the state of the older version, and a round repeated after a crash starts from the
+same state. This relies on state files, like models, never being overwritten.
 """
 
 import os
@@ -18,24 +18,24 @@ from roost.wire.refusal import Refused
 
 
 class StrategyStates:
-    """A folder of safetensors files, named by the model's digest, the strategy and the state."""
+    """A directory of safetensors files, named by model digest, strategy and state name."""
 
     def __init__(self, folder: Path, clock: Callable[[], float]) -> None:
-        """Use a folder; it is created.
+        """Open or create the directory.
 
         Args:
-            folder: The folder.
-            clock: The service's clock, as in the core's events.
+            folder: The directory.
+            clock: The service's clock, the same as in the core's events.
         """
         self._folder, self._clock = folder, clock
         folder.mkdir(parents=True, exist_ok=True)
 
     def paths(self, model_digest: str, by: Strategy) -> list[Path]:
-        """Return where a strategy's state of a model lies or would lie."""
-        return [self._folder / f"{model_digest}.{by.name}.{each}" for each in by.state]
+        """Return the paths of a strategy's state files for a model, whether or not they exist."""
+        return [self._folder / f"{model_digest}.{by.name}.{name}" for name in by.state]
 
     def found(self, model_digest: str, by: Strategy) -> list[Path]:
-        """Return the files of a strategy's state of a model; none if it has to begin anew."""
+        """Return a strategy's state files for a model, or none if any is missing or damaged."""
         paths = self.paths(model_digest, by)
         usable = [path for path in paths if _is_usable(path)]
         return usable if usable == paths else []
@@ -49,26 +49,26 @@ class StrategyStates:
         base: Path,
         part: Path,
     ) -> Iterator[Recipe]:
-        """Give a strategy the base model's numbers, and what it kept with them.
+        """Yield a recipe that gives a strategy the base model and the state stored with it.
 
         Args:
-            by: None is FedAvg.
-            metrics: Of each update.
-            base_digest: The model's.
-            base: Its numbers as a safetensors file.
-            part: Files whose names begin so are written, and are gone in the end.
+            by: The strategy, or None for FedAvg.
+            metrics: The training metrics of each update.
+            base_digest: The digest of the base model.
+            base: The base model as a safetensors file.
+            part: The path prefix for temporary files, which are deleted on exit.
         """
         if by is None:
             yield FEDAVG
             return
         with ExitStack() as stack:
-            parts = [part.with_name(f"{part.name}.{each}.state") for each in by.state]
-            for each in parts:
-                stack.callback(each.unlink, missing_ok=True)
+            parts = [part.with_name(f"{part.name}.{name}.state") for name in by.state]
+            for path in parts:
+                stack.callback(path.unlink, missing_ok=True)
             yield Recipe(by, metrics, base, self.found(base_digest, by), parts)
 
     def keep(self, recipe: Recipe, model_digest: str) -> None:
-        """Keep what a strategy left for the model that it made, unless there is such a state."""
+        """Store a strategy's new state for the model that it produced, unless one exists."""
         if not recipe.next_states:
             return
         now = self._clock()
@@ -81,7 +81,7 @@ class StrategyStates:
         sync(self._folder)
 
     def tidy(self, keep: Iterable[str], before: float) -> None:
-        """Delete the states of all models but these, and but what is newer than ``before``."""
+        """Delete all states except those of the models in ``keep`` or newer than ``before``."""
         kept = set(keep)
         for path in self._folder.iterdir():
             if path.name.partition(".")[0] not in kept and path.stat().st_mtime < before:
@@ -89,12 +89,12 @@ class StrategyStates:
 
 
 def _is_usable(path: Path) -> bool:
-    """Tell whether a file can be read; a damaged one is deleted, or rounds would fail for ever."""
+    """Return whether a state file is readable. Delete it if damaged, or every round would fail."""
     try:
         file_layout(path)
     except FileNotFoundError:
         return False
-    except (Refused, ValueError):  # an empty file cannot be mapped
+    except (Refused, ValueError):  # An empty file cannot be memory-mapped.
         path.unlink()
         return False
     return True

@@ -1,4 +1,4 @@
-"""Safetensors files that are read and written block by block."""
+"""Blockwise reading and writing of safetensors files."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -32,7 +32,7 @@ _MAX_OPEN: Final = 256
 
 @dataclass(frozen=True, slots=True)
 class _Source:
-    """Where each tensor of one update lies, in the order of names."""
+    """The location of each tensor in an update's file, in name order."""
 
     path: Path
     dtypes: tuple[str, ...]
@@ -44,11 +44,11 @@ class _Source:
 
 @dataclass(frozen=True, slots=True)
 class LateStep:
-    """What a late update did to an older model, to be done to the present one.
+    """The information needed to apply a stale update's step to the current model.
 
     Attributes:
-        base: The safetensors file of the model that it was trained from.
-        share: How much of the step counts.
+        base: The safetensors file of the model that the update was trained from.
+        share: The staleness discount applied to the step.
     """
 
     base: Path
@@ -56,12 +56,12 @@ class LateStep:
 
 
 class Updates:
-    """Reads the same block of many files, with few of them open.
+    """A reader for the same block of many files, with a limit on the number of open files.
 
     Attributes:
-        measured: Places of the tensors that training does not learn. A late update says what they
-            are now, not by how much they changed.
-        unchanged: Places of the updates that so far have nowhere changed what training learns.
+        measured: The indices of the non-trainable tensors. For these, a stale update supplies
+            current values rather than a change.
+        unchanged: The indices of the updates that have not changed a trainable value so far.
     """
 
     def __init__(
@@ -73,32 +73,32 @@ class Updates:
         """Read the headers of all files.
 
         Args:
-            paths: The files.
-            base: The model that they are compared with, and that is added to those that hold
-                differences, and to late ones' steps.
-            late: Those that were trained from an older model than ``base``.
+            paths: The update files.
+            base: The model that updates are compared with, and that deltas and the steps of stale
+                updates are added to.
+            late: The updates that were trained from a model older than ``base``.
         """
         self._sources = [_source(path) for path in paths]
         self._late = late or {}
         self.measured: Collection[int] = ()
         self._base = Updates([base]) if base is not None else None
         self.unchanged = set(range(len(paths))) if base is not None else set[int]()
-        self._older = {each.base: Updates([each.base]) for each in self._late.values()}
+        self._older = {step.base: Updates([step.base]) for step in self._late.values()}
         self._handles: dict[Path, FileIO] = {}
         self._bytes = bytearray(BLOCK * 8 if paths else 0)
         self._sparse = {
-            each.path: SparseBlocks(each.sparse, partial(self._fill, each.path))
-            for each in self._sources
-            if each.sparse
+            source.path: SparseBlocks(source.sparse, partial(self._fill, source.path))
+            for source in self._sources
+            if source.sparse
         }
 
     @property
     def non_trainable(self) -> Iterator[frozenset[str] | None]:
-        """What each update says of its tensors that training does not learn."""
-        return (each.non_trainable for each in self._sources)
+        """The non-trainable tensor names that each update declares, or None if it does not."""
+        return (source.non_trainable for source in self._sources)
 
     def __enter__(self) -> Self:
-        """Nothing is open yet."""
+        """Return the reader. Files are opened on first use."""
         return self
 
     def __exit__(
@@ -107,32 +107,32 @@ class Updates:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Close what is open."""
+        """Close all open files."""
         for handle in self._handles.values():
             handle.close()
-        for each in (self._base, *self._older.values()):
-            if each is not None:
-                each.__exit__(kind, error, trace)
+        for reader in (self._base, *self._older.values()):
+            if reader is not None:
+                reader.__exit__(kind, error, trace)
 
     def read(self, tensor: int, start: int, stop: int) -> Iterator[Array]:
-        """Yield elements ``start`` to ``stop`` of a tensor, update by update.
+        """Yield elements ``start`` to ``stop`` of a tensor from each update in turn.
 
-        Each block is overwritten by the next.
+        The buffer is reused, so each block is overwritten by the next.
         """
-        for place, source in enumerate(self._sources):
-            numbers = self._numbers(source, tensor, start, stop)
+        for index, source in enumerate(self._sources):
+            values = self._numbers(source, tensor, start, stop)
             late, is_step = self._late.get(source.path), source.is_difference
             if late is not None:
                 where = (tensor, start, stop)
-                numbers, is_step = self._late_step(late, numbers, where, is_step=is_step), True
+                values, is_step = self._late_step(late, values, where, is_step=is_step), True
             if is_step and self._base is not None:
-                numbers = _sum(next(self._base.read(tensor, start, stop)), numbers)
-            if place in self.unchanged and tensor not in self.measured:
-                self._compare(place, numbers, (tensor, start, stop))
-            yield numbers
+                values = _sum(next(self._base.read(tensor, start, stop)), values)
+            if index in self.unchanged and tensor not in self.measured:
+                self._compare(index, values, (tensor, start, stop))
+            yield values
 
     def _compare(self, place: int, numbers: Array, where: tuple[int, int, int]) -> None:
-        """Find out whether an update changed these numbers; most do in their first block."""
+        """Check whether an update changed this block. Most updates differ in their first block."""
         assert self._base is not None
         base = next(self._base.read(*where))
         if not np.array_equal(numbers, base.astype(numbers.dtype, copy=False)):
@@ -141,10 +141,10 @@ class Updates:
     def _late_step(
         self, late: LateStep, numbers: Array, where: tuple[int, int, int], *, is_step: bool
     ) -> Floats:
-        """Return how far a late update moves the present model."""
+        """Return the discounted step that a stale update applies to the current model."""
         older = next(self._older[late.base].read(*where))
         if where[0] in self.measured and self._base is not None:
-            # From another number on, the step to what was measured could lead beyond 0.
+            # Applying the old step to a different starting value could push a statistic below 0.
             now = _sum(older, numbers) if is_step else numbers
             step = np.subtract(now, next(self._base.read(*where)), dtype=np.float64)
         else:
@@ -174,9 +174,9 @@ class Updates:
 
 
 def _sum(base: Array, difference: Array) -> Floats:
-    """Add a difference; what leaves the range of the base's type ends at its border."""
-    most = min(float(np.finfo(base.dtype).max), LARGEST)
-    return np.clip(np.add(base, difference, dtype=np.float64), -most, most)
+    """Add a delta to the base values, clipping the result to the range of their type."""
+    limit = min(float(np.finfo(base.dtype).max), LARGEST)
+    return np.clip(np.add(base, difference, dtype=np.float64), -limit, limit)
 
 
 def _read_fully(handle: FileIO, view: memoryview, offset: int) -> None:
@@ -205,20 +205,20 @@ def file_layout(path: Path) -> Layout:
 
 
 class Written:
-    """A safetensors file that is written block by block; nothing waits for the disk."""
+    """A blockwise writer for a safetensors file. It does not sync to disk."""
 
     def __init__(
         self, path: Path, like: Iterable[Entry], metadata: Mapping[str, str], what: str
     ) -> None:
         header, layout = make_header(
-            ((each.name, each.dtype, each.shape) for each in like), metadata
+            ((entry.name, entry.dtype, entry.shape) for entry in like), metadata
         )
         self.entries, self._what = layout.entries, what
         self._file = path.open("wb")
         self._file.write(header)
 
     def __enter__(self) -> Self:
-        """It is open."""
+        """Return the writer, whose file is already open."""
         return self
 
     def __exit__(
@@ -227,22 +227,22 @@ class Written:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Close it."""
+        """Close the file."""
         self._file.close()
 
     def write(self, tensor: int, start: int, numbers: Floats) -> memoryview:
-        """Write numbers of a tensor from one on; return their bytes.
+        """Write a tensor's next block, which begins at element `start`, and return its bytes.
 
         Raises:
-            Refused: not_finite, in the tensor's type.
+            Refused: If a value is not finite in the tensor's type (not_finite).
         """
         entry = self.entries[tensor]
         block = numbers.astype(entry.dtype)
         if not np.isfinite(block).all():
-            what = f"{self._what} of tensor '{entry.name}' is not finite"
-            most = f"{np.finfo(entry.dtype).max:.5g}"
-            beyond = f": it leaves its type, of which {most} is the largest number"
-            raise Refused(NOT_FINITE, what + (beyond if np.isfinite(numbers).all() else ""))
+            problem = f"{self._what} of tensor '{entry.name}' is not finite"
+            limit = f"{np.finfo(entry.dtype).max:.5g}"
+            overflow = f": it leaves its type, of which {limit} is the largest number"
+            raise Refused(NOT_FINITE, problem + (overflow if np.isfinite(numbers).all() else ""))
         if start == 0:
             self._file.seek(entry.start)
         self._file.write(block.data)

@@ -1,4 +1,4 @@
-"""Reads the wall clock, by which experiments with `cron` go."""
+"""The wall-clock reader that drives experiments with a `cron` schedule."""
 
 import time
 from collections.abc import Callable
@@ -10,5 +10,5 @@ from roost.coordinator.core.events import ClockRead
 def wall_clock(
     clock: Callable[[], float], wall: Callable[[], float] = time.time
 ) -> Callable[[ReadClock], tuple[ClockRead]]:
-    """Return what reads the service's own clock and the time of day at once."""
+    """Return a `ReadClock` handler that reads the service's clock and the wall clock together."""
     return lambda _effect: (ClockRead(clock(), wall()),)

@@ -1,1 +1,1 @@
-"""All decisions of the coordinator; pure (no clock, I/O, randomness or logging)."""
+"""The coordinator's decision logic. It is pure: no clock, I/O, randomness or logging."""

@@ -1,7 +1,7 @@
-"""The weighted average of arrays, block by block.
+"""Blockwise weighted average of arrays.
 
-Sums are float64 and taken in the given order, so the same updates in the same order give the
-same bytes, whenever and wherever they are summed. Nothing here holds more than one block.
+Sums use float64 and follow the given order, so the same updates in the same order always produce
+the same bytes, on any machine. Only one block is held in memory at a time.
 """
 
 from collections.abc import Iterable
@@ -16,14 +16,14 @@ Floats: TypeAlias = npt.NDArray[np.float64]
 def weighted_sum(
     blocks: Iterable[npt.NDArray[Any]], weights: Iterable[float], out: Floats, scratch: Floats
 ) -> Floats:
-    """Return the weighted mean of equally long blocks, in ``out``.
+    """Compute the weighted mean of equal-length blocks into ``out`` and return it.
 
     Args:
-        blocks: Same block of each update, in the order of summation; any float type. Each is
-            used up before the next is asked for.
-        weights: One number per block; their sum is positive.
-        out: Where the mean is written; as long as a block.
-        scratch: Overwritten; as long as a block.
+        blocks: The same block from each update, in summation order, of any float type. Each
+            block is consumed before the next one is requested.
+        weights: One weight per block. Their sum must be positive.
+        out: Output buffer, as long as a block.
+        scratch: Scratch buffer, as long as a block. It is overwritten.
     """
     total = 0.0
     out.fill(0.0)

@@ -1,4 +1,4 @@
-"""The changes that the coordinator gathers while it decides about one event."""
+"""The state changes and effects that the coordinator collects while handling one event."""
 
 from roost.chassis import changes
 from roost.chassis.core import View
@@ -6,13 +6,13 @@ from roost.coordinator.core.facts import Retention
 
 
 class Changes(changes.Changes):
-    """New states and effects of one event.
+    """The new states and effects that result from one event.
 
     Attributes:
-        keep: How long what has ended is kept, as the settings say.
+        keep: The retention settings for finished rounds and experiments.
     """
 
     def __init__(self, view: View, keep: Retention) -> None:
-        """Begin without any change of these states."""
+        """Start with no changes on top of `view`."""
         super().__init__(view)
         self.keep = keep

@@ -1,4 +1,4 @@
-"""Participants that leave a round, which with `at_least` does not wait for them (RULE-005)."""
+"""Participant dropout: a round with `at_least` does not wait for those who left (RULE-005)."""
 
 from typing import Final
 
@@ -9,16 +9,16 @@ from roost.coordinator.core.round_tasks import cancel, fail
 from roost.protocol.task.state import TaskStatus
 
 LEFT_S: Final = 15.0
-"""A proplet that starts again, or whose connection broke, is back sooner and goes on."""
+"""Seconds offline before a proplet counts as gone. A restart or reconnect takes less time."""
 LEFT: Final = "left: it went away, and the round did without it"
 _BEGUN: Final = (TaskStatus.RUNNING, TaskStatus.SUCCEEDED)
 
 
 def has_left(context: RoundContext, who: str) -> bool:
-    """Tell whether a participant is away for good, as far as anybody can say."""
+    """Return whether a participant appears to have left the round permanently."""
     info: PropletInfo | None = context.changes.get("proplet", who)
     if info is None:
-        return False  # after a connect its presence is on its way
+        return False  # Its presence may not have arrived yet after a connect.
     if info.away_since is not None:
         return info.away_since <= max(context.round.started_at, context.at - LEFT_S)
     task = context.task(who)
@@ -27,22 +27,24 @@ def has_left(context: RoundContext, who: str) -> bool:
 
 
 def give_up(context: RoundContext) -> None:
-    """Wait no longer for those who left, if the others suffice; else they may come back in time.
+    """Stop waiting for participants that left, if enough others remain.
 
-    Their tasks are cancelled, which also lets a private sum close without them.
+    Otherwise keep waiting, since they may return in time. The tasks of dropped participants are
+    cancelled, which also lets secure aggregation finish without them.
     """
     round_ = context.round
     if round_.policy.at_least is None:
         return
-    left = {
-        who: task
-        for who, participant in context.missing()
-        if not participant.out and participant.held is None and has_left(context, who)
-        # What it handed in to a sum counts without it.
-        if (task := context.task(who)) and not (participant.succeeded and round_.policy.is_summed)
+    departed = {
+        proplet_id: task
+        for proplet_id, participant in context.missing()
+        if not participant.out and participant.held is None and has_left(context, proplet_id)
+        # A masked input that was already submitted counts even if the device leaves.
+        if (task := context.task(proplet_id))
+        and not (participant.succeeded and round_.policy.is_summed)
     }
-    if round_.invited - round_.out - len(left) < min(round_.policy.wanted, round_.quorum):
+    if round_.invited - round_.out - len(departed) < min(round_.policy.wanted, round_.quorum):
         return
-    for who, task in left.items():
-        fail(context, who, LEFT)
+    for proplet_id, task in departed.items():
+        fail(context, proplet_id, LEFT)
         context.emit(cancel(task, "it went away"))

@@ -1,6 +1,6 @@
-"""What the coordinator asks its adapters to do, beside the chassis' effects.
+"""Effects that the coordinator's adapters perform, in addition to those of the chassis.
 
-Each may be carried out twice and then does no harm; each answers with events.
+Every effect is idempotent and reports its result as events.
 """
 
 from collections.abc import Mapping
@@ -15,19 +15,19 @@ from roost.wire.blob import Manifest
 
 @dataclass(frozen=True, slots=True)
 class FetchModel:
-    """Have a model's file at hand; answered by BaseRead or BaseUnavailable."""
+    """Fetch a model file unless it is cached. Results in `BaseRead` or `BaseUnavailable`."""
 
     for_id: str
     model_uri: str
     digest: str
 
-    lane = "fetch"  # one model at a time: memory stays bounded
+    lane = "fetch"  # One model at a time, to bound memory use.
     ahead = True
 
 
 @dataclass(frozen=True, slots=True)
 class FetchUpdate:
-    """Fetch an update that came as a manifest; answered as if it had come whole, then FetchOver."""
+    """Fetch an update sent as a manifest. Results in an inline update's event, then `FetchOver`."""
 
     round_id: str
     sender: str
@@ -37,26 +37,26 @@ class FetchUpdate:
 
     @property
     def lane(self) -> str:
-        """Beside others: the core says how many at once."""
+        """A separate lane per update, since the core limits the number of concurrent fetches."""
         return f"intake/{self.round_id}:{self.sender}"
 
 
 @dataclass(frozen=True, slots=True)
 class FetchTotal:
-    """Fetch the sum of a round's updates that came as a manifest; answered by TotalArrived."""
+    """Fetch a round's secure aggregation total, sent as a manifest. Results in `TotalArrived`."""
 
     round_id: str
     manifest: Manifest
 
     @property
     def lane(self) -> str:
-        """Beside those of other rounds."""
+        """A separate lane per round, so that totals are fetched concurrently."""
         return f"total/{self.round_id}"
 
 
 @dataclass(frozen=True, slots=True)
 class FindLost:
-    """See which large updates the broker lost while they waited; answered by LostFound."""
+    """Check which queued large updates the broker has lost. Results in `LostFound`."""
 
     offers: tuple[FetchUpdate, ...]
 
@@ -65,10 +65,11 @@ class FindLost:
 
 @dataclass(frozen=True, slots=True)
 class SpooledUpdate:
-    """One summand: its file and its weight, and what was measured if a strategy may ask for it.
+    """One input to aggregation: its spool file, its weight and any metrics a strategy may use.
 
-    ``late`` says from which older model it was trained; None: from the round's base. With ``share``
-    it is the sum of all, and that of their shares.
+    ``late`` identifies the older model that a stale update was trained from, and is None if it was
+    trained from the round's base model. If ``share`` is set, the file holds the sum of all updates,
+    and ``share`` is the sum of their shares.
     """
 
     spool: str
@@ -80,7 +81,7 @@ class SpooledUpdate:
 
 @dataclass(frozen=True, slots=True)
 class Average:
-    """Average spooled updates, in this order; answered by Averaged or AverageFailed."""
+    """Aggregate spooled updates in the given order. Results in `Averaged` or `AverageFailed`."""
 
     round_id: str
     model_uri: str
@@ -88,15 +89,15 @@ class Average:
     updates: tuple[SpooledUpdate, ...]
     averaging: Averaging | None = None
 
-    lane = "average"  # one average at a time: memory stays bounded
+    lane = "average"  # One aggregation at a time, to bound memory use.
     ahead = True
 
 
 @dataclass(frozen=True, slots=True)
 class PublishModel:
-    """Send a model to the model server; the index answers.
+    """Send a model to the model server, which confirms it by updating the model index.
 
-    ``at`` is when that was wanted, in epoch seconds.
+    ``at`` is the time of the request, in epoch seconds.
     """
 
     publish_id: str
@@ -110,22 +111,22 @@ class PublishModel:
     parent_evaluation: Evaluation = field(default_factory=dict)
     privacy: Spent | None = None
 
-    lane = "publish"  # versions arrive in their order
-    ahead = True  # however often it is sent, the model server makes one version of it
+    lane = "publish"  # Versions must arrive in order.
+    ahead = True  # The model server creates one version, however often the model is sent.
 
 
 @dataclass(frozen=True, slots=True)
 class DropOutgoing:
-    """Clear what ``PublishModel`` left for the model server to fetch."""
+    """Clear the data that ``PublishModel`` staged for the model server to fetch."""
 
     publish_id: str
 
-    lane = "publish"  # after the publishing itself
+    lane = "publish"  # Runs after the publication itself.
 
 
 @dataclass(frozen=True, slots=True)
 class DropSpools:
-    """Delete updates that were refused."""
+    """Delete the spool files of rejected updates."""
 
     spools: tuple[str, ...]
 
@@ -134,14 +135,14 @@ class DropSpools:
 
 @dataclass(frozen=True, slots=True)
 class Tidy:
-    """Delete all updates and models but these.
+    """Delete all spooled updates, cached models and strategy states except those listed.
 
     Attributes:
-        rounds: Whose updates stay.
-        models: Digests of the models that stay; None: all stay.
-        before: Epoch seconds; what was written or used later stays too.
-        spools: Which of those rounds' updates stay; None: all.
-        states: Digests of the models whose strategies' states stay; None: all stay.
+        rounds: The rounds whose updates are retained.
+        models: Digests of the models to retain, or None to retain all.
+        before: Cutoff in epoch seconds. Files written or used later are also retained.
+        spools: The updates to retain within those rounds, or None to retain all.
+        states: Digests of the models whose strategy states to retain, or None to retain all.
     """
 
     rounds: tuple[str, ...]

@@ -1,13 +1,13 @@
-"""The error tree of the coordinator; drawn in the package's docstring."""
+"""The coordinator's exceptions. The package docstring shows the hierarchy."""
 
 
 class CoordinatorError(Exception):
-    """Something is wrong inside the coordinator."""
+    """Base class for the coordinator's internal errors."""
 
 
 class IllegalTransition(CoordinatorError):  # noqa: N818 - names what happened
-    """A round was pushed where its table does not lead: a bug of ours."""
+    """A round status change that the transition table does not allow. It indicates a bug."""
 
 
 class StrategyFailed(CoordinatorError):  # noqa: N818 - names what happened
-    """A strategy raised an exception, or did not return what it should."""
+    """An aggregation strategy raised an exception or returned an invalid result."""

@@ -1,4 +1,4 @@
-"""What happens to the coordinator. Every event carries its time in epoch seconds."""
+"""Events that the coordinator handles. Every event has a timestamp in epoch seconds."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -24,7 +24,7 @@ from roost.wire.refusal import Refusal
 
 @dataclass(frozen=True, slots=True)
 class RoundOrdered(Event):
-    """A readable start came; ``payload`` is its text as it came."""
+    """A valid round start request arrived. ``payload`` is its original text."""
 
     start: RoundStart
     payload: str
@@ -33,7 +33,7 @@ class RoundOrdered(Event):
 
 @dataclass(frozen=True, slots=True)
 class RoundUnreadable(Event):
-    """A start came of which only the id can be read."""
+    """An invalid round start request arrived, of which only the id could be parsed."""
 
     round_id: str
     sha256: str
@@ -43,7 +43,7 @@ class RoundUnreadable(Event):
 
 @dataclass(frozen=True, slots=True)
 class OrderRefused(Event):
-    """An order or update came that belongs to no round."""
+    """A request or update was rejected and cannot be attributed to any round."""
 
     refusal: Refusal
     detail: str
@@ -51,7 +51,7 @@ class OrderRefused(Event):
 
 @dataclass(frozen=True, slots=True)
 class UpdateArrived(Event):
-    """A readable update lies in the spool; ``round_id`` is the source topic's."""
+    """A well-formed update was spooled. ``round_id`` comes from the source topic."""
 
     round_id: str
     arrival: Arrival
@@ -59,7 +59,7 @@ class UpdateArrived(Event):
 
 @dataclass(frozen=True, slots=True)
 class TotalArrived(Event):
-    """The sum of all updates of a round lies in the spool."""
+    """A round's secure aggregation total was spooled."""
 
     round_id: str
     total: Summed
@@ -67,7 +67,7 @@ class TotalArrived(Event):
 
 @dataclass(frozen=True, slots=True)
 class TotalOffered(Event):
-    """The sum of all updates of a round came as a manifest."""
+    """A round's secure aggregation total arrived as a manifest."""
 
     round_id: str
     manifest: Manifest
@@ -75,13 +75,12 @@ class TotalOffered(Event):
 
 @dataclass(frozen=True, slots=True)
 class SumEnded(Event):
-    """The sum server told how a sum has ended.
+    """The sum server reported the outcome of a secure sum.
 
     Attributes:
-        round_id: The round, if it is one.
-        missing: Who is not in it.
-        problem: Why there is no total.
-        unextended: The devices that sent no extension, if others did.
+        round_id: The id of the round, if the sum belongs to one.
+        missing: The devices that are not included in the sum.
+        problem: The reason why there is no total, or None.
     """
 
     round_id: str
@@ -92,9 +91,10 @@ class SumEnded(Event):
 
 @dataclass(frozen=True, slots=True)
 class EvaluationArrived(Event):
-    """A participant measured the base model and trained nothing.
+    """A participant evaluated the base model without training it.
 
-    ``not_finite`` names what it found to be NaN or infinite; ``is_private``: it says with noise.
+    ``not_finite`` names the metrics that were NaN or infinite. ``is_private`` is set if the
+    participant reports that it added noise.
     """
 
     round_id: str
@@ -106,7 +106,7 @@ class EvaluationArrived(Event):
 
 @dataclass(frozen=True, slots=True)
 class UpdateOffered(Event):
-    """An update came as a manifest."""
+    """An update arrived as a manifest, and its content has yet to be fetched."""
 
     round_id: str
     sender: str
@@ -115,7 +115,7 @@ class UpdateOffered(Event):
 
 @dataclass(frozen=True, slots=True)
 class UpdateUnreadable(Event):
-    """An update came that cannot be used whatever the round; nothing of it is kept."""
+    """An update arrived that no round could use. Its content is discarded."""
 
     round_id: str
     sender: str
@@ -125,21 +125,21 @@ class UpdateUnreadable(Event):
 
 @dataclass(frozen=True, slots=True)
 class FetchOver(Event):
-    """A large update was taken in or refused; answers ``FetchUpdate`` after that."""
+    """A `FetchUpdate` finished. It follows the event that delivers or rejects the update."""
 
     offer: FetchUpdate
 
 
 @dataclass(frozen=True, slots=True)
 class LostFound(Event):
-    """These large updates are not at the broker any more; answers ``FindLost``."""
+    """The result of `FindLost`: the large updates that the broker no longer has."""
 
     offers: tuple[FetchUpdate, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class TaskChanged(Event):
-    """The state of a task that a start launched."""
+    """A task launched by a round start request changed its state."""
 
     round_id: str
     participant: str
@@ -148,7 +148,7 @@ class TaskChanged(Event):
 
 @dataclass(frozen=True, slots=True)
 class PropletSeen(Event):
-    """A presence came, retained or not; it may say that the proplet is offline."""
+    """A presence message arrived, retained or live. It may report the proplet as offline."""
 
     proplet_id: str
     offline: bool = False
@@ -157,14 +157,14 @@ class PropletSeen(Event):
 
 @dataclass(frozen=True, slots=True)
 class PropletGone(Event):
-    """Somebody cleared the presence that the broker kept of a proplet."""
+    """A proplet's retained presence message was cleared from the broker."""
 
     proplet_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class PowerChanged(Event):
-    """What a device has left for training changed so far that others may be invited."""
+    """A device's power state changed in a way that may affect client sampling."""
 
     proplet_id: str
     power: Power
@@ -172,21 +172,21 @@ class PowerChanged(Event):
 
 @dataclass(frozen=True, slots=True)
 class ClockRead(Event):
-    """The wall clock was read, and showed these Unix seconds."""
+    """The result of `ReadClock`: the wall-clock time in Unix seconds."""
 
     wall: float
 
 
 @dataclass(frozen=True, slots=True)
 class IndexRead(Event):
-    """The index came on the present connection."""
+    """The model index arrived on the current connection."""
 
     index: ModelIndex
 
 
 @dataclass(frozen=True, slots=True)
 class BaseRead(Event):
-    """A model file was fetched, verified and kept; answers ``FetchModel``."""
+    """The result of a successful `FetchModel`: the file was fetched, verified and cached."""
 
     for_id: str
     shapes: str
@@ -196,7 +196,7 @@ class BaseRead(Event):
 
 @dataclass(frozen=True, slots=True)
 class BaseUnavailable(Event):
-    """A model file could not be fetched; answers ``FetchModel``."""
+    """The result of a failed `FetchModel`: the model file could not be fetched."""
 
     for_id: str
     detail: str
@@ -204,14 +204,15 @@ class BaseUnavailable(Event):
 
 @dataclass(frozen=True, slots=True)
 class Averaged(Event):
-    """The average is on disk; answers ``Average``.
+    """The result of a successful `Average`: the aggregated model is on disk.
 
     Attributes:
-        round_id: Whose average it is.
-        digest: Of the model that came out.
-        resumed: Whether the strategy went on from its state of the base; None: it keeps none.
-        non_trainable: How many of the model's tensors training does not learn.
-        unchanged: The files of the updates that changed nothing that training learns.
+        round_id: The round that was aggregated.
+        digest: The digest of the resulting model.
+        resumed: Whether the strategy resumed from its state for the base model, or None if the
+            strategy is stateless.
+        non_trainable: The number of non-trainable tensors in the model.
+        unchanged: The spool files of the updates that changed no trainable tensor.
     """
 
     round_id: str
@@ -223,7 +224,7 @@ class Averaged(Event):
 
 @dataclass(frozen=True, slots=True)
 class AverageFailed(Event):
-    """There is no average; answers ``Average``."""
+    """The result of a failed `Average`: no model was produced."""
 
     round_id: str
     refusal: Refusal
@@ -232,21 +233,21 @@ class AverageFailed(Event):
 
 @dataclass(frozen=True, slots=True)
 class RollbackOrdered(Event):
-    """A rollback was asked for."""
+    """A model rollback was requested."""
 
     order: Rollback
 
 
 @dataclass(frozen=True, slots=True)
 class AdoptionOrdered(Event):
-    """A model shall be taken for this coordinator's own."""
+    """The coordinator was asked to adopt a model and take over its versioning."""
 
     order: Adopt
 
 
 @dataclass(frozen=True, slots=True)
 class ExperimentOrdered(Event):
-    """An experiment was asked for; ``payload`` is its text as it came."""
+    """An experiment was requested. ``payload`` is the original text of the request."""
 
     order: ExperimentStart
     payload: str
@@ -255,7 +256,7 @@ class ExperimentOrdered(Event):
 
 @dataclass(frozen=True, slots=True)
 class ExperimentStopOrdered(Event):
-    """An experiment shall end after its running round."""
+    """An experiment was asked to stop after its current round."""
 
     experiment_id: str
     reason: str
@@ -263,11 +264,11 @@ class ExperimentStopOrdered(Event):
 
 @dataclass(frozen=True, slots=True)
 class StartsRefused(Event):
-    """The manager listed which launches it refused.
+    """The manager published the list of launches that it rejected.
 
     Attributes:
-        reasons: What it said of each start, by the SHA-256 of its bytes.
-        unbound: Whether none of its bindings handles the start of a round.
+        reasons: The reason for each rejected start request, keyed by the SHA-256 of its bytes.
+        unbound: Whether the manager has no binding for round start requests.
     """
 
     reasons: Mapping[str, str]

@@ -1,6 +1,6 @@
-"""Rounds by the clock: whether one may begin now, and when the next may (RULE-007 ff.).
+"""Scheduled rounds: whether a round is due, and when the next one is (RULE-007 ff.).
 
-Nothing is planned ahead: the wall clock may be set at any time, so each reading is judged anew.
+The wall clock may be adjusted at any time, so the schedule is re-evaluated at every reading.
 """
 
 from dataclasses import dataclass, replace
@@ -11,23 +11,23 @@ from roost.protocol.task import calendar
 from roost.wire.refusal import Refused
 
 LOOK_EVERY_S: Final = 60.0
-"""So soon a jump of the wall clock is noticed."""
+"""The longest interval between clock readings, which bounds the delay in noticing a jump."""
 _WITHIN_S: Final = 3600.0
 _CORRECTED_S: Final = 3 * 3600.0
-"""As for cron, a clock that goes back further was wrong, and what ran by it does not count."""
+"""As in cron, a larger backward jump is a clock correction, and earlier runs are disregarded."""
 _SOON_S: Final = 0.1
 _NOT_THEN: Final = "the coordinator was not running, or the round before had not ended"
 
 
 @dataclass(frozen=True, slots=True)
 class Timetable:
-    """What an experiment remembers of the clock.
+    """The scheduling state of an experiment.
 
     Attributes:
-        served: Times up to this moment of the wall clock have had their round, or were left out.
-        next_at: The time that it waits for, in words.
-        hindrance: Why the round of a time that has come does not begin.
-        left_out: Which time had no round since the last one, and why.
+        served: The wall-clock time up to which all scheduled rounds were run or skipped.
+        next_at: The next scheduled time, formatted for display.
+        hindrance: The reason why a round that is due has not started.
+        left_out: The scheduled time that was skipped since the last round, and the reason.
     """
 
     served: float | None = None
@@ -38,14 +38,14 @@ class Timetable:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """That no round may begin now: why, and after how many seconds to look again."""
+    """The reason why no round can start now, and the number of seconds until the next check."""
 
     why: str
     seconds: float = LOOK_EVERY_S
 
 
 def problem(order: ExperimentStart) -> str | None:
-    """Say why the times of an order cannot be read, or None."""
+    """Return an error message if the request's schedule is invalid, otherwise None."""
     if order.cron is None:
         is_stray = order.zone is not None or order.within_s is not None
         return "zone and within_s are for rounds by the clock: say cron, too" if is_stray else None
@@ -57,11 +57,11 @@ def problem(order: ExperimentStart) -> str | None:
 
 
 def look(table: Timetable, order: ExperimentStart, wall: float) -> tuple[Timetable, Wait | None]:
-    """Return a timetable at a reading of the wall clock, and what it waits for; None: nothing."""
+    """Advance a timetable to `wall`, and return it with the wait, or None if a round is due."""
     if wall < calendar.NOT_SET:
         return table, Wait("waits until the coordinator's clock is set: it is before 2025")
-    if (why := problem(order)) is not None:  # an update may drop a zone
-        return table, Wait(f"waits in vain: {why}")
+    if (reason := problem(order)) is not None:  # A software update may remove a time zone.
+        return table, Wait(f"waits in vain: {reason}")
     cron, zone, served = order.cron or "", order.zone or "UTC", table.served
     if served is None or served > wall + _CORRECTED_S:
         served = wall
@@ -73,5 +73,5 @@ def look(table: Timetable, order: ExperimentStart, wall: float) -> tuple[Timetab
     if due <= wall:
         return replace(table, served=served, next_at=None), None
     table = replace(table, served=served, next_at=calendar.in_words(due, zone), hindrance=None)
-    why = "; ".join(filter(None, (f"waits until {table.next_at}", table.left_out)))
-    return table, Wait(why, min(max(due - wall, _SOON_S), LOOK_EVERY_S))
+    reason = "; ".join(filter(None, (f"waits until {table.next_at}", table.left_out)))
+    return table, Wait(reason, min(max(due - wall, _SOON_S), LOOK_EVERY_S))

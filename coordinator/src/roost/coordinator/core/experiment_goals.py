@@ -1,4 +1,4 @@
-"""Whether an experiment has reached what it was for, before its last round (EXP-008)."""
+"""Early stopping: whether an experiment has met a stopping criterion (EXP-008)."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -10,12 +10,12 @@ from roost.protocol.round.messages import ExperimentStart, Until
 def judge(
     experiment: Experiment, measured: Mapping[str, float], at: float
 ) -> tuple[Experiment, str | None]:
-    """Return an experiment with what is new, and why it may end now, if it may.
+    """Update the best score, and return the experiment with the reason to stop, if there is one.
 
     Args:
-        experiment: After a round that completed.
-        measured: How good the newest version is that somebody measured.
-        at: The time.
+        experiment: The experiment after a completed round.
+        measured: The metrics of the most recently evaluated version.
+        at: The current time in epoch seconds.
     """
     until = ExperimentStart.decode(experiment.order.encode()).until
     if until is None:
@@ -24,16 +24,16 @@ def judge(
     score = accuracy if accuracy is not None else None if loss is None else -loss
     if score is not None:
         is_better = experiment.best is None or score > experiment.best
-        in_vain = 0 if is_better else experiment.in_vain + 1
+        rounds_without_gain = 0 if is_better else experiment.in_vain + 1
         best = score if is_better else experiment.best
-        experiment = replace(experiment, best=best, in_vain=in_vain)
+        experiment = replace(experiment, best=best, in_vain=rounds_without_gain)
     return experiment, next(_reached(experiment, until, measured, at), None)
 
 
 def _reached(
     experiment: Experiment, until: Until, measured: Mapping[str, float], at: float
 ) -> Iterator[str]:
-    """Yield each goal that is reached, in words."""
+    """Yield a description of each stopping criterion that is met."""
     accuracy, loss = measured.get("accuracy"), measured.get("loss")
     if accuracy is not None and until.accuracy is not None and accuracy >= until.accuracy:
         yield f"its accuracy is {accuracy:.4g}, {until.accuracy:g} was the goal"

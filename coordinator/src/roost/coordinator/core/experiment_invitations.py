@@ -1,4 +1,4 @@
-"""Whom an experiment invites to a round so that everybody has a turn and no device suffers."""
+"""Client sampling: random or fair selection that spares hot and low-battery devices."""
 
 import hashlib
 from collections.abc import Mapping, Sequence
@@ -8,20 +8,20 @@ from typing import Final
 from roost.wire.ids import derive
 
 LOW: Final = 20.0
-"""Percent; a device with less in its battery is never invited."""
+"""The minimum battery level, in percent, that a device needs to be invited."""
 
 
 @dataclass(frozen=True, slots=True)
 class Power:
-    """What a device has left for training; not stored, its topic is retained.
+    """A device's power and load state. It is not stored, because its topic is retained.
 
     Attributes:
-        low: Whether its battery is low.
-        charging: Whether it is on the charger.
-        hot: Whether it is so hot that it slows down.
-        busy: Whether its processors have more to do than they can.
-        unplugged: Whether it runs on its battery.
-        rests: Whether it begins nothing now, such as a phone without its charger.
+        low: Whether the battery is low.
+        charging: Whether the device is charging.
+        hot: Whether it is thermally throttled.
+        busy: Whether its CPUs are overloaded.
+        unplugged: Whether it is running on battery.
+        rests: Whether it is paused and starts no tasks, such as a phone that is not charging.
     """
 
     low: bool = False
@@ -33,38 +33,38 @@ class Power:
 
     @property
     def suffices(self) -> bool:
-        """Whether it may be invited."""
+        """Whether the device has enough battery and is cool enough to be invited."""
         return not (self.low or self.hot)
 
 
 MAINS: Final = Power()
-"""A device without a battery that is cool and idle, or that says nothing of these."""
+"""The state of a cool, idle, mains-powered device. Also the default if a device reports nothing."""
 
 
 def lot(round_id: str, participant: str) -> bytes:
-    """Return a number that is as good as random, and the same for a start that comes again."""
+    """Return a pseudorandom sort key that is deterministic for a given round and participant."""
     return hashlib.sha256(derive(round_id, participant).encode()).digest()
 
 
 def drawn(participants: tuple[str, ...], count: int | None, round_id: str) -> tuple[str, ...]:
-    """Return who is invited to a round by lot, in the given order; all, if no count is given.
+    """Sample `count` participants for a round, preserving their order. None selects all of them.
 
-    Each has the same chance in each round (the set S_t of McMahan et al. 2017, algorithm 1).
+    Sampling is uniform in every round (the set S_t of McMahan et al. 2017, algorithm 1).
     """
     if count is None:
         return participants
-    chosen = set(sorted(participants, key=lambda each: lot(round_id, each))[:count])
-    return tuple(each for each in participants if each in chosen)
+    chosen = set(sorted(participants, key=lambda proplet_id: lot(round_id, proplet_id))[:count])
+    return tuple(proplet_id for proplet_id in participants if proplet_id in chosen)
 
 
 def able(participants: Sequence[str], power: Mapping[str, Power]) -> list[str]:
-    """Return who has enough in its battery and is not too hot, in the given order."""
-    return [each for each in participants if power.get(each, MAINS).suffices]
+    """Return the participants that have enough battery and are not too hot, preserving order."""
+    return [proplet_id for proplet_id in participants if power.get(proplet_id, MAINS).suffices]
 
 
 def with_turn(turns: Mapping[str, int], invited: Sequence[str]) -> dict[str, int]:
-    """Return how often each was invited, after one more round."""
-    return {**turns, **{each: turns.get(each, 0) + 1 for each in invited}}
+    """Return the invitation counts, incremented for each invited participant."""
+    return {**turns, **{proplet_id: turns.get(proplet_id, 0) + 1 for proplet_id in invited}}
 
 
 def choose(
@@ -74,15 +74,15 @@ def choose(
     power: Mapping[str, Power],
     round_id: str,
 ) -> tuple[str, ...]:
-    """Return who is invited, in the given order.
+    """Select `count` candidates fairly, preserving their order.
 
-    Who was invited least comes first; among equals who is on the charger, then who is not busy,
-    then whom the lot finds.
+    The least often invited candidates come first. Ties go to devices that are charging, then to
+    those that are not busy, and are finally broken at random.
     """
 
     def rank(who: str) -> tuple[int, bool, bool, bytes]:
-        has = power.get(who, MAINS)
-        return turns.get(who, 0), not has.charging, has.busy, lot(round_id, who)
+        state = power.get(who, MAINS)
+        return turns.get(who, 0), not state.charging, state.busy, lot(round_id, who)
 
     chosen = set(sorted(candidates, key=rank)[:count])
-    return tuple(each for each in candidates if each in chosen)
+    return tuple(proplet_id for proplet_id in candidates if proplet_id in chosen)

@@ -1,8 +1,8 @@
-"""The experiment: round after round under one policy, each on the version of the one before.
+"""The experiment state machine: successive rounds, each training the previous round's version.
 
-Its rounds are ordered on the same topic as everybody's, so that nothing runs them but what runs
-any round. A round that fails ends the experiment, unless that runs on a schedule. A stop ends it
-after the running round.
+An experiment requests its rounds on the same topic as any other client, so they follow the same
+code path as standalone rounds. A failed round ends the experiment, unless it runs on a schedule.
+A stop request ends it after the current round.
 """
 
 import hashlib
@@ -54,11 +54,11 @@ Judged: TypeAlias = tuple[Experiment, tuple[Effect, ...]]
 
 @dataclass(frozen=True, slots=True)
 class Trained:
-    """What the last round that trained tells about measuring.
+    """Facts about the last training round that are used to plan the final evaluation.
 
     Attributes:
-        measurers: Who measured the model with which it began.
-        took_s: How long it took.
+        measurers: The participants that evaluated the round's base model.
+        took_s: The duration of the round in seconds.
     """
 
     measurers: tuple[str, ...] = ()
@@ -66,7 +66,7 @@ class Trained:
 
     @property
     def patience_s(self) -> float:
-        """How long to wait for the same to measure again, which is less than they did then."""
+        """The timeout for those participants to evaluate again, which is less work than before."""
         return max(_LEAST_PATIENCE_S, 2 * self.took_s)
 
 
@@ -88,12 +88,12 @@ TRANSITIONS: Final[Mapping[ExperimentStatus, Mapping[str, ExperimentStatus]]] = 
 
 
 def timer_key(experiment_id: str) -> str:
-    """Return the key of the timer that orders a lost start again."""
+    """Return the key of the timer that resends a lost start request."""
     return f"experiment/{experiment_id}"
 
 
 def round_of(experiment: Experiment, number: int) -> str:
-    """Return the id of a round, counted from 1."""
+    """Return the id of an experiment's round. Round numbers start at 1."""
     return derive(experiment.experiment_id, f"{number:04d}")
 
 
@@ -103,20 +103,20 @@ def experiment_of(round_id: str) -> str:
 
 
 def order_of(experiment: Experiment) -> ExperimentStart:
-    """Return the order that started it."""
+    """Decode the request that started the experiment."""
     return ExperimentStart.decode(experiment.order.encode())
 
 
 def current_start(experiment: Experiment) -> bytes:
-    """Return the bytes of the current round's start; the same whenever they are asked for."""
+    """Build the current round's start request. The same state always yields the same bytes."""
     order, model_uri = order_of(experiment), experiment.model_uri
     kind = experiment_measuring.kind_of(experiment.current_round or "")
     if kind is not None and experiment.current_round is not None:
-        who, within_s = experiment.measurers or _free(experiment, order), experiment.within_s
+        evaluators, within_s = experiment.measurers or _free(experiment, order), experiment.within_s
         k = experiment.quorum
         quorum = (k, max(k, len(experiment.invited))) if k else None
         return experiment_measuring.start(
-            order, experiment.current_round, model_uri, kind, who, within_s, quorum
+            order, experiment.current_round, model_uri, kind, evaluators, within_s, quorum
         )
     policy = {name: getattr(order, name) for name in RoundPolicy.model_fields}
     round_id = experiment.current_round or round_of(experiment, 1)
@@ -132,13 +132,17 @@ def current_start(experiment: Experiment) -> bytes:
 
 
 def _free(experiment: Experiment, order: ExperimentStart) -> tuple[str, ...]:
-    """Return the participants that do not train for an earlier round still."""
+    """Return the participants that are not still training for an earlier round."""
     busy = frozenset(experiment.busy)
-    return tuple(each for each in experiment.ready or order.participants if each not in busy)
+    return tuple(
+        proplet_id
+        for proplet_id in experiment.ready or order.participants
+        if proplet_id not in busy
+    )
 
 
 def order_round(experiment: Experiment, at: float, fleet: Fleet) -> Judged:
-    """Order the next round, or wait until enough participants are able to take part."""
+    """Request the next round, or wait until enough participants are available."""
     order, round_id = order_of(experiment), round_of(experiment, experiment.ended + 1)
     after = replace(experiment, current_round=round_id, invited=())
     if order.at_least is not None:
@@ -150,25 +154,25 @@ def order_round(experiment: Experiment, at: float, fleet: Fleet) -> Judged:
         if after.max_staleness:
             after = replace(after, invited=experiment_invitations.drawn(free, count, round_id))
         return after, order_again(after, at)
-    able = experiment_invitations.able(free, fleet.power)
-    if not able or len(able) + busy < order.k_of_n:
-        there = f"{len(able) + busy} of {len(order.participants)} participants"
-        least = f"{experiment_invitations.LOW:g} % in their batteries and are not too hot"
-        why = f"waits: {there} have {least}, {order.k_of_n} have to"
-        return replace(after, message=why), (_come_back(after, at),)
-    count = count or len(able)
-    invited = experiment_invitations.choose(able, count, after.turns, fleet.power, round_id)
+    eligible = experiment_invitations.able(free, fleet.power)
+    if not eligible or len(eligible) + busy < order.k_of_n:
+        available = f"{len(eligible) + busy} of {len(order.participants)} participants"
+        requirement = f"{experiment_invitations.LOW:g} % in their batteries and are not too hot"
+        message = f"waits: {available} have {requirement}, {order.k_of_n} have to"
+        return replace(after, message=message), (_come_back(after, at),)
+    count = count or len(eligible)
+    invited = experiment_invitations.choose(eligible, count, after.turns, fleet.power, round_id)
     turns = experiment_invitations.with_turn(after.turns, invited)
     after = replace(after, invited=invited, turns=turns, message=None)
     return after, order_again(after, at)
 
 
 def _by_rule(experiment: Experiment, at: float, fleet: Fleet, *, has_waited: bool) -> Judged:
-    """Order the current round for those who are ready, or say what it waits for."""
+    """Request the current round for the participants that are ready, or record why it waits."""
     order = order_of(experiment)
     after, wait = experiment_rule.invite(experiment, order, fleet)
     if wait is None:
-        began_at = at if has_waited else after.round_ended_at  # waiting is no time of a round
+        began_at = at if has_waited else after.round_ended_at  # Waiting is not round time.
         after = replace(after, message=None, round_ended_at=began_at)
         return after, order_again(after, at)
     seconds = order.until and order.until.seconds
@@ -181,7 +185,7 @@ def _by_rule(experiment: Experiment, at: float, fleet: Fleet, *, has_waited: boo
 
 
 def is_waiting(experiment: Experiment) -> bool:
-    """Tell whether its next round waits for its time, or for participants that can take part."""
+    """Return whether the next round is waiting for its scheduled time or for participants."""
     if experiment.status.final or experiment.invited:
         return False
     order = order_of(experiment)
@@ -193,7 +197,7 @@ def _come_back(experiment: Experiment, at: float) -> SetTimer:
 
 
 def order_again(experiment: Experiment, at: float) -> tuple[Effect, ...]:
-    """Order the current round, and come back in case the order is lost on its way."""
+    """Publish the current round's start request, and set a retry timer in case it is lost."""
     trains = experiment_measuring.kind_of(experiment.current_round or "") is None
     topic = ROUND_START if trains else ROUND_EVALUATE
     start = Publish(topic.template, current_start(experiment), expiry_s=_START_EXPIRY_S)
@@ -208,15 +212,15 @@ def round_ended(
     fleet: Fleet,
     last: Trained = NOBODY,
 ) -> Judged:
-    """Go on after the current round has ended.
+    """Advance the experiment after its current round has finished.
 
     Args:
-        experiment: Whose round.
-        round_: How it ended.
-        at: The time.
-        measured: How good the model was before the round, or else in its training.
-        fleet: What is known of the devices.
-        last: Who measured in the last round that made a version.
+        experiment: The experiment that the round belongs to.
+        round_: The finished round.
+        at: The current time in epoch seconds.
+        measured: The base model's evaluation metrics or, failing that, the training metrics.
+        fleet: The known state of the devices.
+        last: The evaluators and duration of the last round that produced a version.
     """
     ours = hashlib.sha256(current_start(experiment)).hexdigest() == round_.start_sha256
     kind = experiment_measuring.kind_of(round_.round_id)
@@ -225,18 +229,18 @@ def round_ended(
         after = _note_measuring(experiment, round_, kind, is_measured=is_measured)
         return _go_on(after, at, measured if is_measured else {}, fleet, last)
     if round_.status is not RoundStatus.COMPLETED or not ours or round_.model_topic is None:
-        why = in_words(round_) if ours else "its id was used by another start"
-        why = f"round {round_.round_id}: {why}"
+        reason = in_words(round_) if ours else "its id was used by another start"
+        reason = f"round {round_.round_id}: {reason}"
         if experiment.timetable is not None and experiment.status is _S.RUNNING:
-            return _continue_schedule(experiment, why, at, fleet, last)
-        ended, effects = _give_up(experiment, why)
-        ended, more = _measure_last(ended, at, last) if ended.completed else (ended, ())
-        return ended, (*effects, *more)
+            return _continue_schedule(experiment, reason, at, fleet, last)
+        ended, effects = _give_up(experiment, reason)
+        ended, final_effects = _measure_last(ended, at, last) if ended.completed else (ended, ())
+        return ended, (*effects, *final_effects)
     after = replace(experiment, completed=experiment.completed + 1, model_uri=_next_base(round_))
     after = experiment_pace.counted(after, at)
     if experiment_measuring.is_planned(order_of(after)):
-        measured = {}  # of an older version, and by others than those who measure the new ones
-    # A version to which it goes back was measured when it was new.
+        measured = {}  # They describe an older version and come from different evaluators.
+    # The target of a rollback was already evaluated when it was created.
     after = replace(after, measured=tuple(Measuring) if round_.goes_back else ())
     return _go_on(after, at, measured, fleet, last)
 
@@ -266,13 +270,13 @@ def _failures(experiment: Experiment) -> str | None:
 def _note_measuring(
     experiment: Experiment, round_: Round, kind: Measuring, *, is_measured: bool
 ) -> Experiment:
-    """Note that the newest version was measured, or why it was not."""
-    why = round_.message or in_words(round_)
-    why_not = None if is_measured else f"{experiment.model_uri} was not measured: {why}"
+    """Record that the latest version was evaluated, or why it was not."""
+    reason = round_.message or in_words(round_)
+    failure = None if is_measured else f"{experiment.model_uri} was not measured: {reason}"
     if experiment.status is not _S.RUNNING:
-        experiment = replace(experiment, message=experiment.message or why_not)
-    elif why_not or not experiment.unmeasurable:
-        experiment = replace(experiment, message=why_not)
+        experiment = replace(experiment, message=experiment.message or failure)
+    elif failure or not experiment.unmeasurable:
+        experiment = replace(experiment, message=failure)
     if kind is Measuring.EVALUATION and round_.reason == NOT_MEASURED.name:
         experiment = replace(experiment, unmeasurable=True)
     return replace(experiment, measured=(*experiment.measured, kind))
@@ -281,14 +285,14 @@ def _note_measuring(
 def _go_on(
     after: Experiment, at: float, measured: Mapping[str, float], fleet: Fleet, last: Trained
 ) -> Judged:
-    """Measure the newest version, end the experiment or order its next round.
+    """Evaluate the latest version, finish the experiment or request its next round.
 
     Args:
-        after: With the last round counted.
-        at: The time.
-        measured: How good a version is.
-        fleet: What is known of the devices.
-        last: Who measured in the last round that trained.
+        after: The experiment, with the last round counted.
+        at: The current time in epoch seconds.
+        measured: The metrics to check the stopping criteria against.
+        fleet: The known state of the devices.
+        last: The evaluators and duration of the last training round.
     """
     if after.status.final:
         return _measure_last(_judge_last(after, measured, at), at, last)
@@ -309,28 +313,32 @@ def _go_on(
 def _close(
     after: Experiment, status: ExperimentStatus, message: str | None, at: float, last: Trained
 ) -> Judged:
-    """End the experiment, and have its last version measured if that was not done yet."""
+    """Finish the experiment, and evaluate its final version if that is still pending."""
     ended, effects = _end(after, status, message)
-    ended, more = _measure_last(ended, at, last)
-    return ended, (*effects, *more)
+    ended, final_effects = _measure_last(ended, at, last)
+    return ended, (*effects, *final_effects)
 
 
 def _measure_last(ended: Experiment, at: float, last: Trained) -> Judged:
-    """Measure the version that people take, as the next round would if there was one."""
+    """Evaluate the final version, which no later training round will do."""
     order = order_of(ended)
-    asks = order.evaluate_every is not None
-    wanted = experiment_measuring.kinds(order, asks=asks and not ended.unmeasurable)
-    kind = _first((*wanted, Measuring.LAST) if last.measurers and not asks else wanted, ended)
+    is_periodic = order.evaluate_every is not None
+    wanted = experiment_measuring.kinds(order, asks=is_periodic and not ended.unmeasurable)
+    kind = _first(
+        (*wanted, Measuring.LAST) if last.measurers and not is_periodic else wanted, ended
+    )
     if kind is None:
         after = replace(ended, measuring=False, measurers=())
         return after, (ClearTimer(timer_key(ended.experiment_id)),) if ended.measuring else ()
-    who = _who_measures(ended, order, last) if kind is Measuring.LAST else ()
+    evaluators = _who_measures(ended, order, last) if kind is Measuring.LAST else ()
     within_s = last.patience_s
-    return _measure(replace(ended, measuring=True, measurers=who, within_s=within_s), kind, at)
+    return _measure(
+        replace(ended, measuring=True, measurers=evaluators, within_s=within_s), kind, at
+    )
 
 
 def _judge_last(ended: Experiment, measured: Mapping[str, float], at: float) -> Experiment:
-    """Say if the last version reaches what those before it did not."""
+    """Record whether the final version meets a stopping criterion that earlier ones did not."""
     if ended.message is not None or experiment_measuring.is_planned(order_of(ended)):
         return ended
     judged, reached = experiment_goals.judge(ended, measured, at)
@@ -338,7 +346,7 @@ def _judge_last(ended: Experiment, measured: Mapping[str, float], at: float) -> 
 
 
 def _who_measures(after: Experiment, order: ExperimentStart, last: Trained) -> tuple[str, ...]:
-    """Return those who would measure the newest version if there was one more round."""
+    """Return the participants that would evaluate the latest version in one more round."""
     if order.participants_per_round is None:
         return last.measurers
     next_round = round_of(after, after.ended + 1)
@@ -348,8 +356,8 @@ def _who_measures(after: Experiment, order: ExperimentStart, last: Trained) -> t
 
 
 def _first(wanted: tuple[Measuring, ...], after: Experiment) -> Measuring | None:
-    """Return what of the newest version is to be measured next."""
-    return next((each for each in wanted if each not in after.measured), None)
+    """Return the first wanted evaluation that has not run on the latest version, if any."""
+    return next((kind for kind in wanted if kind not in after.measured), None)
 
 
 def _measure(after: Experiment, kind: Measuring, at: float) -> Judged:
@@ -359,37 +367,37 @@ def _measure(after: Experiment, kind: Measuring, at: float) -> Judged:
 
 
 def _next_base(round_: Round) -> str:
-    """Return the version that the round made, or the one that it is rolled back to."""
+    """Return the topic of the version that the round produced, or of its rollback target."""
     if round_.worse_than is None or not round_.goes_back:
         return round_.model_topic or ""
     return MODEL.format(name=model_name(round_.model_uri), version=round_.worse_than)
 
 
 def round_was_used(experiment: Experiment, became: str) -> Judged:
-    """End an experiment whose current round nobody can start: its id was used long ago."""
-    why = f"round {experiment.current_round}: its id was used before, it {became}"
-    return _give_up(experiment, f"{why}; use a new experiment_id")
+    """End an experiment whose current round cannot start because an evicted round had its id."""
+    reason = f"round {experiment.current_round}: its id was used before, it {became}"
+    return _give_up(experiment, f"{reason}; use a new experiment_id")
 
 
 def _give_up(experiment: Experiment, why: str) -> Judged:
-    if experiment.status.final:  # only its last version is not measured
+    if experiment.status.final:  # Only the final evaluation is abandoned.
         return replace(experiment, measuring=False), ()
     status = _S.STOPPED if experiment.status is _S.STOPPING else _S.FAILED
     return _end(experiment, status, why)
 
 
 def conflict(experiment: Experiment, running: Iterable[Experiment]) -> str | None:
-    """Say which other experiment trains the same model, so that this one cannot; None: none does.
+    """Return an error message if another running experiment trains the same model, else None.
 
-    Both would number their versions in turn, and nobody could tell whose the latest is. One that
-    was stopped makes one more at most.
+    Their versions would interleave, and it would be unclear which produced the latest. An
+    experiment that is stopping is not a conflict, since it produces at most one more version.
     """
     name = model_name(experiment.model_uri)
     other = next(
         (
-            each
-            for each in running
-            if each.status is _S.RUNNING and model_name(each.model_uri) == name
+            candidate
+            for candidate in running
+            if candidate.status is _S.RUNNING and model_name(candidate.model_uri) == name
         ),
         None,
     )
@@ -404,12 +412,12 @@ def conflict(experiment: Experiment, running: Iterable[Experiment]) -> str | Non
 
 
 def fail(experiment: Experiment, message: str) -> Judged:
-    """End an experiment that cannot be carried out."""
+    """Mark an experiment that cannot be carried out as failed."""
     return _end(experiment, _S.FAILED, message)
 
 
 def stop(experiment: Experiment, reason: str) -> Judged:
-    """Let the experiment end after its running round, or at once if none runs."""
+    """Stop the experiment after its current round, or immediately if it is waiting for one."""
     if experiment.status is not _S.RUNNING:
         return experiment, ()
     if is_waiting(experiment):
@@ -419,7 +427,7 @@ def stop(experiment: Experiment, reason: str) -> Judged:
 
 def _end(experiment: Experiment, status: ExperimentStatus, message: str | None) -> Judged:
     ended = replace(experiment, status=status, message=message, busy=(), in_use=())
-    said = note(
+    log_entry = note(
         f"experiment.{status}",
         "warning" if status is _S.FAILED else "info",
         experiment_id=ended.experiment_id,
@@ -427,11 +435,11 @@ def _end(experiment: Experiment, status: ExperimentStatus, message: str | None) 
         model=ended.model_uri,
         **({"message": message} if message else {}),
     )
-    return ended, (ClearTimer(timer_key(ended.experiment_id)), said)
+    return ended, (ClearTimer(timer_key(ended.experiment_id)), log_entry)
 
 
 def tell(experiment: Experiment, expiry_s: float) -> Publish:
-    """Return the retained state; it expires once the experiment has ended."""
+    """Build the retained state message, which expires once the experiment has finished."""
     waits, table = is_waiting(experiment), experiment.timetable
     state = ExperimentState(
         experiment_id=experiment.experiment_id,

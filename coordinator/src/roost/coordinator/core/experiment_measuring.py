@@ -1,4 +1,4 @@
-"""The rounds of an experiment that only measure a version: who takes part, and when (EXP-009)."""
+"""An experiment's evaluation rounds: when they run and who takes part (EXP-009)."""
 
 import math
 from enum import StrEnum
@@ -19,9 +19,10 @@ _PROGRAM = "program:"
 
 
 class Measuring(StrEnum):
-    """What ends the id of a round that measures what the round of that number made.
+    """The kind of an evaluation round, appended to the id of the training round it evaluates.
 
-    An order asks for `evaluation` and `test`; `last` is of the last version, if it does not.
+    `evaluation` and `test` rounds run on request. A `last` round evaluates the final version if
+    the request does not ask for periodic evaluation.
     """
 
     EVALUATION = "evaluation"
@@ -30,23 +31,24 @@ class Measuring(StrEnum):
 
 
 def is_planned(order: ExperimentStart) -> bool:
-    """Tell whether an experiment measures its versions in rounds of their own."""
+    """Return whether the request asks for dedicated evaluation rounds."""
     return order.evaluate_every is not None or order.test_on is not None
 
 
 def has_samples(order: ExperimentStart) -> bool:
-    """Tell whether participants may have samples to measure on.
+    """Return whether participants may have evaluation samples.
 
-    With the hyperparameter `holdout` 0 the training guest trains on all; scripts have data of
-    their own for it.
+    If the `holdout` hyperparameter is 0, the training guest trains on all samples. Scripts bring
+    their own evaluation data.
     """
     return order.hyperparams.get("holdout") != 0 or _PROGRAM in order.task_wasm_image
 
 
 def planned(order: ExperimentStart, completed: int, *, unmeasurable: bool) -> tuple[Measuring, ...]:
-    """Return what an order has measured after so many rounds.
+    """Return the evaluations that are due after `completed` rounds.
 
-    The last version is measured always, but not by participants that had nothing to measure on.
+    The final version is evaluated regardless of `evaluate_every`. If `unmeasurable` is set, the
+    participants had no evaluation samples and are not asked again.
     """
     if completed % (order.evaluate_every or 1) and completed != order.rounds:
         return ()
@@ -54,23 +56,23 @@ def planned(order: ExperimentStart, completed: int, *, unmeasurable: bool) -> tu
 
 
 def kinds(order: ExperimentStart, *, asks: bool) -> tuple[Measuring, ...]:
-    """Return what can be measured of a version, if participants are asked, too, or if not."""
+    """Return the applicable kinds of evaluation. `asks` includes evaluation by participants."""
     asked = (Measuring.EVALUATION,) if asks and has_samples(order) else ()
     return asked if order.test_on is None else (*asked, Measuring.TEST)
 
 
 def is_last(round_id: str) -> bool:
-    """Tell whether a round measures an experiment's last version though no order asked for it."""
+    """Return whether a round is the automatic evaluation of an experiment's final version."""
     return round_id.endswith(f"{_SEPARATOR}{Measuring.LAST}") and DERIVED_SEPARATOR in round_id
 
 
 def id_of(round_id: str, kind: Measuring) -> str:
-    """Return the id of the round that measures what this one made."""
+    """Return the id of the round that evaluates the version produced by `round_id`."""
     return f"{round_id}{_SEPARATOR}{kind}"
 
 
 def kind_of(round_id: str) -> Measuring | None:
-    """Return what a round of an experiment measures; None: it trains."""
+    """Return the kind of an experiment's evaluation round, or None for a training round."""
     _, _, last = round_id.rpartition(DERIVED_SEPARATOR)
     _, _, kind = last.partition(_SEPARATOR)
     return Measuring(kind) if kind else None
@@ -85,18 +87,21 @@ def start(
     within_s: float | None = None,
     quorum: tuple[int, int] | None = None,
 ) -> bytes:
-    """Return the bytes of a round that measures; the same whenever they are asked for.
+    """Build an evaluation round's start request. The same inputs always yield the same bytes.
 
-    As large a share of ``everybody`` has to answer as in a round that trains. Those who do not
-    within the time are left out; it is that of the order, or ``within_s`` if that is less.
-    ``quorum`` is k and n of a round that trains, where the order does not tell them.
+    The same fraction of ``everybody`` must respond as in a training round. Participants that miss
+    the timeout are left out. The timeout is the request's, or ``within_s`` if that is shorter.
+    ``quorum`` gives k and n of a training round when they do not follow from the request.
     """
-    of, invited = quorum or (order.k_of_n, order.participants_per_round or len(order.participants))
+    required, invited = quorum or (
+        order.k_of_n,
+        order.participants_per_round or len(order.participants),
+    )
     # With a reserve, the quorum may exceed the number of participants.
-    k, on = math.ceil(len(everybody) * min(of, invited) / invited), MeasureOn.HELD_OUT
+    k, on = math.ceil(len(everybody) * min(required, invited) / invited), MeasureOn.HELD_OUT
     if kind is Measuring.TEST and order.test_on is not None:
         everybody, k, on = (order.test_on,), 1, MeasureOn.ALL
-    # A test set says nothing of those who train.
+    # A test set reveals nothing about the devices that train, so it needs no secure aggregation.
     summed = order.update_type is UpdateType.SUM and on is MeasureOn.HELD_OUT
     hyperparams = dict(order.hyperparams)
     if on is MeasureOn.ALL and order.test_on not in order.participants:
@@ -120,6 +125,6 @@ def start(
 
 
 def longest_id(order: ExperimentStart) -> str:
-    """Return the longest id that a round of the experiment has."""
+    """Return the longest id among the experiment's training and requested evaluation rounds."""
     last = derive(order.experiment_id, f"{order.rounds:04d}")
     return id_of(last, Measuring.EVALUATION) if is_planned(order) else last

@@ -1,4 +1,4 @@
-"""How long an experiment goes on, by how long its last rounds took."""
+"""Estimation of an experiment's remaining time from the durations of its recent rounds."""
 
 import math
 from dataclasses import replace
@@ -10,37 +10,40 @@ from roost.coordinator.core.states import Experiment
 from roost.protocol.round.messages import ExperimentStart, ExperimentStatus, Until
 
 _LAST: Final = 5
-"""Rounds that count where all are alike: devices may slow down, and one slow round says little."""
+"""Window for uniform rounds: short enough to track slowdowns, long enough to ignore an outlier."""
 _KEPT: Final = 50
-"""Rounds that count where some take longer by order: the slow ones belong to what is to come."""
+"""Window for rounds that vary by design, where the slow ones are representative too."""
 
 
 def counted(after: Experiment, at: float) -> Experiment:
-    """Note how long a round took, with all that was between it and the one before."""
+    """Record a round's duration, measured from the end of the previous round."""
     began_at = after.round_ended_at or after.started_at
     return replace(after, round_ended_at=at, lasted=(*after.lasted, at - began_at)[-_KEPT:])
 
 
 def time_left_s(experiment: Experiment) -> float | None:
-    """Return about how long its other rounds take; None: nobody can know."""
+    """Estimate the seconds until the experiment finishes, or return None if that is unknown."""
     if experiment.status is not ExperimentStatus.RUNNING or not experiment.lasted:
         return None
     order = ExperimentStart.decode(experiment.order.encode())
-    each_s = _usual_s(experiment, order)
-    return round(each_s * _rounds_left(experiment, order.until or Until(), each_s), 1)
+    round_s = _usual_s(experiment, order)
+    return round(round_s * _rounds_left(experiment, order.until or Until(), round_s), 1)
 
 
 def _usual_s(experiment: Experiment, order: ExperimentStart) -> float:
-    """Rounds are unlike where a slow device is drawn for some, or measuring follows some."""
+    """Return the typical round duration in seconds.
+
+    Use the mean if client sampling or evaluation rounds make durations vary, otherwise the median.
+    """
     lasted = experiment.lasted
     if order.participants_per_round is None and not experiment_measuring.is_planned(order):
         return median_low(lasted[-_LAST:])
-    # In the first one devices fetch and compile the program, and nothing was measured before it.
+    # Skip the first round: devices fetch and compile the program, and no evaluation precedes it.
     return fmean(lasted[1:] if 1 < len(lasted) == experiment.completed else lasted)
 
 
 def _rounds_left(experiment: Experiment, until: Until, each_s: float) -> int:
-    """Of all goals only time and bytes can be foreseen."""
+    """Estimate the remaining rounds. Only the time and traffic criteria can be predicted."""
     left: list[float] = [experiment.rounds - experiment.ended]
     if until.seconds is not None and each_s > 0:
         left.append((experiment.started_at + until.seconds - experiment.round_ended_at) / each_s)

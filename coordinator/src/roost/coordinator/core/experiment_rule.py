@@ -1,4 +1,4 @@
-"""An experiment with `at_least` asks before each round whom it invites, or waits (RULE-001 ff.)."""
+"""Per-round participant selection for experiments with `at_least` (RULE-001 ff.)."""
 
 from dataclasses import replace
 from typing import Final
@@ -15,7 +15,7 @@ ASK_EVERY_S: Final = 5.0
 def invite(
     experiment: Experiment, order: ExperimentStart, fleet: Fleet
 ) -> tuple[Experiment, Wait | None]:
-    """Return an experiment with those whom its current round invites, or what it waits for."""
+    """Select the current round's participants. Return the experiment and the wait, if any."""
     if order.cron is None:
         return _by_readiness(experiment, order, fleet)
     if fleet.wall is None:
@@ -23,8 +23,8 @@ def invite(
     table, wait = experiment_clock.look(experiment.timetable or Timetable(), order, fleet.wall)
     if wait is None:
         experiment, wait = _by_readiness(experiment, order, fleet)
-        past = wait and wait.why.replace("waits", "it waited", 1)
-        table = replace(table, hindrance=past) if past else Timetable(fleet.wall)
+        hindrance = wait and wait.why.replace("waits", "it waited", 1)
+        table = replace(table, hindrance=hindrance) if hindrance else Timetable(fleet.wall)
     return replace(experiment, timetable=table), wait
 
 
@@ -34,16 +34,16 @@ def _by_readiness(
     if not fleet.is_whole:
         return experiment, Wait("waits to hear from the broker who is there", ASK_EVERY_S)
     hindered, needed = readiness.ask(order, fleet), order.at_least or 1
-    ready = tuple(who for who, why in hindered.items() if why is None)
+    ready = tuple(proplet_id for proplet_id, reason in hindered.items() if reason is None)
     busy = frozenset(experiment.busy)
-    free = tuple(who for who in ready if who not in busy)
+    free = tuple(proplet_id for proplet_id in ready if proplet_id not in busy)
     reserve = readiness.ask_reserve(order, fleet)
-    spare = sum(why is None for why in reserve.values())
-    # The reserve is there for a few that lack: alone it would use up the rounds for nothing.
+    spare = sum(reason is None for reason in reserve.values())
+    # The reserve only fills gaps. Running on it alone would waste the experiment's rounds.
     if not free or len(ready) + spare < needed:
-        hindered |= {who: "still training" for who in ready if not free}
-        told = readiness.shortage(len(ready) if free else 0, needed, hindered | reserve)
-        return experiment, Wait(f"waits with {told}", ASK_EVERY_S)
+        hindered |= {proplet_id: "still training" for proplet_id in ready if not free}
+        shortage = readiness.shortage(len(ready) if free else 0, needed, hindered | reserve)
+        return experiment, Wait(f"waits with {shortage}", ASK_EVERY_S)
     count = max(1, (order.participants_per_round or MAX_PARTICIPANTS) - len(busy))
     round_id, turns = experiment.current_round or "", experiment.turns
     if order.choose is Choose.FAIR:

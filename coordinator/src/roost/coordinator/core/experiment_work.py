@@ -1,4 +1,4 @@
-"""The steps that an experiment gives for its next round."""
+"""Assignment of per-participant training steps for an experiment's next round."""
 
 from dataclasses import replace
 
@@ -12,17 +12,18 @@ from roost.protocol.round.topics import ROUND_START
 
 
 def with_steps(changes: Changes, judged: Judged) -> Judged:
-    """Give steps to the participants of a round that is ordered, if its work is to fit.
+    """Assign training steps to the participants of a requested round that has a time budget.
 
-    The experiment keeps them: its start stays the same, whatever is learned until it is repeated.
+    The steps are stored in the experiment, so a resent start request is identical even if the speed
+    estimates have changed in the meantime.
     """
     after, effects = judged
-    made: list[Effect] = list(effects)
-    for place, effect in enumerate(effects):
+    new_effects: list[Effect] = list(effects)
+    for index, effect in enumerate(effects):
         if isinstance(effect, Publish) and effect.topic == ROUND_START.template:
             start = RoundStart.decode(effect.payload)
             if start.work_s is not None:
-                known = work.known(changes, name_of(start))
-                after = replace(after, steps=steps_for(start.participants, known, start.work_s))
-                made[place] = replace(effect, payload=current_start(after))
-    return after, tuple(made)
+                speeds = work.known(changes, name_of(start))
+                after = replace(after, steps=steps_for(start.participants, speeds, start.work_s))
+                new_effects[index] = replace(effect, payload=current_start(after))
+    return after, tuple(new_effects)

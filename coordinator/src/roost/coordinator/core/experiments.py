@@ -1,4 +1,4 @@
-"""All experiments together: their orders, stops, timers and retained states."""
+"""Event handlers for experiments: start and stop requests, timers and retained states."""
 
 from dataclasses import replace
 
@@ -30,11 +30,11 @@ _KEPT = 100
 
 
 def ordered(changes: Changes, event: ExperimentOrdered) -> None:
-    """Begin an experiment, unless its id is known or its policy cannot be carried out."""
+    """Start an experiment, unless its id is already in use or its request cannot be carried out."""
     order = event.order
-    known: Experiment | None = changes.get("experiment", order.experiment_id)
-    if known is not None:
-        _answer_known(changes, known, event)
+    existing: Experiment | None = changes.get("experiment", order.experiment_id)
+    if existing is not None:
+        _answer_known(changes, existing, event)
         return
     experiment = Experiment(
         order.experiment_id,
@@ -51,50 +51,56 @@ def ordered(changes: Changes, event: ExperimentOrdered) -> None:
     if problem is not None:
         detail = f"experiment '{order.experiment_id}': {problem}"
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
-        judged = lifecycle.fail(experiment, problem)
-    elif (busy := lifecycle.conflict(experiment, changes.all("experiment").values())) is not None:
-        judged = lifecycle.fail(experiment, busy)
+        transition = lifecycle.fail(experiment, problem)
+    elif (
+        conflict := lifecycle.conflict(experiment, changes.all("experiment").values())
+    ) is not None:
+        transition = lifecycle.fail(experiment, conflict)
     else:
-        judged = lifecycle.order_round(experiment, event.at, Fleet.of(changes))
+        transition = lifecycle.order_round(experiment, event.at, Fleet.of(changes))
         changes.emit(note("experiment.started", experiment_id=order.experiment_id))
-    _take_over(changes, judged, event.at)
+    _take_over(changes, transition, event.at)
 
 
 def _made_by(changes: Changes, model_uri: str) -> str | None:
-    """Return what made a version, unless it is its model's first or not listed."""
+    """Return a version's publish id, or None if it is the model's first version or is unlisted."""
     index: ModelIndex | None = changes.get("index", "")
     version = index.find(model_uri) if index else None
     return version.publish_id if version is not None and version.version else None
 
 
 def _answer_known(changes: Changes, known: Experiment, event: ExperimentOrdered) -> None:
-    became = f"{known.status} after {known.completed} of {known.rounds} rounds"
+    progress = f"{known.status} after {known.completed} of {known.rounds} rounds"
     if known.order_sha256 != event.sha256:
-        detail = f"experiment '{known.experiment_id}' was started before by another order: {became}"
+        detail = (
+            f"experiment '{known.experiment_id}' was started before by another order: {progress}"
+        )
         count_refusal(changes, event.at, BAD_EXPERIMENT, detail)
         return
-    changes.emit(note("experiment.repeated", experiment_id=known.experiment_id, became=became))
+    changes.emit(note("experiment.repeated", experiment_id=known.experiment_id, became=progress))
     changes.emit(lifecycle.tell(known, changes.keep.expiry_s))
 
 
 def stop_ordered(changes: Changes, event: ExperimentStopOrdered) -> None:
-    """Let an experiment end after its running round."""
-    known: Experiment | None = changes.get("experiment", event.experiment_id)
-    if known is None:
+    """Stop an experiment after its current round."""
+    experiment: Experiment | None = changes.get("experiment", event.experiment_id)
+    if experiment is None:
         count_refusal(
             changes, event.at, BAD_EXPERIMENT, f"no experiment '{event.experiment_id}' to stop"
         )
-    elif not known.status.final:
-        _take_over(changes, lifecycle.stop(known, event.reason), event.at)
+    elif not experiment.status.final:
+        _take_over(changes, lifecycle.stop(experiment, event.reason), event.at)
 
 
 def round_ended(changes: Changes, round_: Round, at: float) -> None:
-    """Go on with the experiment whose current round this was, if it was one's."""
-    known: Experiment | None = changes.get("experiment", lifecycle.experiment_of(round_.round_id))
-    if known and _awaits_a_round(known) and known.current_round == round_.round_id:
+    """Advance the experiment whose current round just finished, if there is one."""
+    experiment: Experiment | None = changes.get(
+        "experiment", lifecycle.experiment_of(round_.round_id)
+    )
+    if experiment and _awaits_a_round(experiment) and experiment.current_round == round_.round_id:
         context, before = (
             RoundContext(changes, round_, at),
-            late_updates.last_trained(changes, known, at),
+            late_updates.last_trained(changes, experiment, at),
         )
         if round_.measures:
             measured, trained = base_evaluation(context), before
@@ -103,81 +109,86 @@ def round_ended(changes: Changes, round_: Round, at: float) -> None:
         last = _last(trained if round_.status is RoundStatus.COMPLETED else before)
         if round_.policy.dp_sgd is not None and all_refused(context):
             last = lifecycle.NOBODY  # An unrequested evaluation would spend their budgets.
-        experiment_curves.add(changes, known, round_.round_id)
+        experiment_curves.add(changes, experiment, round_.round_id)
         outcome: Outcome = changes.get("outcome", round_.round_id)
-        traffic, privacy = known.traffic + outcome.traffic, round_.privacy or known.privacy
-        known = replace(known, traffic=traffic, privacy=privacy)
-        known, fleet = _with_busy(known, trained), Fleet.of(changes)
-        _take_over(changes, lifecycle.round_ended(known, round_, at, measured, fleet, last), at)
+        traffic, privacy = (
+            experiment.traffic + outcome.traffic,
+            round_.privacy or experiment.privacy,
+        )
+        experiment = replace(experiment, traffic=traffic, privacy=privacy)
+        experiment, fleet = _with_busy(experiment, trained), Fleet.of(changes)
+        _take_over(
+            changes, lifecycle.round_ended(experiment, round_, at, measured, fleet, last), at
+        )
 
 
 def keep_numbers(changes: Changes, round_id: str) -> None:
-    """Take a round that is about to be forgotten into the curve of its experiment.
+    """Add a round's metrics to its experiment's curve before the round is evicted.
 
-    It is there already, unless an earlier version of the coordinator ran it.
+    They are already in the curve, unless an earlier release of the coordinator ran the round.
     """
-    known: Experiment | None = changes.get("experiment", lifecycle.experiment_of(round_id))
-    if known is not None:
-        experiment_curves.add(changes, known, round_id)
+    experiment: Experiment | None = changes.get("experiment", lifecycle.experiment_of(round_id))
+    if experiment is not None:
+        experiment_curves.add(changes, experiment, round_id)
 
 
 def _awaits_a_round(experiment: Experiment) -> bool:
-    """Tell whether it runs, or has its last version measured."""
+    """Return whether the experiment is still running or its final version is being evaluated."""
     return experiment.measuring or not experiment.status.final
 
 
 def _last(trained: RoundContext | None) -> lifecycle.Trained:
-    """Tell who measured in the last round that made a version."""
+    """Return the evaluators and duration of the last round that produced a version."""
     if trained is None:
         return lifecycle.NOBODY
     return lifecycle.Trained(tuple(measurers(trained)), duration(trained.round))
 
 
 def _with_busy(experiment: Experiment, context: RoundContext | None) -> Experiment:
-    """Note who still trains since the last round that trained, and from which versions."""
+    """Record the stragglers of the last training round and the versions they are training from."""
     if context is None or not experiment.max_staleness:
         return experiment
     awaited = late_updates.awaited(context)
-    in_use = sorted({each.model_uri for each in awaited.values()})
+    in_use = sorted({training.model_uri for training in awaited.values()})
     return replace(experiment, busy=tuple(awaited), in_use=tuple(in_use))
 
 
 def timer_fired(changes: Changes, experiment_id: str, at: float) -> None:
-    """Order the current round again if its start never arrived."""
-    known: Experiment | None = changes.get("experiment", experiment_id)
-    if known is None or not _awaits_a_round(known) or known.current_round is None:
+    """Resend the current round's start request if it was lost, or recheck a waiting experiment."""
+    experiment: Experiment | None = changes.get("experiment", experiment_id)
+    if experiment is None or not _awaits_a_round(experiment) or experiment.current_round is None:
         return
-    round_: Round | None = changes.get("round", known.current_round)
-    past: PastRound | None = changes.get("past", known.current_round)
+    round_: Round | None = changes.get("round", experiment.current_round)
+    past: PastRound | None = changes.get("past", experiment.current_round)
     if past is not None:
-        # Of a round that is as old as that no start is taken any more: asking on would be in vain.
-        _take_over(changes, lifecycle.round_was_used(known, past.outcome), at)
-    elif round_ is None and lifecycle.is_waiting(known):
-        if lifecycle.order_of(known).cron is None:
-            _ask_anew(changes, known, at, Fleet.of(changes))
+        # The id belongs to an evicted round and cannot be started again, so retrying is pointless.
+        _take_over(changes, lifecycle.round_was_used(experiment, past.outcome), at)
+    elif round_ is None and lifecycle.is_waiting(experiment):
+        if lifecycle.order_of(experiment).cron is None:
+            _ask_anew(changes, experiment, at, Fleet.of(changes))
         else:
-            again = SetTimer(lifecycle.timer_key(experiment_id), at + lifecycle.START_AGAIN_S)
-            changes.emit(again, ReadClock())
+            retry_timer = SetTimer(lifecycle.timer_key(experiment_id), at + lifecycle.START_AGAIN_S)
+            changes.emit(retry_timer, ReadClock())
     elif round_ is None:
-        start, timer = lifecycle.order_again(known, at)
-        # Without a broker one start after the other would wait in memory.
+        start, timer = lifecycle.order_again(experiment, at)
+        # While disconnected, repeated start requests would pile up in memory.
         changes.emit(*(() if changes.get("connection", "") is None else (start,)), timer)
     elif round_.status.final:
-        # It had ended before the experiment ordered it: somebody used its id.
+        # The round finished before the experiment requested it, so its id was already in use.
         round_ended(changes, round_, at)
 
 
 def clock_read(changes: Changes, event: ClockRead) -> None:
-    """Let the experiments that wait for their time look whether it has come."""
-    for known in list(changes.all("experiment").values()):
-        if lifecycle.is_waiting(known) and lifecycle.order_of(known).cron is not None:
-            _ask_anew(changes, known, event.at, Fleet.of(changes, event.wall))
+    """Check whether a round is due for each waiting experiment that has a schedule."""
+    for experiment in list(changes.all("experiment").values()):
+        if lifecycle.is_waiting(experiment) and lifecycle.order_of(experiment).cron is not None:
+            _ask_anew(changes, experiment, event.at, Fleet.of(changes, event.wall))
 
 
 def _ask_anew(changes: Changes, known: Experiment, at: float, fleet: Fleet) -> None:
-    """Order the round that an experiment waits with, if it may; a night's wait tells no news."""
-    busy = _with_busy(known, late_updates.last_trained(changes, known, at))
-    after, effects = lifecycle.order_round(busy, at, fleet)
+    """Try to start a waiting experiment's round, and publish its state only if that changed."""
+    refreshed = _with_busy(known, late_updates.last_trained(changes, known, at))
+    after, effects = lifecycle.order_round(refreshed, at, fleet)
     if after == known:
         changes.emit(*effects)
     else:
@@ -191,12 +202,14 @@ def _take_over(changes: Changes, judged: lifecycle.Judged, at: float) -> None:
         late_updates.let_go(last)
     changes.put("experiment", after.experiment_id, after)
     changes.emit(*effects)
-    if ReadClock() not in effects:  # else it is told in a moment, with the time that it waits for
+    if ReadClock() not in effects:  # Otherwise it is published shortly, with the scheduled time.
         changes.emit(lifecycle.tell(after, changes.keep.expiry_s))
     if after.status.final and not after.measuring:
         experiment_curves.let_expire(changes, after)
     show_running(changes)
-    ended = [each for each in changes.all("experiment").values() if each.status.final]
-    for old in ended[: max(0, len(ended) - _KEPT)]:
-        changes.put("experiment", old.experiment_id, None)
-        experiment_curves.forget(changes, old)
+    ended = [
+        experiment for experiment in changes.all("experiment").values() if experiment.status.final
+    ]
+    for evicted in ended[: max(0, len(ended) - _KEPT)]:
+        changes.put("experiment", evicted.experiment_id, None)
+        experiment_curves.forget(changes, evicted)

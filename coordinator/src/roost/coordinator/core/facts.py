@@ -1,22 +1,22 @@
-"""What rounds are judged with beside themselves: others' states, and the settings."""
+"""External inputs to decisions about rounds: the state of other components, and settings."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from roost.protocol.task.state import TaskStatus
 
-# Names are short; what comes from outside and is told ten thousand times has its limit.
+# Reason names come from outside and may be published thousands of times, so cap their length.
 _LONGEST_NAME = 64
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """The present connection.
+    """The current broker connection.
 
     Attributes:
-        connected_at: Its begin.
-        heard_at: When a proplet last showed itself on it that was not known before.
-        settled: Whether all was taken in that the broker tells by itself after a connect.
+        connected_at: When the connection was established.
+        heard_at: When a previously unknown proplet last appeared on it.
+        settled: Whether all retained messages that follow a connect have been processed.
     """
 
     connected_at: float
@@ -26,19 +26,20 @@ class Connection:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """What of a presence tells whether its proplet is ready for a round.
+    """The fields of a presence message that determine whether a proplet is ready for a round.
 
     Attributes:
-        asleep: Whether it is a phone that sleeps.
-        draining: Whether it takes no new task.
-        labels: By which it is chosen.
-        runtimes: What it can run.
-        programs: What its owner allowed.
-        mounts: Names of its data.
-        sums_of: Of these nothing leaves but private sums of so many devices.
+        asleep: Whether it is a sleeping phone.
+        draining: Whether it is draining and accepts no new tasks.
+        labels: The labels used to select it.
+        runtimes: The runtimes that it supports.
+        programs: The programs that the device owner has allowed.
+        mounts: The names of its data mounts.
+        sums_of: The minimum number of devices per sum, for each mount whose data may only leave
+            through secure aggregation.
         budgets: The mounts that have a privacy budget.
         readers: The images that may read each guarded mount, where the proplet announces them.
-        works_for: How the ids of its unfinished tasks begin; for an experiment's, with its id.
+        works_for: The id prefixes of its unfinished tasks, such as the id of their experiment.
     """
 
     asleep: bool = False
@@ -55,12 +56,12 @@ class Card:
 
 @dataclass(frozen=True, slots=True)
 class PropletInfo:
-    """What is known of a proplet; not stored, its topic is retained.
+    """The known state of a proplet. It is not stored, because its topic is retained.
 
     Attributes:
-        offline: Whether its last presence says so.
-        card: What else that says.
-        away_since: When it was first heard to be offline or asleep; None: it is neither.
+        offline: Whether its last presence message reported it as offline.
+        card: The other fields of that message.
+        away_since: When it was first seen offline or asleep, or None if it is neither.
     """
 
     offline: bool = False
@@ -70,16 +71,16 @@ class PropletInfo:
 
 @dataclass(frozen=True, slots=True)
 class TaskInfo:
-    """What is known of a participant's task; not stored, its topic is retained.
+    """The known state of a participant's task. It is not stored, because its topic is retained.
 
     Attributes:
-        task_id: Its id.
-        status: Where it stands.
-        start_sha256: Digest of the start that launched it.
-        reason: Name of its failure.
-        detail: The failure, or what it waits for, in words, one short line.
-        at: When this was learnt, in epoch seconds.
-        ran_s: How long it had run by then; None: not yet, or not in one go.
+        task_id: The task's id.
+        status: The current status.
+        start_sha256: The digest of the start request that launched it.
+        reason: The reason code of its failure.
+        detail: One short line that describes the failure or what the task is waiting for.
+        at: When this state was received, in epoch seconds.
+        ran_s: Its run time in seconds by then, or None if it has not run or was interrupted.
     """
 
     task_id: str
@@ -92,21 +93,21 @@ class TaskInfo:
 
     @property
     def name(self) -> str:
-        """The failure's name."""
+        """The failure's reason code, or else the status, truncated to a safe length."""
         return (self.reason or str(self.status))[:_LONGEST_NAME]
 
     @property
     def why(self) -> str:
-        """The failure's name, and what is known beside it."""
+        """The failure's reason code, followed by its detail if there is one."""
         return f"{self.name}: {self.detail}" if self.detail else self.name
 
 
 @dataclass(frozen=True, slots=True)
 class RefusedStart:
-    """A start that the manager could not launch; not stored, its topic is retained.
+    """A start request that the manager rejected. It is not stored, because its topic is retained.
 
     Attributes:
-        reason: What the manager said.
+        reason: The reason that the manager gave.
         at: When it was first listed, in epoch seconds.
     """
 
@@ -116,12 +117,12 @@ class RefusedStart:
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """How long what has ended is kept.
+    """Retention limits for finished rounds and experiments.
 
     Attributes:
-        rounds: How many ended rounds are remembered in full.
-        spools: Of how many ended rounds the updates are kept.
-        expiry_s: Seconds after which outcomes and states leave the broker.
+        rounds: The number of finished rounds to retain in full.
+        spools: The number of finished rounds whose updates are retained.
+        expiry_s: Seconds after which outcomes and states expire from the broker.
     """
 
     rounds: int = 200

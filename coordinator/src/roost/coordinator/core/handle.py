@@ -1,4 +1,4 @@
-"""The coordinator's core: hands every event to the rounds, experiments and rollbacks it is for."""
+"""The core's entry point, which dispatches each event to rounds, experiments and rollbacks."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -100,12 +100,12 @@ MAX_PROPLETS: Final = 100_000
 
 
 class CoordinatorCore:
-    """All decisions of the coordinator.
+    """The coordinator's decision logic.
 
     Attributes:
-        kinds: What is stored.
-        volatile: What others tell again after a reconnect, so it is not stored.
-        effects: What the adapters carry out.
+        kinds: The kinds of persistent state and their types.
+        volatile: The kinds of state that are rebuilt after a reconnect and are not stored.
+        effects: The effect types that the adapters perform.
     """
 
     kinds: Mapping[str, type[Any]] = {
@@ -148,11 +148,11 @@ class CoordinatorCore:
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(self, keep: Retention) -> None:
-        """Say how long ended rounds are kept."""
+        """Initialize the core with the retention limits for finished rounds."""
         self._keep = keep
 
     def handle(self, event: Any, view: View) -> Decision:
-        """Decide what one event changes."""
+        """Return the state changes and effects that result from one event."""
         changes = Changes(view, self._keep)
         _HANDLERS[type(event)](changes, event)
         return changes.decision()
@@ -186,13 +186,13 @@ def _proplet_seen(changes: Changes, event: PropletSeen) -> None:
     info = PropletInfo(event.offline, event.card, (since or event.at) if is_away else None)
     if before == info:
         return
-    known: int = changes.get("proplet_count", "") or 0
-    if before is None and known >= MAX_PROPLETS:
-        # Those that are known stay: whoever makes names up must not push others out.
+    count: int = changes.get("proplet_count", "") or 0
+    if before is None and count >= MAX_PROPLETS:
+        # Ignore the newcomer, so that a flood of made-up ids cannot evict known proplets.
         changes.emit(note("proplet.ignored", "warning", "too_many", proplet=event.proplet_id))
         return
     changes.put("proplet", event.proplet_id, info)
-    changes.put("proplet_count", "", known + (before is None))
+    changes.put("proplet_count", "", count + (before is None))
     if before is not None:
         if before.offline != info.offline:
             rounds.presence_changed(changes, event.proplet_id, event.at)
@@ -204,30 +204,32 @@ def _proplet_seen(changes: Changes, event: PropletSeen) -> None:
 
 
 def _proplet_gone(changes: Changes, event: PropletGone) -> None:
-    """Forget a proplet that an operator gave up, unless a round that runs invited it."""
-    who = event.proplet_id
+    """Forget a proplet removed by an operator, or mark it offline if it is in a running round."""
+    proplet_id = event.proplet_id
     running = rounds.running(changes)
-    if changes.get("proplet", who) is None:
+    if changes.get("proplet", proplet_id) is None:
         return
-    if any(changes.get(PARTICIPANT, participant_key(each.round_id, who)) for each in running):
-        _proplet_seen(changes, PropletSeen(event.at, who, offline=True))
+    if any(
+        changes.get(PARTICIPANT, participant_key(round_.round_id, proplet_id)) for round_ in running
+    ):
+        _proplet_seen(changes, PropletSeen(event.at, proplet_id, offline=True))
         return
-    changes.put("proplet", who, None)
+    changes.put("proplet", proplet_id, None)
     changes.put("proplet_count", "", changes.get("proplet_count", "") - 1)
 
 
 def _power_changed(changes: Changes, event: PowerChanged) -> None:
-    """Remember what a device runs on, if that is not the mains."""
+    """Record a device's power state, unless it is the default."""
     changes.put("power", event.proplet_id, None if event.power == MAINS else event.power)
 
 
 def _starts_refused(changes: Changes, event: StartsRefused) -> None:
     changes.put("unbound", ROUND_START.template, event.unbound or None)
-    known: Mapping[str, RefusedStart] = changes.all("refused")
-    for sha256 in [each for each in known if each not in event.reasons]:
+    refused: Mapping[str, RefusedStart] = changes.all("refused")
+    for sha256 in [digest for digest in refused if digest not in event.reasons]:
         changes.put("refused", sha256, None)
     for sha256, reason in event.reasons.items():
-        if sha256 not in known:
+        if sha256 not in refused:
             changes.put("refused", sha256, RefusedStart(reason, event.at))
     for round_ in rounds.running(changes):
         if round_.start_sha256 in event.reasons:
@@ -236,25 +238,25 @@ def _starts_refused(changes: Changes, event: StartsRefused) -> None:
 
 def _task_changed(changes: Changes, event: TaskChanged) -> None:
     round_id, task = event.round_id, replace(event.task, at=event.at)
-    id_ = participant_key(round_id, event.participant)
+    key = participant_key(round_id, event.participant)
     round_id = counts_in(changes, round_id, event.participant)
     round_: Round | None = changes.get("round", round_id)
     if round_ is not None:
         if _is_followed(changes, round_, event.participant):
-            changes.put("task", id_, task)
+            changes.put("task", key, task)
         rounds.step_one(changes, round_id, event)
     elif changes.get("past", round_id) is not None:
         if not task.status.final:
             changes.emit(cancel(task, "round closed"))
     else:
-        changes.put("task", id_, task)
+        changes.put("task", key, task)
         if changes.get("stray", round_id) is None:
             changes.put("stray", round_id, event.at)
             changes.emit(SetTimer(f"stray/{round_id}", event.at + STRAY_S))
 
 
 def _is_followed(changes: Changes, round_: Round, who: str) -> bool:
-    """Tell whether a round wants to know how a participant's task stands."""
+    """Return whether a round still tracks the state of a participant's task."""
     participant = changes.get(PARTICIPANT, participant_key(round_.round_id, who))
     if participant is None or not round_.status.final:
         return participant is not None
@@ -262,19 +264,19 @@ def _is_followed(changes: Changes, round_: Round, who: str) -> bool:
 
 
 def _stray(changes: Changes, round_id: str, at: float) -> None:
-    """Cancel the tasks of a round that nobody here was told of, and forget them."""
+    """Cancel and forget the tasks of a round that this coordinator does not know."""
     is_known = changes.get("round", round_id) is not None
     connection: Connection | None = changes.get("connection", "")
     due = (at if connection is None else connection.connected_at) + STRAY_S
     if due > at and not is_known:
-        # A connection that was lost took time, and perhaps the start, which its sender repeats.
+        # The start request may have been lost in a disconnect, so allow time for a resend.
         changes.emit(SetTimer(f"stray/{round_id}", due))
         return
     changes.put("stray", round_id, None)
-    for id_, task in _tasks_of(changes, round_id).items():
-        if changes.get(PARTICIPANT, id_) is not None:
+    for key, task in _tasks_of(changes, round_id).items():
+        if changes.get(PARTICIPANT, key) is not None:
             continue
-        changes.put("task", id_, None)
+        changes.put("task", key, None)
         if not (is_known or task.status.final):
             changes.emit(cancel(task, "unknown round"))
             changes.emit(note("task.cancelled", "warning", "unknown_round", task_id=task.task_id))
@@ -282,7 +284,7 @@ def _stray(changes: Changes, round_id: str, at: float) -> None:
 
 def _tasks_of(changes: Changes, round_id: str) -> dict[str, TaskInfo]:
     prefix = participant_key(round_id, "")
-    return {id_: each for id_, each in changes.all("task").items() if id_.startswith(prefix)}
+    return {key: task for key, task in changes.all("task").items() if key.startswith(prefix)}
 
 
 def _update(
@@ -302,7 +304,7 @@ def _update(
 
 
 def _total(changes: Changes, event: TotalArrived | TotalOffered) -> None:
-    """Take the sum of all updates in, if the round still waits for one."""
+    """Pass a secure aggregation total to its round, or discard it if the round no longer waits."""
     round_: Round | None = changes.get("round", event.round_id)
     if round_ is not None and round_.policy.is_summed and round_.collecting:
         rounds.step_one(changes, event.round_id, event)
@@ -323,13 +325,17 @@ def _unreadable(changes: Changes, event: UpdateUnreadable) -> None:
 
 
 def _lost_found(changes: Changes, event: LostFound) -> None:
-    """Ask for all large updates that the broker lost, together."""
-    lost = [each for each in event.offers if large_updates.forget(changes, each)]
-    for each in lost:
-        said = "the broker lost it while it waited"
-        news = UpdateUnreadable(event.at, each.round_id, each.sender, BLOB_UNAVAILABLE, said)
-        rounds.step_one(changes, counts_in(changes, each.round_id, each.sender), news)
-    for round_id in dict.fromkeys(counts_in(changes, e.round_id, e.sender) for e in lost):
+    """Request a resend of all large updates that the broker lost, in one batch per round."""
+    lost = [offer for offer in event.offers if large_updates.forget(changes, offer)]
+    for offer in lost:
+        detail = "the broker lost it while it waited"
+        unreadable = UpdateUnreadable(
+            event.at, offer.round_id, offer.sender, BLOB_UNAVAILABLE, detail
+        )
+        rounds.step_one(changes, counts_in(changes, offer.round_id, offer.sender), unreadable)
+    for round_id in dict.fromkeys(
+        counts_in(changes, offer.round_id, offer.sender) for offer in lost
+    ):
         rounds.step_one(changes, round_id, TimerFired(event.at, f"check/{round_id}"))
 
 

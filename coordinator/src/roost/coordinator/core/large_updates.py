@@ -1,6 +1,6 @@
-"""Large updates, which come as manifests: fetched a few at a time, while they are wanted.
+"""The download queue for large updates, which arrive as manifests and are fetched a few at a time.
 
-What waits is stored, so that nobody has to send many megabytes again because this process ended.
+The queue is persisted, so devices need not resend many megabytes after a coordinator restart.
 """
 
 from dataclasses import dataclass
@@ -16,50 +16,50 @@ _WAITING: Final = "offer"
 _FETCHING: Final = "fetching"
 _LOOKED_FOR: Final = 100
 AT_ONCE: Final = 2
-"""While one is checked and made durable the next is on its way; each takes memory."""
+"""Concurrent fetches: one downloads while another is verified and stored. Each uses memory."""
 _GIVEN_UP_S: Final = 600.0
-"""A fetch that broke never says that it is over; after so long nothing waits for it."""
+"""Seconds after which a fetch is abandoned, since a crashed fetch never reports completion."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fetching:
-    """What is being fetched, and since when."""
+    """A fetch in progress and its start time."""
 
     offer: FetchUpdate
     at: float
 
 
 def ask_for(changes: Changes, offer: FetchUpdate, at: float) -> bool:
-    """Fetch a large update when its turn comes; False: another one of its sender has a turn."""
-    id_ = _id(offer)
-    known = awaited(changes, id_, at)
-    if known is not None:
-        return known == offer
+    """Fetch or queue a large update. Return False if its sender already has another pending."""
+    key = _id(offer)
+    pending = awaited(changes, key, at)
+    if pending is not None:
+        return pending == offer
     if _is_free(changes, at):
         _begin(changes, offer, at)
     else:
-        changes.put(_WAITING, id_, offer)
+        changes.put(_WAITING, key, offer)
     return True
 
 
 def awaited(changes: Changes, id_: str, at: float) -> FetchUpdate | None:
-    """Return the large update of a participant that is being fetched or will be."""
-    now: Fetching | None = changes.get(_FETCHING, id_)
-    if now is not None and _goes_on(now, at):
-        return now.offer
+    """Return a participant's large update that is being fetched or is queued, if any."""
+    fetching: Fetching | None = changes.get(_FETCHING, id_)
+    if fetching is not None and _goes_on(fetching, at):
+        return fetching.offer
     waiting: FetchUpdate | None = changes.get(_WAITING, id_)
     return waiting
 
 
 def find_lost(changes: Changes) -> None:
-    """After one that was lost, look for the others at once: each would cost a wait of its own."""
+    """After one update was lost, check the queued ones together to avoid a timeout for each."""
     waiting = tuple(changes.all(_WAITING).values())[:_LOOKED_FOR]
     if waiting:
         changes.emit(FindLost(waiting))
 
 
 def forget(changes: Changes, offer: FetchUpdate) -> bool:
-    """Let a large update wait no longer; False: it did not, or another one does."""
+    """Remove a large update from the queue. Return False if that update was not queued."""
     if changes.get(_WAITING, _id(offer)) != offer:
         return False
     changes.put(_WAITING, _id(offer), None)
@@ -67,19 +67,19 @@ def forget(changes: Changes, offer: FetchUpdate) -> bool:
 
 
 def over(changes: Changes, event: FetchOver) -> None:
-    """Go on after a fetch, also after one that an earlier process began."""
-    now: Fetching | None = changes.get(_FETCHING, _id(event.offer))
-    if now is not None and now.offer == event.offer:
+    """Release a finished fetch and start the next, even if an earlier process began the fetch."""
+    fetching: Fetching | None = changes.get(_FETCHING, _id(event.offer))
+    if fetching is not None and fetching.offer == event.offer:
         changes.put(_FETCHING, _id(event.offer), None)
     go_on(changes, event.at)
 
 
 def go_on(changes: Changes, at: float) -> None:
-    """Fetch the next large updates that are still wanted, as many as may be fetched at once."""
-    for id_, offer in changes.all(_WAITING).items():
+    """Start fetching queued updates that are still needed, up to the concurrency limit."""
+    for key, offer in changes.all(_WAITING).items():
         if not _is_free(changes, at):
             return
-        changes.put(_WAITING, id_, None)
+        changes.put(_WAITING, key, None)
         if _is_wanted(changes, offer):
             _begin(changes, offer, at)
 
@@ -90,10 +90,10 @@ def _begin(changes: Changes, offer: FetchUpdate, at: float) -> None:
 
 
 def _is_free(changes: Changes, at: float) -> bool:
-    """Tell whether one more may be fetched now, and forget what broke."""
-    for id_, fetching in changes.all(_FETCHING).items():
+    """Discard timed-out fetches, and return whether another fetch may start."""
+    for key, fetching in changes.all(_FETCHING).items():
         if not _goes_on(fetching, at):
-            changes.put(_FETCHING, id_, None)
+            changes.put(_FETCHING, key, None)
     return len(changes.all(_FETCHING)) < AT_ONCE
 
 

@@ -1,7 +1,7 @@
-"""Updates that come after their round has closed, and count in a later one (FedBuff).
+"""Asynchronous aggregation (FedBuff): stale updates count in a later round.
 
-An experiment may let them. Then nobody's training is cut off when a round closes: the next one
-invites those who are free, and takes over who still trains.
+If an experiment enables this, training is not cancelled when a round closes. The next round invites
+the idle participants and takes over the stragglers.
 """
 
 import hashlib
@@ -18,39 +18,39 @@ from roost.coordinator.core.update_judging import refuse_held
 
 
 def awaited(context: RoundContext) -> Mapping[str, Training]:
-    """Return whose updates may count in the round after this one, which has closed.
+    """Return the stragglers of a closed round whose updates may count in the next round.
 
-    Neither who has had its time is among them, nor who trains a version that was rolled back, nor
-    the reserve: the next round calls it if it needs it.
+    This excludes participants that are past their deadline, would be too stale or are training a
+    rolled-back version. It also excludes the reserve, which the next round calls if needed.
     """
     round_ = context.round
     if not round_.max_staleness:
         return {}
     newest = round_.worse_than if round_.goes_back else None
-    found = {}
-    for who, participant in context.missing():
-        training = context.training(who)
+    stragglers = {}
+    for proplet_id, participant in context.missing():
+        training = context.training(proplet_id)
         is_in_time = participant.held is not None or context.at < training.deadline
         is_good = newest is None or training.version <= newest
         is_young = training.staleness < round_.max_staleness
-        is_wanted = not participant.out and not context.is_reserve(who)
+        is_wanted = not participant.out and not context.is_reserve(proplet_id)
         if is_in_time and is_good and is_young and is_wanted:
-            found[who] = replace(training, staleness=training.staleness + 1)
-    return found
+            stragglers[proplet_id] = replace(training, staleness=training.staleness + 1)
+    return stragglers
 
 
 def last_trained(changes: Changes, experiment: Experiment, at: float) -> RoundContext | None:
-    """Return the last round that an experiment trained, even if it continued after a failure."""
+    """Return an experiment's last training round, even if that round failed."""
     round_: Round | None = changes.get("round", round_of(experiment, experiment.ended))
     return RoundContext(changes, round_, at) if round_ else None
 
 
 def take_over(context: RoundContext, invited: Collection[str]) -> Mapping[str, Participant]:
-    """Let a new round go on with those who still train for earlier ones; return them.
+    """Transfer the stragglers of earlier rounds to a new round, and return them.
 
     Args:
-        context: The round.
-        invited: Who trains for this round.
+        context: The new round.
+        invited: The participants that were invited to train in the new round.
     """
     changes, round_ = context.changes, context.round
     experiment: Experiment | None = changes.get("experiment", experiment_of(round_.round_id))
@@ -58,39 +58,43 @@ def take_over(context: RoundContext, invited: Collection[str]) -> Mapping[str, P
         return {}
     if experiment.ended + 1 < experiment.rounds:
         context.change(max_staleness=experiment.max_staleness)
-    before = last_trained(changes, experiment, context.at)
-    if before is None:
+    previous = last_trained(changes, experiment, context.at)
+    if previous is None:
         return {}
-    taken = {who: each for who, each in awaited(before).items() if who not in invited}
-    found = {}
-    for who, training in taken.items():
-        key = participant_key(training.round_id, who)
+    taken = {
+        proplet_id: training
+        for proplet_id, training in awaited(previous).items()
+        if proplet_id not in invited
+    }
+    stragglers = {}
+    for proplet_id, training in taken.items():
+        key = participant_key(training.round_id, proplet_id)
         changes.put(TRAINING, key, replace(training, counts_in=round_.round_id))
-        participant = before.participant(who)
+        participant = previous.participant(proplet_id)
         assert participant is not None
-        found[who] = replace(participant, since=training.round_id)
-        before.change_participant(who, held=None)
-    context.change(earlier=tuple(sorted({each.round_id for each in taken.values()})))
-    let_go(before, taken)
-    return found
+        stragglers[proplet_id] = replace(participant, since=training.round_id)
+        previous.change_participant(proplet_id, held=None)
+    context.change(earlier=tuple(sorted({straggler.round_id for straggler in taken.values()})))
+    let_go(previous, taken)
+    return stragglers
 
 
 def _is_next(experiment: Experiment, round_: Round) -> bool:
-    """Tell whether a round is the one that an experiment ordered, and trains."""
-    is_its = experiment.current_round == round_.round_id and not round_.measures
-    if experiment.status.final or not is_its:
+    """Return whether a round is the training round that the experiment requested."""
+    is_current = experiment.current_round == round_.round_id and not round_.measures
+    if experiment.status.final or not is_current:
         return False
     return hashlib.sha256(current_start(experiment)).hexdigest() == round_.start_sha256
 
 
 def let_go(context: RoundContext, taken: Collection[str] = ()) -> None:
-    """End what still runs for a round that has closed, but for those whom the next took over."""
+    """Cancel a closed round's remaining tasks, except those that the next round took over."""
     if not context.round.max_staleness:
         return
     cancel_running(context, taken)
     refuse_held(context)
-    for who, _ in context.missing():
-        if who not in taken:
-            context.forget_task(who)
+    for proplet_id, _ in context.missing():
+        if proplet_id not in taken:
+            context.forget_task(proplet_id)
     context.change(max_staleness=0)
     context.changes.put("round", context.round.round_id, context.round)

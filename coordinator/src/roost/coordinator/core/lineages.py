@@ -1,8 +1,8 @@
-"""Which models are this coordinator's to number: those it saw begin, made, or was told to adopt.
+"""Model ownership: the coordinator versions models that it saw created, trained or adopted.
 
-A coordinator whose state is gone finds versions in the index that it knows nothing of. Going on
-from them is probably right, but that is a person's decision: it may be the wrong broker, or
-another coordinator's model.
+A coordinator that lost its state finds unknown versions in the model index. Continuing from them is
+probably right, but an operator must decide: this may be the wrong broker, or the model may belong
+to another coordinator.
 """
 
 from typing import Final
@@ -20,12 +20,12 @@ _SHOWN: Final = 50
 
 
 def is_known(changes: Changes, name: str) -> bool:
-    """Tell whether a model is this coordinator's to number."""
+    """Return whether this coordinator owns the model's versioning."""
     return changes.get(_KIND, name) is not None
 
 
 def foreign(name: str, line: ModelLine | None) -> str:
-    """Say what is wrong with a model that is not."""
+    """Return the error message for a model that this coordinator does not own."""
     latest = "some version" if line is None else f"version {line.latest}"
     return (
         f"{name} is at {latest}, made by rounds that this coordinator does not know: "
@@ -34,7 +34,7 @@ def foreign(name: str, line: ModelLine | None) -> str:
 
 
 def learn(changes: Changes, index: ModelIndex) -> None:
-    """Take models for known that have not gone beyond version 0, or that were made here."""
+    """Take ownership of the models that are still at version 0 or were trained here."""
     for name, line in index.models.items():
         if not is_known(changes, name) and (line.latest == 0 or _made_here(changes, line)):
             changes.put(_KIND, name, Lineage(line.latest))
@@ -42,11 +42,11 @@ def learn(changes: Changes, index: ModelIndex) -> None:
 
 
 def _made_here(changes: Changes, line: ModelLine) -> bool:
-    return any(_made(changes, each) for each in line.versions)
+    return any(_made(changes, version) for version in line.versions)
 
 
 def _made(changes: Changes, version: ModelVersion) -> bool:
-    """Tell whether a round made a version here, and not only had the id of the one that did."""
+    """Return whether a local round produced the version, rather than merely sharing its id."""
     round_: Round | None = changes.get("round", version.publish_id)
     if round_ is not None:
         return round_.publication is not None and round_.publication.digest == version.digest
@@ -55,15 +55,15 @@ def _made(changes: Changes, version: ModelVersion) -> bool:
 
 
 def adopt(changes: Changes, event: AdoptionOrdered) -> None:
-    """Take a model for this coordinator's from now on, if it is what the order says."""
+    """Take ownership of a model, provided that its latest version is the requested one."""
     name, wanted = event.order.name, event.order.version
     index: ModelIndex | None = changes.get("index", "")
     line = index.models.get(name) if index else None
     if index is None or line is None or line.latest != wanted:
-        there = "no index came yet" if index is None else "the index lists no such model"
-        there = there if line is None else f"its latest version is {line.latest}"
+        reason = "no index came yet" if index is None else "the index lists no such model"
+        reason = reason if line is None else f"its latest version is {line.latest}"
         count_refusal(
-            changes, event.at, UNKNOWN_VERSION, f"{name} cannot be adopted at {wanted}: {there}"
+            changes, event.at, UNKNOWN_VERSION, f"{name} cannot be adopted at {wanted}: {reason}"
         )
         return
     if is_known(changes, name):
@@ -75,5 +75,5 @@ def adopt(changes: Changes, event: AdoptionOrdered) -> None:
 
 
 def _show(changes: Changes, index: ModelIndex) -> None:
-    names = [each for each in index.models if not is_known(changes, each)]
+    names = [name for name in index.models if not is_known(changes, name)]
     show_unadopted(changes, tuple(names[:_SHOWN]))

@@ -1,8 +1,8 @@
-"""How a model gets its number: taken from the index, sent again until the index lists it.
+"""Version assignment: take the next number from the index and resend until the model is listed.
 
-The model server knows every ``publish_id`` and makes one version of it, however often and under
-whatever number it is sent. So sending again is harmless, and so is sending again with the next
-number when another publisher took the first one.
+The model server creates one version per ``publish_id``, however often and under whichever number
+the model is sent. Resending is therefore safe, including under the next number when another
+publisher took the first one.
 """
 
 from collections.abc import Iterator
@@ -20,7 +20,7 @@ from roost.wire.backoff import backoff
 FIRST_RETRY_S: Final = 2.0
 LAST_RETRY_S: Final = 30.0
 POLITE_TRIES: Final = 5
-"""So often a number is left to another publication, which may never come: its file may be lost."""
+"""Attempts that skip a number claimed by another publication, whose file may have been lost."""
 
 
 def timer_key(publish_id: str) -> str:
@@ -29,13 +29,13 @@ def timer_key(publish_id: str) -> str:
 
 
 def model_name(model_uri: str) -> str:
-    """Return the name in a model's topic; a failed start may have none."""
-    found = MODEL.match(model_uri)
-    return found["name"] if found else ""
+    """Return the model name in a model topic, or "" if it has none, as in an invalid request."""
+    fields = MODEL.match(model_uri)
+    return fields["name"] if fields else ""
 
 
 def publications(changes: Changes) -> Iterator[Publication]:
-    """Yield all models on their way."""
+    """Yield all publications in progress, from rounds and rollbacks."""
     for round_ in changes.all("round").values():
         if round_.publication and round_.status is RoundStatus.PUBLISHING:
             yield round_.publication
@@ -44,11 +44,13 @@ def publications(changes: Changes) -> Iterator[Publication]:
 
 
 def claimed(changes: Changes, name: str, publish_id: str) -> frozenset[int]:
-    """Return the numbers that other publications of a model were sent with."""
+    """Return the version numbers that a model's other publications were sent with."""
     return frozenset(
-        each.version
-        for each in publications(changes)
-        if each.name == name and each.publish_id != publish_id and each.version is not None
+        publication.version
+        for publication in publications(changes)
+        if publication.name == name
+        and publication.publish_id != publish_id
+        and publication.version is not None
     )
 
 
@@ -56,11 +58,11 @@ def made_by(publish_id: str, name: str, index: ModelIndex) -> ModelVersion | Non
     """Return the version of a model that has this publish_id."""
     line = index.models.get(name)
     versions = reversed(line.versions if line else ())
-    return next((each for each in versions if each.publish_id == publish_id), None)
+    return next((version for version in versions if version.publish_id == publish_id), None)
 
 
 def listed(publication: Publication, index: ModelIndex) -> ModelVersion | None:
-    """Return the version that the index made of this publication."""
+    """Return the version that the index lists for this publication, if any."""
     version = made_by(publication.publish_id, publication.name, index)
     return version if version is not None and version.digest == publication.digest else None
 
@@ -73,18 +75,18 @@ def pursue(
     *,
     again: bool,
 ) -> tuple[Publication, tuple[Effect, ...]]:
-    """Send a model if it has no number yet, lost it to another, or ``again`` is wished.
+    """Send a model if it has no version number yet, lost it to another, or ``again`` is set.
 
-    Without an index of the present connection nothing is sent: the number is unknown. A
-    publication that was sent keeps its timer, so that it is sent again until it is listed; one
-    whose time came without an index is sent again as soon as there is one.
+    Nothing is sent without an index from the current connection, since the next number is unknown.
+    A publication keeps its retry timer until it is listed. If the timer fires while there is no
+    index, the model is resent as soon as an index arrives.
 
     Args:
-        publication: The model.
-        index: The index of the present connection.
-        taken: Numbers that other publications of this model were sent with.
-        at: Epoch seconds.
-        again: Send it although it was sent before.
+        publication: The model to publish.
+        index: The model index from the current connection, if one has arrived.
+        taken: The version numbers that other publications of this model were sent with.
+        at: The current time in epoch seconds.
+        again: Whether to resend the model even if it was sent before.
     """
     line = index.models.get(publication.name) if index else None
     if line is None:
@@ -119,5 +121,5 @@ def _order(publication: Publication, version: int, at: float) -> PublishModel:
 
 
 def settled(publication: Publication) -> ClearTimer:
-    """Return what ends the sending."""
+    """Return the effect that clears a publication's retry timer."""
     return ClearTimer(timer_key(publication.publish_id))

@@ -1,7 +1,7 @@
-"""One record for each participant of a round, so that news of one touches no other.
+"""Per-participant records, kept separate so that an event for one does not touch the others.
 
-Who has a record is invited. `Invited`, written once a round, has the order in which updates are
-averaged.
+A device is invited if it has a record. `Invited` is written once per round and defines the order in
+which updates are aggregated.
 """
 
 import math
@@ -14,7 +14,7 @@ from roost.coordinator.core.tensor_shapes import Tensors
 from roost.protocol.round.messages import Evaluation
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE, NOT_FINITE, TOO_EARLY
 
-# What earlier versions called them: states that they stored must still be found.
+# These names come from earlier releases, whose stored states must still be found.
 PARTICIPANT: Final = "seat"
 INVITED: Final = "roster"
 TRAINING: Final = "training"
@@ -23,26 +23,26 @@ _SEPARATOR: Final = "/"
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A readable update that lies in the spool.
+    """A well-formed update in the spool.
 
     Attributes:
-        sender: From the source topic alone.
-        round_id: What the payload says.
-        base_model_uri: What the payload says.
-        num_samples: What the payload says.
-        metrics: What the payload says.
-        spool: Name of its file; unique to this arrival.
-        shapes: Digest over names and shapes.
-        dtypes: Not read: only states that an earlier version stored have it.
-        summary: Not read either.
-        beyond_f16: Names of the tensors with a number that no F16 tensor holds.
-        evaluation: How good its sender finds the base model; empty if it did not say.
-        tensors: Names and shapes themselves.
-        columns: Names of its data's features in their order; empty where they have none, or where
-            the model finds them by name.
-        size: Bytes that it had on its way.
-        not_finite: Names of what its sender measured that was NaN or infinite.
-        is_private: Whether it says that it was made with the noise that was ordered.
+        sender: The sender's id, taken only from the source topic.
+        round_id: The round id claimed in the payload.
+        base_model_uri: The base model claimed in the payload.
+        num_samples: The sample count claimed in the payload.
+        metrics: The training metrics claimed in the payload.
+        spool: The name of its spool file, which is unique to this arrival.
+        shapes: The digest of its tensor names and shapes.
+        dtypes: Unused. It is only present in states stored by an earlier release.
+        summary: Unused, like `dtypes`.
+        beyond_f16: The names of the tensors with a value outside the F16 range.
+        evaluation: The sender's evaluation of the base model, or empty if it reported none.
+        tensors: The tensor names and shapes.
+        columns: The ordered feature names of the sender's data. Empty if the features are unnamed
+            or the model looks them up by name.
+        size: The number of bytes transferred.
+        not_finite: The names of the sender's metrics that were NaN or infinite.
+        is_private: Whether the sender reports that it added the requested noise.
     """
 
     sender: str
@@ -65,12 +65,12 @@ class Arrival:
 
 @dataclass(frozen=True, slots=True)
 class Late:
-    """What an update was trained from that counts in a later round than its own.
+    """The origin of a stale update, which counts in a later round than the one it was trained for.
 
     Attributes:
-        staleness: How many rounds later.
-        model_uri: Topic of the model that it was trained from.
-        digest: Over that model's tensors.
+        staleness: The number of rounds by which it is late.
+        model_uri: The topic of the model that it was trained from.
+        digest: The digest of that model's tensors.
     """
 
     staleness: int
@@ -79,16 +79,16 @@ class Late:
 
     @property
     def share(self) -> float:
-        """How much of its step counts."""
+        """The staleness discount applied to the update's step."""
         return 1 / math.sqrt(1 + self.staleness)
 
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """An update that counts; `late` says if it was trained for an earlier round.
+    """An accepted update. `late` is set if it was trained for an earlier round.
 
-    One of an earlier version of the coordinator has the `size` 0. `not_finite` names what its
-    sender measured that was NaN or infinite.
+    `size` is 0 if an earlier release stored the record. `not_finite` names the sender's metrics
+    that were NaN or infinite.
     """
 
     spool: str
@@ -101,23 +101,23 @@ class Accepted:
 
     @property
     def base_evaluation(self) -> Evaluation:
-        """How good its sender finds the base model of the round in which it counts."""
+        """The sender's evaluation of the current round's base model. Empty for a stale update."""
         return {} if self.late else self.evaluation
 
 
 @dataclass(frozen=True, slots=True)
 class Training:
-    """What a participant was asked to train.
+    """A participant's training assignment.
 
     Attributes:
         round_id: The round that launched its task.
-        start_sha256: Digest of that round's start.
-        deadline: When its time is up, in epoch seconds.
-        model_uri: Topic of the model that it begins with.
-        version: That model's number.
-        digest: Over that model's tensors.
-        counts_in: Id of the round in which its update counts now.
-        staleness: How many rounds later that is.
+        start_sha256: The digest of that round's start request.
+        deadline: When the assignment times out, in epoch seconds.
+        model_uri: The topic of the model that it starts from.
+        version: That model's version number.
+        digest: The digest of that model's tensors.
+        counts_in: The id of the round in which its update currently counts.
+        staleness: The number of rounds from `round_id` to that round.
     """
 
     round_id: str
@@ -131,33 +131,33 @@ class Training:
 
     @property
     def late(self) -> Late | None:
-        """What is to be known of its update if that comes late."""
+        """The origin of its update if that is stale, otherwise None."""
         return Late(self.staleness, self.model_uri, self.digest) if self.staleness else None
 
 
 @dataclass(frozen=True, slots=True)
 class Invited:
-    """Who was invited, in the order in which updates are averaged."""
+    """A round's participants, in the order in which their updates are aggregated."""
 
     participants: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Participant:
-    """What is known of one participant.
+    """The state of one participant in a round.
 
     Attributes:
-        accepted: Its update that counts.
-        held: Its update that waits until the base model was read.
-        turn: Tells in which order the updates came that wait.
-        refused: Name of the last refusal of an update.
-        failed: Why its task cannot bring an update.
+        accepted: Its accepted update.
+        held: Its update that is held until the base model has been read.
+        turn: The arrival order of the held update.
+        refused: The reason code of its last rejected update.
+        failed: The reason why its task cannot deliver an update.
         succeeded: Whether its task succeeded.
-        since: The earlier round that launched its task; None: this one did.
-        unchanged: Whether its update changed nothing that training learns.
-        failed_by_numbers: Whether its task failed because training ended in NaN or infinity.
-        steps: How many its task gives it; 0: it trains as its hyperparameters say.
-        update_scale: By what it multiplies what these changed; None: 1.
+        since: The earlier round that launched its task, or None if this round did.
+        unchanged: Whether its update changed no trainable tensor.
+        failed_by_numbers: Whether its task failed because training produced NaN or infinity.
+        steps: Its assigned training steps, or 0 if the hyperparameters determine them.
+        update_scale: The factor that it applies to its parameter changes. None means 1.
     """
 
     accepted: Accepted | None = None
@@ -174,14 +174,14 @@ class Participant:
 
     @property
     def diverged(self) -> bool:
-        """Whether nothing can be expected from it because its numbers are not finite."""
+        """Whether it is out of the round because its training produced NaN or infinity."""
         return self.out and (self.failed_by_numbers or self.refused == NOT_FINITE.name)
 
     @property
     def out(self) -> bool:
-        """Whether no update can be expected any more, nor was one accepted or waits.
+        """Whether it has no accepted or held update and none can be expected any more.
 
-        Its task failed, or succeeded with an update that was refused. Being offline is no failure.
+        Its task failed, or succeeded with a rejected update. Being offline does not count.
         """
         if self.accepted is not None or self.held is not None:
             return False
@@ -189,12 +189,12 @@ class Participant:
 
     @property
     def may_be_resent(self) -> bool:
-        """Whether nothing is wrong with its update but that it did not come, or not whole."""
+        """Whether a resend could help, because its update was missing, incomplete or too early."""
         return self.refused in (None, BLOB_UNAVAILABLE.name, TOO_EARLY.name)
 
     @property
     def trouble(self) -> str | None:
-        """What is known to have gone wrong, unless an update was accepted."""
+        """The reason for its rejection or failure, if any, unless an update was accepted."""
         return None if self.accepted is not None else self.refused or self.failed
 
 
@@ -202,11 +202,11 @@ EMPTY: Final = Participant()
 
 
 def participant_key(round_id: str, participant: str) -> str:
-    """Return the id under which a participant's records are kept; both parts lack the separator."""
+    """Return the key of a participant's records. Neither id can contain the separator."""
     return f"{round_id}{_SEPARATOR}{participant}"
 
 
 def counts_in(changes: Changes, round_id: str, who: str) -> str:
-    """Return the id of the round in which an update counts that was trained for this one."""
+    """Return the id of the round in which an update that was trained for `round_id` counts."""
     training: Training | None = changes.get(TRAINING, participant_key(round_id, who))
     return training.counts_in if training else round_id

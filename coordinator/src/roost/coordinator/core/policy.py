@@ -1,4 +1,4 @@
-"""What a policy must keep to beside the form of its fields."""
+"""Validation of round and experiment requests, beyond the format of individual fields."""
 
 import re
 from collections import Counter
@@ -32,12 +32,12 @@ _NOTHING_HELD_OUT = (
 
 
 def experiment_problem(order: ExperimentStart, id_: str) -> str | None:
-    """Say why an experiment cannot be carried out, its longest round id being this one, or None."""
-    count, there = order.participants_per_round, len(order.participants)
+    """Return why an experiment request is invalid, or None. `id_` is its longest round id."""
+    count, available = order.participants_per_round, len(order.participants)
     if problem := _rule_problem(order) or experiment_clock.problem(order):
         return problem
-    if count is not None and count > there and order.among is None:
-        return f"participants_per_round is {count}, but there are only {there} participants"
+    if count is not None and count > available and order.among is None:
+        return f"participants_per_round is {count}, but there are only {available} participants"
     if count is not None and order.k_of_n > count:
         return f"k_of_n is {order.k_of_n}, but each round invites only {count}"
     if (
@@ -48,49 +48,51 @@ def experiment_problem(order: ExperimentStart, id_: str) -> str | None:
         return _NOTHING_HELD_OUT
     if order.at_least is None:
         return policy_problem(order, id_)
-    # Its rounds differ in who takes part; none is smaller than this one.
+    # The participants vary from round to round, so validate the smallest possible round.
     fewest = min(order.k_of_n, order.at_least)
     smallest = order.model_copy(update={"k_of_n": fewest})
     return policy_problem(smallest, id_, fewest if order.among else 0)
 
 
 def _rule_problem(order: ExperimentStart) -> str | None:
-    """Say why an experiment could not ask who is ready, or never get enough, or None."""
+    """Return why an experiment's participant rule is invalid or unsatisfiable, or None."""
     if order.test_on in (order.reserve or ()):
         return f"{order.test_on} has the test set, so it cannot be in the reserve"
     if order.at_least is None:
-        said = [name for name in ("among", "idle", "on_power", "cron") if getattr(order, name)]
-        return f"{said[0]} wants at_least: how many devices a round waits for" if said else None
+        options = [name for name in ("among", "idle", "on_power", "cron") if getattr(order, name)]
+        return (
+            f"{options[0]} wants at_least: how many devices a round waits for" if options else None
+        )
     if order.among is not None:
         return "give among or participants, not both" if order.participants else None
-    most = len(order.participants) + len(order.reserve or ())
-    if order.at_least > most:
-        return f"at_least is {order.at_least}, but only {most} are named"
+    named = len(order.participants) + len(order.reserve or ())
+    if order.at_least > named:
+        return f"at_least is {order.at_least}, but only {named} are named"
     return None
 
 
 def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0) -> str | None:
-    """Say why a policy cannot be carried out, or None.
+    """Return why a round policy is invalid, or None.
 
     Args:
-        policy: What is ordered.
-        id_: Of its round.
-        late: How many others still train for earlier rounds and may count in it.
+        policy: The round or experiment request.
+        id_: The id of its round.
+        late: The number of stragglers from earlier rounds that may also count in it.
     """
     invited = policy.participants
-    longest = max((len(derive(id_, each)) for each in invited), default=0)
+    longest = max((len(derive(id_, proplet_id)) for proplet_id in invited), default=0)
     if longest > MAX_DERIVED_LENGTH:
         return f"round id and participant have {longest} letters, {MAX_DERIVED_LENGTH} are allowed"
     if not invited and not getattr(policy, "among", None):
         return "participants is empty"
-    twice = sorted(each for each, count in Counter(invited).items() if count > 1)
-    if twice:
-        return f"participants names {', '.join(twice[:_SHOWN])} more than once"
+    duplicates = sorted(proplet_id for proplet_id, count in Counter(invited).items() if count > 1)
+    if duplicates:
+        return f"participants names {', '.join(duplicates[:_SHOWN])} more than once"
     if policy.k_of_n > len(invited) + late + len(policy.reserve or ()):
         return f"k_of_n is {policy.k_of_n}, but only {len(invited)} are invited"
-    for name, most in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
-        if most is not None and policy.min_updates > most:
-            return f"min_updates is {policy.min_updates}, more than {name}, which is {most}"
+    for name, limit in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
+        if limit is not None and policy.min_updates > limit:
+            return f"min_updates is {policy.min_updates}, more than {name}, which is {limit}"
     conflict = find_conflict(request_features(dict(policy)) | strategy_features(policy.strategy))
     problem = _sum_problem(policy) or _rounding_problem(policy) or _noise_problem(policy)
     problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
@@ -99,13 +101,15 @@ def policy_problem(policy: RoundStart | ExperimentStart, id_: str, late: int = 0
 
 
 def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | None:
-    """Say why the reserve of an order could not be called, or None."""
+    """Return why the request's reserve is invalid, or None."""
     names, after_s = policy.reserve, policy.reserve_after_s
     if not names:
         return None if after_s is None else "reserve_after_s is given, and no reserve"
-    twice = [each for each, n in Counter((*policy.participants, *names)).items() if n > 1]
-    if twice:
-        return f"reserve names {twice[0]} again: it takes part always, or when too few answer"
+    duplicates = [
+        proplet_id for proplet_id, n in Counter((*policy.participants, *names)).items() if n > 1
+    ]
+    if duplicates:
+        return f"reserve names {duplicates[0]} again: it takes part always, or when too few answer"
     if after_s is not None and after_s >= policy.timeout_s:
         return f"reserve_after_s is {after_s:g}, but the round ends after {policy.timeout_s:g} s"
     task_id = derive(launch_id(id_, len(names)), max(names, key=len))
@@ -115,21 +119,21 @@ def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | No
 
 
 def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
-    """Say why the updates of an order cannot come as one private sum, or None."""
+    """Return why the request cannot use secure aggregation, or None."""
     if policy.update_type is not UpdateType.SUM:
         return None
-    least = policy.sum_of or LEAST
+    minimum = policy.sum_of or LEAST
     for name, count in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
-        if count is not None and count < least:
+        if count is not None and count < minimum:
             return (
-                f"{name} is {count}, and with update_type sum at least {least}: the sum of "
+                f"{name} is {count}, and with update_type sum at least {minimum}: the sum of "
                 "fewer devices tells too much of each"
             )
     return None
 
 
 def noise_of(policy: RoundStart) -> DpSgd | None:
-    """Return with what noise a round is ordered; None also where that cannot be read."""
+    """Return the round's DP-SGD settings, or None if they are absent or invalid."""
     try:
         return dp_sgd_of(policy.hyperparams)
     except ValueError:
@@ -137,7 +141,7 @@ def noise_of(policy: RoundStart) -> DpSgd | None:
 
 
 def _noise_problem(policy: RoundStart | ExperimentStart) -> str | None:
-    """Say why participants cannot train with the noise that an order asks for, or None."""
+    """Return why the request's differential privacy settings are invalid, or None."""
     if policy.epsilon is not None:
         return _NOT_CHOSEN
     try:
@@ -150,8 +154,8 @@ def _noise_problem(policy: RoundStart | ExperimentStart) -> str | None:
 
 
 def _rounding_problem(policy: RoundStart | ExperimentStart) -> str | None:
-    """Say if new parameters would come from a rounded copy of the model."""
-    is_copied = copied_from(policy.model_uri) != policy.model_uri
-    is_whole = policy.update_type in (None, UpdateType.F32)
-    measures = isinstance(policy, EvaluationStart)
-    return _ROUNDED if is_copied and is_whole and not measures else None
+    """Return an error message if full parameters would be trained from a quantized model."""
+    is_quantized = copied_from(policy.model_uri) != policy.model_uri
+    sends_parameters = policy.update_type in (None, UpdateType.F32)
+    is_evaluation = isinstance(policy, EvaluationStart)
+    return _ROUNDED if is_quantized and sends_parameters and not is_evaluation else None

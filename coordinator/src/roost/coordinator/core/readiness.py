@@ -1,4 +1,4 @@
-"""Who is ready for a round of an experiment that keeps its rule, and why others are not."""
+"""Readiness checks for experiments with `at_least`: which devices can take part, and why not."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -19,13 +19,13 @@ _SHOWN: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Fleet:
-    """What is known of all devices at a moment.
+    """A snapshot of the known state of all devices.
 
     Attributes:
-        proplets: What their presences say.
-        power: What their telemetry says, if that is not the mains.
-        is_whole: Whether the broker has told all that it keeps of them.
-        wall: What the wall clock shows; None: it was not read.
+        proplets: The presence of each proplet.
+        power: The power state of each device whose telemetry differs from the default.
+        is_whole: Whether the broker has delivered all retained messages about them.
+        wall: The wall-clock time, or None if it was not read.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -35,18 +35,18 @@ class Fleet:
 
     @classmethod
     def of(cls, changes: Changes, wall: float | None = None) -> "Fleet":
-        """Look at the devices."""
+        """Take a snapshot of the fleet."""
         return cls(changes.all("proplet"), changes.all("power"), knows_all(changes), wall)
 
 
 def knows_all(changes: Changes) -> bool:
-    """Tell whether the broker has told all that it keeps: before, nobody is missing."""
+    """Return whether all retained messages have arrived. Until then, no device is missing."""
     connection: Connection | None = changes.get("connection", "")
     return connection is not None and connection.settled
 
 
 def is_there(changes: Changes, who: str) -> bool:
-    """Tell whether a proplet begins a task now."""
+    """Return whether a proplet would start a task now."""
     return _absence(changes.get("proplet", who), changes.get("power", who) or MAINS) is None
 
 
@@ -61,22 +61,29 @@ def _absence(info: PropletInfo | None, power: Power) -> str | None:
 
 
 def ask(order: ExperimentStart, fleet: Fleet) -> dict[str, str | None]:
-    """Return all whom an order's rule means, each with why it is not ready, or None."""
+    """Map each device that the request selects to the reason it is not ready, or None if it is."""
     names, among = order.participants, order.among
     if among is not None:
-        others = {order.test_on, *(order.reserve or ())}
+        excluded = {order.test_on, *(order.reserve or ())}
         names = tuple(
-            who
-            for who, info in sorted(fleet.proplets.items())
-            if who not in others and matches_labels(among.labels, info.card.labels)
+            proplet_id
+            for proplet_id, info in sorted(fleet.proplets.items())
+            if proplet_id not in excluded and matches_labels(among.labels, info.card.labels)
         )
-    return {who: _inability(order, fleet, who) or _unwanted(order, fleet, who) for who in names}
+    return {
+        proplet_id: _inability(order, fleet, proplet_id) or _unwanted(order, fleet, proplet_id)
+        for proplet_id in names
+    }
 
 
 def ask_reserve(order: ExperimentStart, fleet: Fleet) -> dict[str, str | None]:
-    """Return the same of its reserve, which need be neither idle nor on power."""
-    found = {who: _inability(order, fleet, who) for who in order.reserve or ()}
-    return {who: why and f"in reserve, {why}" for who, why in found.items()}
+    """Check the reserve like `ask`, except that it need not be idle or on mains power."""
+    reasons = {
+        proplet_id: _inability(order, fleet, proplet_id) for proplet_id in order.reserve or ()
+    }
+    return {
+        proplet_id: reason and f"in reserve, {reason}" for proplet_id, reason in reasons.items()
+    }
 
 
 def _inability(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
@@ -85,8 +92,10 @@ def _inability(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
 
 
 def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
-    """Yield why a proplet's task would fail."""
-    if not any(can_run(e, card.runtimes, card.programs) for e in order.task_wasm_image.split(" ")):
+    """Yield the reasons why the experiment's task would fail on a proplet."""
+    if not any(
+        can_run(image, card.runtimes, card.programs) for image in order.task_wasm_image.split(" ")
+    ):
         yield "cannot run the program"
     mount = order.among.mount if order.among else None
     if mount is not None and mount not in card.mounts:
@@ -95,9 +104,9 @@ def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
     if is_summed and SUMS not in card.runtimes:
         yield "cannot take part in a private sum"
     dataset = str(order.hyperparams.get("dataset", "train"))
-    least = card.sums_of.get(dataset, 0)
-    if least > ((order.sum_of or LEAST) if is_summed else 0):
-        yield f"only for private sums of {least}"
+    min_devices = card.sums_of.get(dataset, 0)
+    if min_devices > ((order.sum_of or LEAST) if is_summed else 0):
+        yield f"only for private sums of {min_devices}"
     required = REQUIREMENTS[Feature.BUDGET]
     if dataset in card.budgets and required not in request_features(dict(order)):
         yield f"only with {required.title}"
@@ -109,7 +118,7 @@ def _lacks(order: ExperimentStart, card: Card) -> Iterator[str]:
 
 
 def _unwanted(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
-    """Say what an order does not want of a device that could work."""
+    """Return why the request's preferences exclude an otherwise capable device, or None."""
     card, power = fleet.proplets[who].card, fleet.power.get(who, MAINS)
     if order.on_power and power.unplugged:
         return "on battery"
@@ -121,10 +130,10 @@ def _unwanted(order: ExperimentStart, fleet: Fleet, who: str) -> str | None:
 
 
 def shortage(ready: int, needed: int, hindered: Mapping[str, str | None]) -> str:
-    """Say how many are ready, and what keeps the others."""
-    alike: dict[str, list[str]] = {}
-    for who, why in hindered.items():
-        if why is not None:
-            alike.setdefault(why, []).append(who)
-    told = "".join(f"; {why}: {some(names, _SHOWN)}" for why, names in alike.items())
-    return f"{ready} of {needed} devices ready{told}"
+    """Describe how many devices are ready, and list the others grouped by reason."""
+    by_reason: dict[str, list[str]] = {}
+    for proplet_id, reason in hindered.items():
+        if reason is not None:
+            by_reason.setdefault(reason, []).append(proplet_id)
+    details = "".join(f"; {reason}: {some(names, _SHOWN)}" for reason, names in by_reason.items())
+    return f"{ready} of {needed} devices ready{details}"

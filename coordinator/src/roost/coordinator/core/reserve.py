@@ -1,7 +1,7 @@
-"""A round's reserve: proplets that are called only when too few others answer (RULE-010 ff.).
+"""A round's reserve: standby proplets, called only if too few others respond (RULE-010 ff.).
 
-A start launches its tasks once, so each call is a start of its own: the round's, under another id
-and for one proplet. Its update counts in the round as a late one would, with no staleness.
+A start request launches its tasks only once, so each call sends a copy of the round's request with
+a new id and a single proplet. The resulting update counts like a stale update with staleness 0.
 """
 
 import hashlib
@@ -24,32 +24,37 @@ _LEAST_S: Final = 1.0
 
 
 def call(context: RoundContext) -> None:
-    """Call as many of the reserve as updates are lacking, of those that are there."""
+    """Call one available reserve proplet for each update that the round is short of."""
     round_, policy = context.round, context.round.policy
-    able = [
-        who
-        for who in policy.reserve
-        if context.participant(who) is None and readiness.is_there(context.changes, who)
+    available = [
+        proplet_id
+        for proplet_id in policy.reserve
+        if context.participant(proplet_id) is None
+        and readiness.is_there(context.changes, proplet_id)
     ]
-    if not able or context.at > round_.deadline - _LEAST_S:
+    if not available or context.at > round_.deadline - _LEAST_S:
         return
     is_late = context.at >= round_.started_at + policy.reserve_after_s
     expected = _expected(context, is_late=is_late)
-    why = f"{expected} of {policy.wanted} participants could answer"
+    reason = f"{expected} of {policy.wanted} participants could answer"
     if is_late:
         answered = f"{round_.updates + round_.held} of {policy.wanted} participants had answered"
-        why = f"{answered} after {policy.reserve_after_s:g} s"
-    for who in able[: max(0, policy.wanted - expected)]:
-        _call(context, who, why)
+        reason = f"{answered} after {policy.reserve_after_s:g} s"
+    for proplet_id in available[: max(0, policy.wanted - expected)]:
+        _call(context, proplet_id, reason)
 
 
 def _expected(context: RoundContext, *, is_late: bool) -> int:
-    """Count the updates that are here, and those that one may still hope for."""
-    called = {each.who for each in context.round.called}
+    """Count the updates that have arrived or can still be expected."""
+    called = {reserve_call.who for reserve_call in context.round.called}
     return context.round.updates + sum(
         participant.held is not None
-        or ((who in called or not is_late) and not participant.out and not has_left(context, who))
-        for who, participant in context.missing()
+        or (
+            (proplet_id in called or not is_late)
+            and not participant.out
+            and not has_left(context, proplet_id)
+        )
+        for proplet_id, participant in context.missing()
     )
 
 
@@ -57,17 +62,19 @@ def _call(context: RoundContext, who: str, why: str) -> None:
     round_ = context.round
     launch = launch_id(round_.round_id, len(round_.called) + 1)
     after_s = round(max(0.0, context.at - round_.started_at), 3)
-    made = Call(who, why, after_s, launch, _steps(context, who))
-    start = order(context, made)
+    reserve_call = Call(who, why, after_s, launch, _steps(context, who))
+    start = order(context, reserve_call)
     sha256 = hashlib.sha256(start.payload).hexdigest()
     training = replace(context.training(who), round_id=launch, start_sha256=sha256)
     context.changes.put(TRAINING, participant_key(launch, who), training)
     context.add(who, launch)
-    context.change_participant(who, steps=made.steps, update_scale=_update_scale(context, made))
+    context.change_participant(
+        who, steps=reserve_call.steps, update_scale=_update_scale(context, reserve_call)
+    )
     context.change(
-        called=(*round_.called, made),
+        called=(*round_.called, reserve_call),
         earlier=(*round_.earlier, launch),
-        # It stands in for the slow ones, so the round does not wait for them as well.
+        # The reserve replaces the stragglers, so the round does not wait for them as well.
         policy=replace(round_.policy, k=round_.policy.wanted),
     )
     context.emit(start, note("reserve.called", round_id=round_.round_id, proplet=who, why=why))
@@ -81,16 +88,16 @@ def _steps(context: RoundContext, who: str) -> int:
 
 
 def _update_scale(context: RoundContext, made: Call) -> float | None:
-    """Return what it would have got as one of the participants."""
+    """Return the update scale that the called proplet would have had as a regular participant."""
     start = RoundStart.decode(context.start.encode())
     steps = {**(start.steps or {}), made.who: made.steps} if made.steps else {}
     return (update_scales(steps, start.strategy) or {}).get(made.who)
 
 
 def order(context: RoundContext, made: Call) -> Publish:
-    """Return the start of a call; the same bytes whenever they are asked for."""
+    """Build the start request for a reserve call. The same call always yields the same payload."""
     round_ = context.round
-    fields = read_object(context.start.encode())  # a binding may read fields that are unknown here
+    fields = read_object(context.start.encode())  # Preserve unknown fields for the bindings.
     del fields["reserve"]
     left_s = max(_LEAST_S, round_.policy.timeout_s - made.after_s)
     fields |= {
@@ -100,15 +107,15 @@ def order(context: RoundContext, made: Call) -> Publish:
         "k_of_n": Number("1"),
         "timeout_s": Number(f"{left_s:.3f}"),
     }
-    for name, own in (("steps", made.steps), ("update_scales", _update_scale(context, made))):
-        fields |= {name: {made.who: Number(str(own))}} if own else {}
+    for name, value in (("steps", made.steps), ("update_scales", _update_scale(context, made))):
+        fields |= {name: {made.who: Number(str(value))}} if value else {}
     topic = ROUND_EVALUATE if round_.measures else ROUND_START
     expiry_s = max(_LEAST_S, round_.deadline - context.at)
     return Publish(topic.template, compact(fields).encode(), expiry_s=expiry_s, durable=False)
 
 
 def call_again(context: RoundContext) -> None:
-    """Repeat the calls of which no task is known."""
-    for made in context.round.called:
-        if context.task(made.who) is None:
-            context.emit(order(context, made))
+    """Resend the reserve calls for which no task has appeared."""
+    for reserve_call in context.round.called:
+        if context.task(reserve_call.who) is None:
+            context.emit(order(context, reserve_call))

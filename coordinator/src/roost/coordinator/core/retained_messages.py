@@ -1,7 +1,7 @@
-"""When a connection has told all that the broker keeps: before, nobody is missing.
+"""Detection of when all retained messages have arrived. Until then, no device counts as missing.
 
-Retained messages come right after a connect, and behind what waited for this service. On a slow
-disk they may be taken in seconds later, so that time alone says nothing.
+Retained messages arrive right after a connect, but behind the messages queued for this service. On
+a slow disk they may be processed seconds later, so elapsed time alone is not a reliable signal.
 """
 
 from dataclasses import replace
@@ -20,13 +20,13 @@ _LISTEN_S: Final = 1.0
 
 
 def begin(changes: Changes, at: float) -> None:
-    """Listen on a new connection."""
+    """Start waiting for the retained messages of a new connection."""
     changes.put("connection", "", Connection(at, at))
     changes.emit(SetTimer(TIMER, at + PRESENCES_S, durable=False))
 
 
 def look(changes: Changes, event: TimerFired) -> None:
-    """Judge rounds by who is missing, once nobody new was heard of for a while."""
+    """Mark the connection as settled once no new proplet has appeared for a while."""
     connection: Connection | None = changes.get("connection", "")
     if connection is None:
         return

@@ -1,4 +1,4 @@
-"""Rollbacks: an old version's content becomes a new version, so that numbers only grow."""
+"""Rollbacks: an old version is republished as a new one, so version numbers only increase."""
 
 from dataclasses import replace
 
@@ -19,42 +19,42 @@ _SHOWN = 10
 
 
 def order(changes: Changes, event: RollbackOrdered) -> None:
-    """Begin to make a new version with the content of an old one, unless it is the latest."""
-    wanted = event.order
-    if wanted.rollback_id is not None and _came_before(changes, wanted.rollback_id):
+    """Start republishing an old version, unless the latest version already has its content."""
+    request = event.order
+    if request.rollback_id is not None and _came_before(changes, request.rollback_id):
         return
     index: ModelIndex = changes.get("index", "") or ModelIndex()
-    line = index.models.get(wanted.name)
-    versions = {each.version: each for each in line.versions} if line else {}
-    old = versions.get(wanted.version)
+    line = index.models.get(request.name)
+    versions = {version.version: version for version in line.versions} if line else {}
+    old = versions.get(request.version)
     if line is None or old is None:
         existing = ", ".join(map(str, list(versions)[-_SHOWN:])) or "none"
-        detail = f"{wanted.name} has no version {wanted.version}; there are {existing}"
+        detail = f"{request.name} has no version {request.version}; there are {existing}"
         count_refusal(changes, event.at, UNKNOWN_VERSION, detail)
         return
-    if not lineages.is_known(changes, wanted.name):
-        count_refusal(changes, event.at, UNKNOWN_LINEAGE, lineages.foreign(wanted.name, line))
+    if not lineages.is_known(changes, request.name):
+        count_refusal(changes, event.at, UNKNOWN_LINEAGE, lineages.foreign(request.name, line))
         return
-    said = wanted.rollback_id or f"v{wanted.version}-after-v{line.latest}"
-    rollback_id = rollback_publish_id(said)
-    if wanted.rollback_id is None and _came_before(changes, said):
+    request_id = request.rollback_id or f"v{request.version}-after-v{line.latest}"
+    rollback_id = rollback_publish_id(request_id)
+    if request.rollback_id is None and _came_before(changes, request_id):
         return
-    done = any(each.publish_id == rollback_id for each in line.versions)
+    done = any(version.publish_id == rollback_id for version in line.versions)
     same = versions[line.latest].digest == old.digest if line.latest in versions else False
     if done or not same:
-        # Remembered: the index forgets the version that it makes once that is evicted. Where
-        # nothing is to be done, the index may be old: who saw a newer one says the order again.
+        # Record it, since the index forgets the new version once that is evicted. Do not record a
+        # no-op: the index may be stale, and a client that saw a newer one repeats its request.
         changes.put("rolled_back", rollback_id, RolledBack(old.version))
     if done or same:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id, latest=line.latest))
         return
-    changes.put("rollback", rollback_id, _rollback(changes, rollback_id, wanted.name, old))
+    changes.put("rollback", rollback_id, _rollback(changes, rollback_id, request.name, old))
     changes.emit(FetchModel(rollback_id, old.topic, old.digest))
     changes.emit(note("rollback.started", rollback_id=rollback_id, version=old.version))
 
 
 def undo(changes: Changes, round_: Round, at: float) -> None:
-    """Go back from the version that a round made, unless there is a newer one already."""
+    """Roll back the version that a round produced, unless a newer version already exists."""
     name = model_versioning.model_name(round_.model_uri)
     index: ModelIndex | None = changes.get("index", "")
     line = index.models.get(name) if index else None
@@ -63,12 +63,12 @@ def undo(changes: Changes, round_: Round, at: float) -> None:
 
 
 def _came_before(changes: Changes, said: str) -> bool:
-    """Tell whether this very rollback was ordered before, and say so."""
+    """Return whether this rollback was already requested, and log it if so."""
     rollback_id = rollback_publish_id(said)
-    known = changes.get("rolled_back", rollback_id) or changes.get("rollback", rollback_id)
-    if known is not None:
+    existing = changes.get("rolled_back", rollback_id) or changes.get("rollback", rollback_id)
+    if existing is not None:
         changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
-    return known is not None
+    return existing is not None
 
 
 def _rollback(changes: Changes, rollback_id: str, name: str, old: ModelVersion) -> Rollback:
@@ -80,11 +80,11 @@ def _rollback(changes: Changes, rollback_id: str, name: str, old: ModelVersion) 
 
 
 def fetched(changes: Changes, event: BaseRead | BaseUnavailable) -> None:
-    """Send the content on, or give up where it is not to be had."""
+    """Publish the fetched content, or abandon the rollback if it is unavailable."""
     rollback: Rollback = changes.get("rollback", event.for_id)
     if isinstance(event, BaseUnavailable):
         changes.put("rollback", event.for_id, None)
-        changes.put("rolled_back", event.for_id, None)  # it may be tried again
+        changes.put("rolled_back", event.for_id, None)  # Allow a retry.
         changes.emit(model_versioning.settled(rollback.publication))
         count_refusal(changes, event.at, UNKNOWN_VERSION, f"{rollback.model_uri}: {event.detail}")
         return
@@ -93,12 +93,12 @@ def fetched(changes: Changes, event: BaseRead | BaseUnavailable) -> None:
 
 
 def timer_fired(changes: Changes, rollback_id: str, at: float) -> None:
-    """Send it again: no index listed it yet."""
+    """Resend a rollback's model, which the index has not listed yet."""
     _pursue(changes, rollback_id, at, again=True)
 
 
 def step_all(changes: Changes, at: float) -> None:
-    """See what a new index says about the rollbacks that run."""
+    """Complete or advance each rollback in progress after a new index arrived."""
     for rollback_id, rollback in list(changes.all("rollback").items()):
         version = model_versioning.listed(rollback.publication, changes.get("index", ""))
         if version is None:

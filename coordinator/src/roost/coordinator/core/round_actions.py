@@ -1,4 +1,4 @@
-"""What a round does when it enters a status: collect, average, publish, tell the outcome."""
+"""Entry actions for each round status: collect, aggregate, publish and report the outcome."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -22,7 +22,7 @@ from roost.protocol.round.model import ModelForm
 
 
 def fetch_base(context: RoundContext, base: Base) -> None:
-    """Have the base model read, to judge updates by."""
+    """Fetch the base model, against which updates are validated."""
     context.emit(FetchModel(context.round.round_id, context.round.model_uri, base.digest))
 
 
@@ -46,20 +46,26 @@ def _aggregating(context: RoundContext) -> None:
     if round_.measures:
         _close(context)
         return
-    by = round_.policy.averaging
+    averaging = round_.policy.averaging
     share = context.summed.share if context.summed else None
     updates = tuple(
-        SpooledUpdate(each.spool, each.num_samples, each.metrics if by else {}, each.late, share)
-        for each in context.accepted()
+        SpooledUpdate(
+            update.spool,
+            update.num_samples,
+            update.metrics if averaging else {},
+            update.late,
+            share,
+        )
+        for update in context.accepted()
     )
-    context.emit(Average(round_.round_id, round_.model_uri, round_.base.digest, updates, by))
+    context.emit(Average(round_.round_id, round_.model_uri, round_.base.digest, updates, averaging))
     _close(context)
 
 
 def _publishing(_context: RoundContext) -> None:
-    """Nothing is to be done: each step of a round that is publishing ends with sending.
+    """Do nothing, since every step of a publishing round already ends by sending the model.
 
-    What was only measured the model server reads in the round's state.
+    For an evaluation round, the model server reads the results from the round's state.
     """
 
 
@@ -75,11 +81,11 @@ def _completed(context: RoundContext) -> None:
     assert version is not None
     listed = {"version": version.version, "model_topic": version.topic}
     decline = find_decline(context)
-    doubts = [decline.message if decline else None, nothing_learned(context), not_finite(context)]
-    doubts += sum_limits.warnings(context)
-    message = ". ".join(each for each in (*doubts, work.doubts(context)) if each) or None
-    told = {"message": message, "worse_than": decline and decline.better}
-    context.change(**listed, **told, ended_at=context.at)
+    warnings = [decline.message if decline else None, nothing_learned(context), not_finite(context)]
+    warnings += sum_limits.warnings(context)
+    message = ". ".join(warning for warning in (*warnings, work.doubts(context)) if warning) or None
+    findings = {"message": message, "worse_than": decline and decline.better}
+    context.change(**listed, **findings, ended_at=context.at)
     context.emit(model_versioning.settled(publication), DropOutgoing(context.round.round_id))
 
 
@@ -91,7 +97,7 @@ def _failed(context: RoundContext) -> None:
 
 
 def _close(context: RoundContext) -> None:
-    """Stop collecting: no timers, and unless the next round takes them over, no running tasks."""
+    """Stop collecting: clear the timers and cancel tasks, unless the next round takes them over."""
     context.emit(*(ClearTimer(key) for key in _timers(context.round)))
     discard_updates(context)
     if not context.round.max_staleness:
@@ -112,4 +118,4 @@ ENTER: Final[Mapping[RoundStatus, Callable[[RoundContext], None]]] = {
     RoundStatus.COMPLETED: _completed,
     RoundStatus.FAILED: _failed,
 }
-"""A round begins as preparing, which therefore nobody enters."""
+"""The entry action for each status. `PREPARING` has none, because it is the initial status."""

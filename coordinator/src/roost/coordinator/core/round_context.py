@@ -1,8 +1,8 @@
-"""One round while one event happens to it: what is judged, and what it is judged with.
+"""Access to one round and its surrounding state while an event is handled.
 
-All that a step changes goes through here, so that the round's counters always are the sums over
-its participants. An update reads and writes the record of its own participant alone; what looks at
-everyone happens once a round, or at bounded intervals.
+All changes go through this class, which keeps the round's counters equal to the sums over its
+participants. An update reads and writes only its own participant's record. Scans of all
+participants happen once per round or at bounded intervals.
 """
 
 from collections.abc import Iterator, Mapping
@@ -38,55 +38,55 @@ class RoundContext:
     """A round's state and participants, local to one event.
 
     Attributes:
-        changes: What the event changes, in this round and beside it.
-        round: The round as it is by now.
+        changes: All changes that the event causes, in this round and elsewhere.
+        round: The round, including the changes made so far.
         at: The event's time, in epoch seconds.
-        changed: Whether the round is another than before.
+        changed: Whether the round has been modified.
     """
 
     def __init__(self, changes: Changes, round_: Round, at: float) -> None:
-        """Begin with a round as it was before the event."""
+        """Start from the round's state before the event."""
         self.changes, self.round, self.at = changes, round_, at
         self.changed = False
 
-    # What changes
+    # Mutations
 
     def change(self, **fields: Any) -> None:
-        """Give fields of the round other values."""
+        """Update fields of the round."""
         after = replace(self.round, **fields)
         self.changed = self.changed or after != self.round
         self.round = after
 
     def emit(self, *effects: Effect) -> None:
-        """Ask for effects, after those that were asked for."""
+        """Append effects to those already emitted."""
         self.changes.emit(*effects)
 
     def invite(
         self, participants: tuple[str, ...], late: Mapping[str, Participant] | None = None
     ) -> None:
-        """Write down who is invited, and who still trains for an earlier round."""
+        """Record the invited participants, and the stragglers taken over from earlier rounds."""
         everyone = {**dict.fromkeys(participants, EMPTY), **(late or {})}
         names = (*participants, *(late or ()))
         self.changes.put(INVITED, self.round.round_id, Invited(names))
-        for who, participant in everyone.items():
-            self.changes.put(PARTICIPANT, self._id(who), participant)
-        taken = tuple((late or {}).values())
+        for proplet_id, participant in everyone.items():
+            self.changes.put(PARTICIPANT, self._id(proplet_id), participant)
+        stragglers = tuple((late or {}).values())
         self.change(
             invited=len(names),
-            held=sum(each.held is not None for each in taken),
-            failures=sum(each.failed is not None for each in taken),
-            out=sum(each.out for each in taken),
-            diverged=sum(each.diverged for each in taken),
+            held=sum(straggler.held is not None for straggler in stragglers),
+            failures=sum(straggler.failed is not None for straggler in stragglers),
+            out=sum(straggler.out for straggler in stragglers),
+            diverged=sum(straggler.diverged for straggler in stragglers),
         )
 
     def add(self, who: str, launch: str) -> None:
-        """Invite one more, whose task the start with this `round_id` launches."""
+        """Add a participant whose task is launched by the start request with the id `launch`."""
         self.changes.put(INVITED, self.round.round_id, Invited((*self.invited, who)))
         self.changes.put(PARTICIPANT, self._id(who), Participant(since=launch))
         self.change(invited=self.round.invited + 1)
 
     def change_participant(self, who: str, **fields: Any) -> None:
-        """Learn something of an invited participant, and count it."""
+        """Update fields of an invited participant, and adjust the round's counters."""
         before: Participant = self.changes.get(PARTICIPANT, self._id(who))
         after = replace(before, **fields)
         if after == before:
@@ -102,22 +102,22 @@ class RoundContext:
         )
 
     def keep_shapes(self, tensors: Tensors) -> None:
-        """Remember the base model's tensors."""
+        """Store the names and shapes of the base model's tensors."""
         self.changes.put("shapes", self.round.round_id, Shapes(tensors))
 
     def fetch(self, sender: str, manifest: Manifest) -> bool:
-        """Fetch a large update in its turn; False: another one of its sender has a turn."""
+        """Fetch or queue a large update. Return False if its sender already has another pending."""
         offer = FetchUpdate(self.training(sender).round_id, sender, manifest)
         return large_updates.ask_for(self.changes, offer, self.at)
 
     def fetch_next(self) -> None:
-        """Go on with what waits to be fetched, in case the last fetch never said its end."""
+        """Resume the download queue, in case the last fetch never reported completion."""
         large_updates.go_on(self.changes, self.at)
 
     def all_seen(self) -> bool:
-        """Tell whether a presence came of everyone, going on where the last look ended.
+        """Return whether every participant has been seen, resuming where the last check stopped.
 
-        How far that was is known in this process alone, like the presences themselves.
+        The position is kept only in memory, like the presence messages themselves.
         """
         round_id, invited = self.round.round_id, self.invited
         begin = reached = self.changes.get("seen", round_id) or 0
@@ -127,74 +127,78 @@ class RoundContext:
             self.changes.put("seen", round_id, reached)
         return reached == len(invited)
 
-    # What it is judged with
+    # Queries
 
     @property
     def has_participants(self) -> bool:
-        """Whether it is known who was invited; of old rounds that was forgotten."""
+        """Whether the participant list is still stored. It is evicted for old rounds."""
         return self.changes.get(INVITED, self.round.round_id) is not None
 
     @property
     def invited(self) -> tuple[str, ...]:
-        """Who was invited, in the order of the start."""
+        """The ids of the participants, in the order of the start request."""
         invited: Invited | None = self.changes.get(INVITED, self.round.round_id)
         return invited.participants if invited else ()
 
     def participant(self, who: str) -> Participant | None:
-        """Return what is known of a participant; None: it was not invited."""
+        """Return a participant's record, or None if it was not invited."""
         participant: Participant | None = self.changes.get(PARTICIPANT, self._id(who))
         return participant
 
     def participant_in(self, round_id: str, who: str) -> Participant | None:
-        """Return what is known of a participant in another round, as long as that is kept."""
+        """Return a participant's record in another round, if that is still stored."""
         participant: Participant | None = self.changes.get(
             PARTICIPANT, participant_key(round_id, who)
         )
         return participant
 
     def participants(self) -> Iterator[tuple[str, Participant]]:
-        """Yield everyone in the order of the start."""
-        for each in self.invited:
-            yield each, self.changes.get(PARTICIPANT, self._id(each))
+        """Yield each participant's id and record, in the order of the start request."""
+        for proplet_id in self.invited:
+            yield proplet_id, self.changes.get(PARTICIPANT, self._id(proplet_id))
 
     def missing(self) -> Iterator[tuple[str, Participant]]:
-        """Yield who has no accepted update, in the order of the start."""
+        """Yield the participants without an accepted update, in the order of the start request."""
         return (
-            (who, participant)
-            for who, participant in self.participants()
+            (proplet_id, participant)
+            for proplet_id, participant in self.participants()
             if participant.accepted is None
         )
 
     @property
     def summed(self) -> Summed | None:
-        """The sum of all updates, if that is all there is of them."""
+        """The round's secure aggregation result, or None if there is none."""
         return summed(self.changes, self.round.round_id)
 
     def accepted(self) -> Iterator[Accepted]:
-        """Yield the updates that count, in the order of the start; or all as one, their sum."""
-        total, most = self.summed, self.round.policy.max_samples
+        """Yield the accepted updates in request order, or their secure sum as a single update."""
+        total, max_samples = self.summed, self.round.policy.max_samples
         if total is not None and total.spool:
-            samples, found = total.samples(most), total.base_evaluation(most)
-            yield Accepted(total.spool, samples, total.metrics, found)
+            samples, evaluation = total.samples(max_samples), total.base_evaluation(max_samples)
+            yield Accepted(total.spool, samples, total.metrics, evaluation)
             return
-        yield from (each.accepted for _, each in self.participants() if each.accepted is not None)
+        yield from (
+            participant.accepted
+            for _, participant in self.participants()
+            if participant.accepted is not None
+        )
 
     def task(self, who: str) -> TaskInfo | None:
-        """Return what is known of a participant's task."""
+        """Return the known state of a participant's task, if any."""
         task: TaskInfo | None = self.changes.get("task", self._task_id(who))
         return task
 
     def forget_task(self, who: str) -> None:
-        """Forget a participant's task: nothing is expected of it any more."""
+        """Forget a participant's task once nothing more is expected from it."""
         self.changes.put("task", self._task_id(who), None)
         if self.is_late(who):
             self.changes.put(TRAINING, self._task_id(who), None)
 
     def training(self, who: str) -> Training:
-        """Return what a participant was asked to train, by this round or an earlier one."""
-        known: Training | None = self.changes.get(TRAINING, self._task_id(who))
-        if known is not None and self.is_late(who):
-            return known
+        """Return a participant's training assignment, from this round or an earlier one."""
+        stored: Training | None = self.changes.get(TRAINING, self._task_id(who))
+        if stored is not None and self.is_late(who):
+            return stored
         round_, base = self.round, self.round.base
         return Training(
             round_id=round_.round_id,
@@ -207,87 +211,89 @@ class RoundContext:
         )
 
     def is_late(self, who: str) -> bool:
-        """Tell whether a participant's task is that of an earlier round, or of a reserve's call."""
+        """Return whether an earlier round or a reserve call launched a participant's task."""
         participant = self.participant(who)
         return participant is not None and participant.since is not None
 
     def is_reserve(self, who: str) -> bool:
-        """Tell whether a participant was called from the reserve."""
-        return any(each.who == who for each in self.round.called)
+        """Return whether a participant was called from the reserve."""
+        return any(call.who == who for call in self.round.called)
 
     @property
     def refused_start(self) -> RefusedStart | None:
-        """What the manager said, if it lists the round's start among those that it refused."""
+        """The manager's rejection of the round's start request, if it lists one."""
         refused: RefusedStart | None = self.changes.get("refused", self.round.start_sha256)
         return refused
 
     def is_awaited(self, who: str) -> bool:
-        """Tell whether a large update of it is being fetched, or waits for that."""
+        """Return whether a participant's large update is being fetched or is queued."""
         return large_updates.awaited(self.changes, self._task_id(who), self.at) is not None
 
     @property
     def base_tensors(self) -> Tensors:
-        """Names and shapes of the base model's tensors."""
+        """The names and shapes of the base model's tensors."""
         shapes: Shapes | None = self.changes.get("shapes", self.round.round_id)
         return shapes.tensors if shapes else ()
 
     def saw(self, who: str) -> bool:
-        """Tell whether a presence of it ever came."""
+        """Return whether a presence message was ever received from a proplet."""
         return self.changes.get("proplet", who) is not None
 
     def is_unseen(self, who: str) -> bool:
-        """Tell whether nothing is known of a participant that has to be asked."""
+        """Return whether a participant that needs a new task is entirely unknown."""
         return not self.saw(who) and not self.is_late(who) and not self._took_part(who)
 
     def _took_part(self, who: str) -> bool:
-        """Tell whether its update counted in a round of which the participants are remembered.
+        """Return whether the proplet had an update accepted in another round that is still stored.
 
-        The broker may have forgotten its presence, and it comes back within a minute.
+        The broker may have lost its presence message, which reappears within a minute.
         """
-        before = (self.participant_in(each, who) for each in self._remembered)
-        return any(each is not None and each.accepted is not None for each in before)
+        records = (self.participant_in(round_id, who) for round_id in self._remembered)
+        return any(record is not None and record.accepted is not None for record in records)
 
     @cached_property
     def _remembered(self) -> list[str]:
-        """The ids of the other rounds of which the participants are known."""
-        return [each for each in self.changes.all(INVITED) if each != self.round.round_id]
+        """The ids of the other rounds whose participants are still stored."""
+        return [
+            round_id for round_id in self.changes.all(INVITED) if round_id != self.round.round_id
+        ]
 
     def is_offline(self, who: str) -> bool:
-        """Tell whether its last presence says that it is offline."""
+        """Return whether a proplet's last presence message reported it as offline."""
         info: PropletInfo | None = self.changes.get("proplet", who)
         return info is not None and info.offline
 
     @property
     def proplets(self) -> list[str]:
-        """The ids of all proplets of which a presence came."""
+        """The sorted ids of all proplets that have sent a presence message."""
         return sorted(self.changes.all("proplet"))
 
     @property
     def index(self) -> ModelIndex | None:
-        """The index as received on the present connection."""
+        """The model index received on the current connection, if any."""
         index: ModelIndex | None = self.changes.get("index", "")
         return index
 
     @property
     def connection(self) -> Connection | None:
-        """The present connection."""
+        """The current broker connection, or None while disconnected."""
         connection: Connection | None = self.changes.get("connection", "")
         return connection
 
     @property
     def claimed(self) -> frozenset[int]:
-        """Version numbers that other publications of this model were sent with."""
+        """The version numbers that other publications of this model were sent with."""
         round_ = self.round
         return claimed(self.changes, model_name(round_.model_uri), round_.round_id)
 
     @property
     def is_lineage_known(self) -> bool:
-        """Whether the base model is this coordinator's to number."""
+        """Whether this coordinator owns the base model's versioning."""
         return lineages.is_known(self.changes, model_name(self.round.model_uri))
 
     @property
     def start(self) -> str:
-        """The accepted start's text; empty once the round has ended."""
+        """The text of the accepted start request. It is empty once the round has finished."""
         start = self.changes.get("start", self.round.round_id)
         return start.payload if start else ""
 

@@ -1,9 +1,9 @@
-"""The round: preparing → open → aggregating → publishing → completed, or failed.
+"""The round state machine: preparing → open → aggregating → publishing → completed, or failed.
 
-``step`` takes what happened into the round and then lets it go as far as the facts allow. Where
-it may go is the table ``TRANSITIONS`` of ``round_lifecycle``, from which the diagram in specs/ is
-drawn; a guard per status says when, and ``round_actions`` what is done then. Time comes in events
-alone, and every wait has a timer.
+``step`` applies an event to the round and then advances it as far as possible. The ``TRANSITIONS``
+table in ``round_lifecycle`` lists the allowed transitions, and the diagram in specs/ is generated
+from it. One guard per status decides when to move on, and ``round_actions`` has the entry actions.
+Time comes only from events, and every wait has a timer.
 """
 
 from collections.abc import Callable, Mapping
@@ -73,28 +73,28 @@ ATTEND_EVERY_S: Final = 2.0
 
 
 def begin(context: RoundContext) -> list[Transition]:
-    """Let a new round go as far as it can at once; return its transitions."""
+    """Advance a new round as far as it can go immediately, and return its transitions."""
     round_id = context.round.round_id
     context.emit(SetTimer(f"deadline/{round_id}", context.round.deadline))
     _await_connection(context)
-    for who in context.invited:
-        # The manager may have had the start long before.
-        if (task := context.task(who)) is not None:
-            take_in(context, TaskChanged(context.at, round_id, who, task))
+    for proplet_id in context.invited:
+        # The manager may have received the start request much earlier.
+        if (task := context.task(proplet_id)) is not None:
+            take_in(context, TaskChanged(context.at, round_id, proplet_id, task))
     return _settle(context)
 
 
 def reject(context: RoundContext, refusal: Refusal, message: str) -> list[Transition]:
-    """End a new round at once: its policy cannot be carried out."""
+    """Fail a new round immediately because its request is invalid."""
     transition = Transition(Trigger.IMPOSSIBLE, refusal, message)
     move(context, transition)
     return [transition]
 
 
 def step(context: RoundContext, event: Event) -> list[Transition]:
-    """Let an event happen to the round, do what follows, and return its transitions.
+    """Apply an event to the round, advance it, and return its transitions.
 
-    What comes too late, twice or from a stranger changes counters alone.
+    Late, duplicate and uninvited input only changes counters.
     """
     handler = _WHENEVER.get(type(event))
     if handler is None and not context.round.status.final:
@@ -119,7 +119,7 @@ def _offered(context: RoundContext, event: UpdateOffered) -> None:
     if problem is not None:
         refuse(context, event.sender, problem)
     elif context.round.base is None:
-        return  # nobody knows how large it may be: it is asked for later
+        return  # The size limit is not known yet, so the update is requested again later.
     elif not context.fetch(event.sender, event.manifest):
         count_refusal(context, DUPLICATE, f"{event.sender}: another one waits to be fetched")
 
@@ -143,13 +143,13 @@ def _sum_ended(context: RoundContext, event: SumEnded) -> None:
 
 
 def _count_summed(context: RoundContext) -> None:
-    """Count those whose updates are in the sum, once it is here."""
-    found = context.summed
-    if found is None or not found.is_whole:
+    """Mark the participants included in the secure sum as accepted, once it is complete."""
+    total = context.summed
+    if total is None or not total.is_whole:
         return
-    in_it = Accepted("", 0, {}, size=found.size)
-    for who in set(context.invited) - set(found.missing):
-        context.change_participant(who, accepted=in_it)
+    accepted = Accepted("", 0, {}, size=total.size)
+    for proplet_id in set(context.invited) - set(total.missing):
+        context.change_participant(proplet_id, accepted=accepted)
 
 
 def _unreadable(context: RoundContext, event: UpdateUnreadable) -> None:
@@ -163,7 +163,7 @@ def _connected(context: RoundContext, _event: Connected) -> None:
 
 
 def _await_connection(context: RoundContext) -> None:
-    """Come back when the connection has lasted long enough to miss something on it."""
+    """Set a timer for when a missing presence message or index entry can be treated as absent."""
     round_, connection = context.round, context.connection
     if round_.status is not RoundStatus.PREPARING or connection is None:
         return
@@ -191,7 +191,7 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
 
 
 def _attend(context: RoundContext) -> None:
-    """Look who is still there, if the round has a reserve or does without those who leave."""
+    """Check for dropouts periodically if the round has a reserve or `at_least`."""
     round_ = context.round
     if not (round_.policy.reserve or round_.policy.at_least):
         return
@@ -240,11 +240,11 @@ def _averaged(context: RoundContext, event: Averaged) -> None:
         parent_evaluation=base_evaluation(context),
         privacy=round_.privacy,
     )
-    known = {"resumed": event.resumed, "non_trainable": event.non_trainable}
-    context.change(publication=publication, **known)
-    for who, participant in context.participants() if event.unchanged else ():
+    findings = {"resumed": event.resumed, "non_trainable": event.non_trainable}
+    context.change(publication=publication, **findings)
+    for proplet_id, participant in context.participants() if event.unchanged else ():
         if participant.accepted and participant.accepted.spool in event.unchanged:
-            context.change_participant(who, unchanged=True)
+            context.change_participant(proplet_id, unchanged=True)
 
 
 def _average_failed(context: RoundContext, event: AverageFailed) -> None:
@@ -274,7 +274,7 @@ _WHILE_RUNNING: Final[_Handlers] = {
 
 
 def _settle(context: RoundContext) -> list[Transition]:
-    """Move the round on until no guard lets it go further; return its transitions."""
+    """Advance the round until no guard allows another transition, and return its transitions."""
     transitions: list[Transition] = []
     while True:
         _watch_quorum(context)
@@ -291,7 +291,7 @@ def _settle(context: RoundContext) -> list[Transition]:
 
 
 def _watch_quorum(context: RoundContext) -> None:
-    """Note since when the quorum is out of reach; an update may be on its way."""
+    """Start or cancel the grace period for an unreachable quorum. An update may be in transit."""
     round_ = context.round
     since, timer = round_.unreachable_since, f"grace/{round_.round_id}"
     is_stuck = round_.status is RoundStatus.OPEN and stuck(round_)
@@ -307,10 +307,10 @@ def _watch_quorum(context: RoundContext) -> None:
 
 
 def move(context: RoundContext, transition: Transition) -> None:
-    """Let the round enter its next status.
+    """Apply a transition and run the entry action of the new status.
 
     Raises:
-        IllegalTransition: its table has no such way.
+        IllegalTransition: If the transition table does not allow it.
     """
     round_ = context.round
     target = TRANSITIONS[round_.status].get(transition.trigger)

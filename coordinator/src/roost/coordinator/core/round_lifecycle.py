@@ -1,4 +1,4 @@
-"""Where a round may go, and when: the table of its transitions and a guard per status."""
+"""The round's transition table, and the guard that decides when to leave each status."""
 
 import math
 from collections.abc import Callable, Mapping
@@ -43,7 +43,7 @@ _TOLD: Final = 3
 
 
 class Trigger(StrEnum):
-    """Why a round goes on to its next status."""
+    """The cause of a round's transition to its next status."""
 
     READY = "model listed, participants seen"
     IMPOSSIBLE = "policy, model or participant refused"
@@ -92,7 +92,7 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[Trigger, RoundStatus]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """What moves a round: the trigger, and for a failure its name and what there was."""
+    """A status change: its trigger and, for a failure, the reason and message."""
 
     trigger: Trigger
     refusal: Refusal | None = None
@@ -100,15 +100,18 @@ class Transition:
 
 
 def _not_launched(context: RoundContext) -> Transition | None:
-    """Say that the manager refused the start, unless tasks of it are known all the same.
+    """Return a failure if the manager rejected the start request and launched none of its tasks.
 
-    What was listed before the round began may be of an earlier try with other bindings; a start
-    that is launched after all leaves the list within a second.
+    A rejection listed before the round started may stem from an earlier attempt with other
+    bindings. If the request is launched after all, it leaves the list within a second.
     """
     refused, began = context.refused_start, context.round.started_at
     if refused is None or (refused.at < began and context.at < began + REFUSED_S):
         return None
-    if any(context.task(who) and not context.is_late(who) for who in context.invited):
+    if any(
+        context.task(proplet_id) and not context.is_late(proplet_id)
+        for proplet_id in context.invited
+    ):
         return None
     return Transition(Trigger.NOT_LAUNCHED, NOT_LAUNCHED, refused.reason)
 
@@ -135,7 +138,7 @@ def _guard_preparing(context: RoundContext) -> Transition | None:
 
 
 def _refuse(context: RoundContext, *, all_seen: bool, is_listed: bool) -> Transition | None:
-    """Say why the round cannot begin however long it waits."""
+    """Return a failure if the round can never open, however long it waits."""
     round_, connection, at = context.round, context.connection, context.at
     if is_listed and not context.is_lineage_known:
         return Transition(Trigger.IMPOSSIBLE, UNKNOWN_LINEAGE, _not_ours(context))
@@ -144,16 +147,16 @@ def _refuse(context: RoundContext, *, all_seen: bool, is_listed: bool) -> Transi
         message = f"'{round_.round_id}' made {made_before.topic}, and makes no second version"
         return Transition(Trigger.IMPOSSIBLE, ROUND_REUSED, message)
     if connection is not None and not connection.settled:
-        connection = None  # what is missing may be on its way
+        connection = None  # Retained messages may still be in transit.
     if not all_seen and connection is not None and at >= connection.heard_at + PRESENCES_S:
         known = _named(context.proplets)
         message = f"never seen: {_named(_unseen(context))}; known are: {known}"
         return Transition(Trigger.IMPOSSIBLE, UNKNOWN_PARTICIPANT, message)
-    patient = (
+    waited_enough = (
         connection is not None and at >= max(connection.connected_at, round_.started_at) + INDEX_S
     )
     time_up = at >= round_.deadline and context.index is not None
-    if not is_listed and (patient or time_up):
+    if not is_listed and (waited_enough or time_up):
         return Transition(Trigger.IMPOSSIBLE, UNKNOWN_MODEL, _not_listed(context))
     return None
 
@@ -164,14 +167,14 @@ def _not_ours(context: RoundContext) -> str:
 
 
 def _made_before(context: RoundContext) -> ModelVersion | None:
-    """Return the version whose publish_id is the round's id: a new one could not be published."""
+    """Return the version whose publish id is the round's id, which rules out publishing another."""
     round_, index = context.round, context.index
     name = model_versioning.model_name(round_.model_uri)
     return model_versioning.made_by(round_.round_id, name, index) if index else None
 
 
 def _unseen(context: RoundContext) -> list[str]:
-    return [each for each in context.invited if context.is_unseen(each)]
+    return [proplet_id for proplet_id in context.invited if context.is_unseen(proplet_id)]
 
 
 def _not_listed(context: RoundContext) -> str:
@@ -188,17 +191,17 @@ def _named(names: list[str]) -> str:
 
 
 def _first(told: Mapping[str, str]) -> list[str]:
-    """Return a few of what is known of participants, and how many more there are.
+    """Summarize per-participant problems in a few lines, followed by the count of those omitted.
 
-    What is the same of several is said once.
+    Participants with the same problem share a line.
     """
-    alike: dict[str, list[str]] = {}
-    for who, what in told.items():
-        alike.setdefault(what, []).append(who)
-    first = list(alike.items())[:_TOLD]
-    rest = len(told) - sum(len(names) for _, names in first)
-    lines = [f"{_named(names)}: {what}" for what, names in first]
-    return [*lines, f"and {rest} more"] if rest else lines
+    by_problem: dict[str, list[str]] = {}
+    for proplet_id, problem in told.items():
+        by_problem.setdefault(problem, []).append(proplet_id)
+    first = list(by_problem.items())[:_TOLD]
+    omitted = len(told) - sum(len(names) for _, names in first)
+    lines = [f"{_named(names)}: {problem}" for problem, names in first]
+    return [*lines, f"and {omitted} more"] if omitted else lines
 
 
 def _guard_open(context: RoundContext) -> Transition | None:
@@ -210,12 +213,12 @@ def _guard_open(context: RoundContext) -> Transition | None:
 
 
 def _guard_summed(context: RoundContext) -> Transition | None:
-    """Judge a round whose updates come as one sum, or not at all."""
-    round_, found = context.round, context.summed
-    if found is not None and found.problem is not None:
-        return Transition(Trigger.NO_SUM, NO_SUM, found.problem)
-    if found is not None and found.is_whole:
-        return _judge_total(context, found.parameters)
+    """Return the next transition, if any, of an open round that uses secure aggregation."""
+    round_, total = context.round, context.summed
+    if total is not None and total.problem is not None:
+        return Transition(Trigger.NO_SUM, NO_SUM, total.problem)
+    if total is not None and total.is_whole:
+        return _judge_total(context, total.parameters)
     if context.at >= round_.deadline:
         absent = _first({**troubles(context), **absences(context)})
         return _time_up(context, ["no sum came; is the sum server running?", *absent])
@@ -223,18 +226,18 @@ def _guard_summed(context: RoundContext) -> Transition | None:
 
 
 def _judge_total(context: RoundContext, numbers: int) -> Transition | None:
-    """Judge a total by how many numbers follow its head: one more if they have noise."""
+    """Validate a total by the number of values after its header. Noise adds one marker value."""
     round_, mark = context.round, int(context.round.policy.dp_sgd is not None)
     if not round_.measures and not context.base_tensors:
-        return None  # until the base was read
+        return None  # Wait until the base model has been read.
     if overflow := sum_limits.overflow_problem(context):
         return Transition(Trigger.NO_SUM, NOT_FINITE, overflow)
-    wanted = sum(math.prod(shape) for _, shape in context.base_tensors)
-    if numbers == wanted + mark or (round_.measures and not mark):
+    expected = sum(math.prod(shape) for _, shape in context.base_tensors)
+    if numbers == expected + mark or (round_.measures and not mark):
         return _judge_count(context)
-    if numbers == wanted:
+    if numbers == expected:
         return Transition(Trigger.NO_SUM, NOT_PRIVATE, "the sum lacks the noise that was ordered")
-    message = f"a sum of {numbers - mark} parameters, the base model has {wanted}"
+    message = f"a sum of {numbers - mark} parameters, the base model has {expected}"
     return Transition(Trigger.NO_SUM, WRONG_SHAPE, message)
 
 
@@ -242,8 +245,8 @@ def _judge_count(context: RoundContext) -> Transition:
     round_ = context.round
     if round_.updates >= round_.policy.fewest:
         return Transition(Trigger.QUORUM)
-    why = "; ".join(_first({**troubles(context), **absences(context)}))
-    message = f"{round_.updates} of {round_.policy.k} updates are in the sum: {why}"
+    reasons = "; ".join(_first({**troubles(context), **absences(context)}))
+    message = f"{round_.updates} of {round_.policy.k} updates are in the sum: {reasons}"
     message += _dropout_hint(context)
     return Transition(Trigger.UNREACHABLE, UNREACHABLE_QUORUM, message)
 
@@ -255,8 +258,8 @@ def _out_of_reach(context: RoundContext) -> Transition | None:
         return None
     if count >= policy.fewest:
         return Transition(Trigger.SETTLED)
-    why = "; ".join(_first(troubles(context)))
-    message = f"{_progress(context)}, too few participants are left to send one: {why}"
+    reasons = "; ".join(_first(troubles(context)))
+    message = f"{_progress(context)}, too few participants are left to send one: {reasons}"
     return Transition(Trigger.UNREACHABLE, UNREACHABLE_QUORUM, message + _dropout_hint(context))
 
 
@@ -316,12 +319,12 @@ def _guard_aggregating(context: RoundContext) -> Transition | None:
 def _guard_publishing(context: RoundContext) -> Transition | None:
     publication, index = context.round.publication, context.index
     if context.round.policy.only_counts:
-        return Transition(Trigger.LISTED)  # it tells nothing of the model
+        return Transition(Trigger.LISTED)  # A row count adds nothing to the model index.
     if context.round.measures and index is not None:
         entry = index.find(context.round.model_uri)
-        # One that is not kept any more needs no evaluation either.
-        is_told = entry is None or context.round.round_id in entry.measured_by
-        return Transition(Trigger.LISTED) if is_told else None
+        # An evicted version needs no evaluation.
+        is_recorded = entry is None or context.round.round_id in entry.measured_by
+        return Transition(Trigger.LISTED) if is_recorded else None
     if publication is None or index is None or model_versioning.listed(publication, index) is None:
         return None
     return Transition(Trigger.LISTED)

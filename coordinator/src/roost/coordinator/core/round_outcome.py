@@ -1,4 +1,4 @@
-"""What is published about a round: its live state, its outcome, what became of each participant."""
+"""Reports about a round: its live state, its outcome and the verdict on each participant."""
 
 from collections.abc import Iterator
 from itertools import islice
@@ -33,7 +33,7 @@ NOT_ASKED: Final = "not_asked"
 MASKED: Final = "masked: it sent its masked update, but the round ended without the sum"
 MISSING_YET: Final = f"{MISSING}: it still trained at the end, and may count in a later round"
 MISSING_SHOWN: Final = 50
-# A short copy of a model has one byte for the four of most numbers.
+# A quantized model stores most values in one byte instead of four.
 _SHORTENED: Final = 4
 _LONGEST_S: Final = 604_800.0
 _LONGEST_ORDER: Final = 16_384
@@ -42,95 +42,107 @@ _IDS: Final = frozenset({"v", "round_id", "experiment_id"})
 
 
 def metrics(context: RoundContext) -> dict[str, float]:
-    """Return the metrics averaged over the accepted updates, in the order of the start."""
-    return weighted_metrics((each.num_samples, each.metrics) for each in context.accepted())
+    """Return the metrics averaged over the accepted updates, in the order of the start request."""
+    return weighted_metrics((update.num_samples, update.metrics) for update in context.accepted())
 
 
 def base_evaluation(context: RoundContext) -> Evaluation:
-    """Return how good the participants find the base model, before they trained it.
+    """Return the participants' evaluation of the base model, made before they trained it.
 
-    How unequal it is for them is told where an order asked to measure. An experiment's last version
-    is told like those before it.
+    The spread across devices is included only if the evaluation was explicitly requested. The
+    automatic evaluation of an experiment's final version is reported like those of earlier ones.
     """
-    is_asked = context.round.measures and not experiment_measuring.is_last(context.round.round_id)
-    one = fleet_evaluation if is_asked else mean_evaluation
-    return one(each.base_evaluation for each in context.accepted())
+    is_requested = context.round.measures and not experiment_measuring.is_last(
+        context.round.round_id
+    )
+    combine = fleet_evaluation if is_requested else mean_evaluation
+    return combine(update.base_evaluation for update in context.accepted())
 
 
 def evaluation(context: RoundContext) -> Evaluation:
-    """Return how good the participants find the models that they began with.
+    """Return the participants' mean evaluation of the models that they started from.
 
-    Those of late updates are older than the round's base.
+    For stale updates, those models are older than the round's base model.
     """
-    return mean_evaluation(each.evaluation for each in context.accepted())
+    return mean_evaluation(update.evaluation for update in context.accepted())
 
 
 def measurers(context: RoundContext) -> Iterator[str]:
-    """Yield who said how good the model is with which it began, and is still there.
+    """Yield the participants that evaluated their starting model and are not offline.
 
-    Of a sum nobody knows who did, if anybody.
+    Secure aggregation hides which ones evaluated, so all contributors are included if any did.
     """
     in_sum = context.summed is not None and context.summed.base_share > 0
-    for who, participant in context.participants():
+    for proplet_id, participant in context.participants():
         accepted = participant.accepted
         if accepted and (in_sum or accepted.evaluation.get(NUM_SAMPLES)):
-            yield from () if context.is_offline(who) else (who,)
+            yield from () if context.is_offline(proplet_id) else (proplet_id,)
 
 
 def samples(context: RoundContext) -> int:
-    """Return the weight of all accepted updates."""
-    return sum(each.num_samples for each in context.accepted())
+    """Return the total sample count of the accepted updates."""
+    return sum(update.num_samples for update in context.accepted())
 
 
 def traffic(context: RoundContext) -> int:
-    """Return the bytes that travelled: the model to each device that was there, and updates."""
-    round_, found = context.round, 0
+    """Return the bytes transferred: one model download per online device, plus the updates."""
+    round_, total = context.round, 0
     if round_.base is None:
-        return found
-    shortened = _SHORTENED if round_.short_copy and round_.base.binary else 1
-    for who, participant in context.participants():
+        return total
+    compression = _SHORTENED if round_.short_copy and round_.base.binary else 1
+    for proplet_id, participant in context.participants():
         accepted, is_late = participant.accepted, participant.since is not None
-        if (not is_late or context.is_reserve(who)) and (accepted or not context.is_offline(who)):
-            found += round_.base.size // shortened
-        found += accepted.size if accepted else 0
-    return found
+        if (not is_late or context.is_reserve(proplet_id)) and (
+            accepted or not context.is_offline(proplet_id)
+        ):
+            total += round_.base.size // compression
+        total += accepted.size if accepted else 0
+    return total
 
 
 def staleness(context: RoundContext) -> dict[str, int]:
-    """Return how late the accepted updates were that were late, by participant."""
+    """Return the staleness of each accepted stale update, by participant."""
     if not context.round.earlier:
         return {}
-    accepted = ((who, each.accepted) for who, each in context.participants() if each.accepted)
-    return {who: update.late.staleness for who, update in accepted if update.late}
+    accepted = (
+        (name, participant.accepted)
+        for name, participant in context.participants()
+        if participant.accepted
+    )
+    return {name: update.late.staleness for name, update in accepted if update.late}
 
 
 def unchanged(context: RoundContext) -> tuple[str, ...]:
-    """Return whose updates changed nothing that training learns."""
-    return tuple(who for who, participant in context.participants() if participant.unchanged)
+    """Return the participants whose updates changed no trainable tensor."""
+    return tuple(
+        proplet_id for proplet_id, participant in context.participants() if participant.unchanged
+    )
 
 
 def reserve_calls(round_: Round) -> dict[str, ReserveCall] | None:
-    """Return who of the reserve was called; None: nobody was."""
+    """Return the reserve calls by proplet, or None if there were none."""
     return {
-        each.who: ReserveCall(why=each.why, after_s=each.after_s, launch=each.launch)
-        for each in round_.called
+        call.who: ReserveCall(why=call.why, after_s=call.after_s, launch=call.launch)
+        for call in round_.called
     } or None
 
 
 def _needed(round_: Round) -> int | None:
-    """Return how many of those who are invited must answer, if that is less than k."""
+    """Return how many invited participants must respond, or None unless that is less than k."""
     policy = round_.policy
     needed = max(0, policy.wanted - len(policy.reserve) + len(round_.called))
     return needed if needed < policy.k else None
 
 
 def state_message(context: RoundContext, expiry_s: float) -> Publish:
-    """Return the live state as its retained message; it expires once the round has ended."""
+    """Build the retained live state message, which expires once the round has finished."""
     round_ = context.round
     final = round_.status.final
     is_measured = round_.measures and round_.status in (_S.PUBLISHING, _S.COMPLETED)
     sent = set(masked(context))
-    missing = tuple(islice((who for who, _ in context.missing() if who not in sent), MISSING_SHOWN))
+    missing = tuple(
+        islice((name for name, _ in context.missing() if name not in sent), MISSING_SHOWN)
+    )
     state = RoundState(
         round_id=round_.round_id,
         state=round_.status,
@@ -141,7 +153,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         updates=round_.updates,
         staleness=dict(islice(staleness(context).items(), MISSING_SHOWN)),
         missing=missing,
-        offline=tuple(who for who in missing if context.is_offline(who)),
+        offline=tuple(name for name in missing if context.is_offline(name)),
         failed=first_failed(context),
         failures=round_.failures,
         refusals=dict(round_.refusals),
@@ -160,20 +172,22 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
 
 
 def first_failed(context: RoundContext) -> dict[str, str]:
-    """Return why the first tasks failed, by participant, as long as that is known."""
-    participants = ((who, context.participant(who)) for who in context.round.first_failed)
+    """Return the reasons for the first task failures, by participant, while they are stored."""
+    participants = (
+        (proplet_id, context.participant(proplet_id)) for proplet_id in context.round.first_failed
+    )
     return {
-        who: participant.failed
-        for who, participant in participants
+        proplet_id: participant.failed
+        for proplet_id, participant in participants
         if participant is not None and participant.failed is not None
     }
 
 
 def make_outcome(context: RoundContext, work: dict[str, Work] | None = None) -> Outcome:
-    """Return the outcome of a round that ended, with how its devices did their steps."""
+    """Build a finished round's outcome. `work` reports the training steps of each device."""
     round_ = context.round
     completed = round_.status is RoundStatus.COMPLETED
-    publication, by = round_.publication, round_.policy.averaging
+    publication, averaging = round_.publication, round_.policy.averaging
     outcome = RoundComplete(
         round_id=round_.round_id,
         outcome=round_.status,
@@ -193,8 +207,8 @@ def make_outcome(context: RoundContext, work: dict[str, Work] | None = None) -> 
         measure_on=round_.policy.measure_on,
         verdicts=verdicts(context),
         duration_s=duration(round_),
-        strategy=by.strategy if by else None,
-        strategy_settings=dict(by.settings) if by else None,
+        strategy=averaging.strategy if averaging else None,
+        strategy_settings=dict(averaging.settings) if averaging else None,
         strategy_resumed=round_.resumed,
         non_trainable=round_.non_trainable,
         work=work,
@@ -207,40 +221,40 @@ def make_outcome(context: RoundContext, work: dict[str, Work] | None = None) -> 
 
 
 def order_fields(payload: str) -> Order | None:
-    """Return the fields of an accepted order without its id; None: unknown, or too many bytes."""
+    """Return an accepted request's fields without ids, or None if unavailable or too large."""
     if not 0 < len(payload) <= _LONGEST_ORDER:
         return None
     try:
         fields = read_json(payload)
-    except NotJson:  # an earlier version took it
+    except NotJson:  # An earlier release accepted it.
         return None
     return {name: value for name, value in fields.items() if name not in _IDS}
 
 
 def outcome_message(round_id: str, outcome: Outcome, expiry_s: float) -> Publish:
-    """Return an outcome as its retained message."""
+    """Build the retained message for a round's outcome."""
     topic = ROUND_COMPLETE.format(round_id=round_id)
     return Publish(topic, outcome.payload.encode(), retain=True, expiry_s=expiry_s)
 
 
 def duration(round_: Round) -> float:
-    """Return the seconds from receipt to the end; 0 while it runs."""
+    """Return the seconds from the request to the end of the round, or 0 while it is running."""
     lasted = (round_.ended_at or round_.started_at) - round_.started_at
     return round(min(_LONGEST_S, max(0.0, lasted)), 3)
 
 
 def in_words(round_: Round) -> str:
-    """Say in a few words what became of a round."""
+    """Describe a round's result in a few words."""
     if round_.status is RoundStatus.COMPLETED:
-        made = round_.model_topic
-        return f"completed, {made}" if made else f"completed: {round_.model_uri} was measured"
+        topic = round_.model_topic
+        return f"completed, {topic}" if topic else f"completed: {round_.model_uri} was measured"
     if round_.status is RoundStatus.FAILED:
         return f"failed, {round_.reason}"
     return str(round_.status)
 
 
 def log_event(context: RoundContext) -> Note:
-    """Return the one log event of a round that ended."""
+    """Build the single log event for a finished round."""
     round_ = context.round
     completed = round_.status is RoundStatus.COMPLETED
     fields = {
@@ -268,42 +282,50 @@ def log_event(context: RoundContext) -> Note:
 
 
 def verdicts(context: RoundContext) -> dict[str, str]:
-    """Return what became of each participant, in the order of the start."""
+    """Return the verdict on each participant, in the order of the start request."""
     absent = absences(context) if context.round.status is RoundStatus.FAILED else {}
     absent |= dict.fromkeys(masked(context), MASKED)
-    absent = {each.who: MISSING for each in context.round.called} | absent
-    other = MISSING_YET if context.round.max_staleness else MISSING
-    said = {
-        who: ACCEPTED if participant.accepted else participant.trouble or absent.get(who, other)
-        for who, participant in context.participants()
+    absent = {call.who: MISSING for call in context.round.called} | absent
+    default = MISSING_YET if context.round.max_staleness else MISSING
+    by_participant = {
+        name: ACCEPTED if participant.accepted else participant.trouble or absent.get(name, default)
+        for name, participant in context.participants()
     }
-    others = context.round.uninvited
-    return {**said, **({UNINVITED: f"{others} refused"} if others else {})}
+    uninvited = context.round.uninvited
+    return {**by_participant, **({UNINVITED: f"{uninvited} refused"} if uninvited else {})}
 
 
 def masked(context: RoundContext) -> list[str]:
     """Return the participants whose masked updates wait for a secure sum that is not open yet."""
     if not context.round.policy.is_summed or (context.summed and context.summed.is_whole):
         return []
-    return [who for who, each in context.missing() if each.succeeded and each.trouble is None]
+    return [
+        name
+        for name, participant in context.missing()
+        if participant.succeeded and participant.trouble is None
+    ]
 
 
 def troubles(context: RoundContext) -> dict[str, str]:
-    """Return what is known to have gone wrong, by participant, in the order of the start."""
+    """Return each participant's known failure or rejection, in the order of the start request."""
     return {
-        who: participant.trouble
-        for who, participant in context.missing()
+        proplet_id: participant.trouble
+        for proplet_id, participant in context.missing()
         if participant.trouble is not None
     }
 
 
 def absences(context: RoundContext) -> dict[str, str]:
-    """Explain, for each participant without update or failure, why it is missing."""
+    """Explain the absence of each participant that has neither an update nor a failure."""
     sent = set(masked(context))
-    absent = (who for who, each in context.missing() if each.trouble is None and who not in sent)
+    absent = (
+        name
+        for name, participant in context.missing()
+        if participant.trouble is None and name not in sent
+    )
     return {
-        who: _absence(context, who, in_full=number < TOLD_IN_FULL)
-        for number, who in enumerate(absent)
+        name: _absence(context, name, in_full=number < TOLD_IN_FULL)
+        for number, name in enumerate(absent)
     }
 
 

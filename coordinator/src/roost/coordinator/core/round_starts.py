@@ -1,4 +1,4 @@
-"""Starts of rounds: accepted once, refused with a reason that everyone can read."""
+"""Round start requests: each is accepted once, or rejected with a published reason."""
 
 from dataclasses import replace
 
@@ -19,23 +19,25 @@ from roost.protocol.round.topics import copied_from
 
 
 def round_ordered(changes: Changes, event: RoundOrdered) -> None:
-    """Begin a round, unless its id is known."""
+    """Start a round, unless its id is already in use."""
     start, at = event.start, event.at
     if _is_known(changes, start.round_id, event.sha256, at):
         return
     policy = replace(Policy.of(start), dp_sgd=noise_of(start))
     status, base = RoundStatus.PREPARING, copied_from(start.model_uri)
-    is_short = base != start.model_uri
-    round_ = Round(start.round_id, event.sha256, base, policy, status, at, short_copy=is_short)
+    is_quantized = base != start.model_uri
+    round_ = Round(start.round_id, event.sha256, base, policy, status, at, short_copy=is_quantized)
     context = RoundContext(changes, round_, at)
-    late_ones = late_updates.take_over(context, start.participants)
-    context.invite(start.participants, late_ones)
-    problem = policy_problem(start, start.round_id, len(late_ones))
+    stragglers = late_updates.take_over(context, start.participants)
+    context.invite(start.participants, stragglers)
+    problem = policy_problem(start, start.round_id, len(stragglers))
     if problem is not None:
         transitions = round_event_handlers.reject(context, BAD_POLICY, problem)
     else:
-        needs = load(start.strategy, start.strategy_settings).fewest_updates
-        context.change(policy=replace(policy, averaging=averaging(start), strategy_needs=needs))
+        min_updates = load(start.strategy, start.strategy_settings).fewest_updates
+        context.change(
+            policy=replace(policy, averaging=averaging(start), strategy_needs=min_updates)
+        )
         if isinstance(start, EvaluationStart) and start.restart_accounting and policy.only_counts:
             spending.restart(changes, base)
         work.give(context, start)
@@ -47,7 +49,7 @@ def round_ordered(changes: Changes, event: RoundOrdered) -> None:
 
 
 def round_unreadable(changes: Changes, event: RoundUnreadable) -> None:
-    """Fail a round of which only the id could be read."""
+    """Fail a round whose start request is invalid apart from its id."""
     if _is_known(changes, event.round_id, event.sha256, event.at):
         return
     status = RoundStatus.PREPARING
@@ -59,22 +61,22 @@ def round_unreadable(changes: Changes, event: RoundUnreadable) -> None:
 
 
 def _is_known(changes: Changes, round_id: str, sha256: str, at: float) -> bool:
-    """Answer a start whose id was used before: the first one stands."""
+    """Return whether a round id was used before, and respond if so. The first request wins."""
     round_: Round | None = changes.get("round", round_id)
     past: PastRound | None = changes.get("past", round_id)
     if round_ is not None:
-        first, became = round_.start_sha256, in_words(round_)
+        first_sha256, result = round_.start_sha256, in_words(round_)
     elif past is not None:
-        first, became = past.start_sha256, past.outcome
+        first_sha256, result = past.start_sha256, past.outcome
     else:
         return False
-    if first != sha256:
-        _refuse_other(changes, round_id, became, at)
+    if first_sha256 != sha256:
+        _refuse_other(changes, round_id, result, at)
         return True
-    changes.emit(note("round.start_repeated", round_id=round_id, became=became))
+    changes.emit(note("round.start_repeated", round_id=round_id, became=result))
     outcome: Outcome | None = changes.get("outcome", round_id)
     if outcome is not None:
-        # Whoever started it again and watches is told what became of it.
+        # Republish the outcome for the client that repeated the request.
         changes.emit(outcome_message(round_id, outcome, changes.keep.expiry_s))
     return True
 

@@ -1,4 +1,4 @@
-"""What a round makes of its participants' tasks: failures, cancels, asking again."""
+"""Tracking of participants' tasks: failures, cancellations and resend requests."""
 
 import re
 from collections.abc import Container, Iterable
@@ -24,40 +24,42 @@ FIRST_CHECK_S: Final = 3.0
 LAST_CHECK_S: Final = 30.0
 UPDATE_ON_ITS_WAY_S: Final = 2.0
 _CANCEL_EXPIRY_S: Final = 60.0
-# Of many failures the later ones are told by name alone: outcome and state must stay bounded.
+# Later failures are reported by reason code only, to bound the size of the outcome and state.
 TOLD_IN_FULL: Final = 50
-# What scripts with `roost.train` and the training guest say last, also those of earlier releases.
+# The final error of `roost.train` scripts and the training guest, including earlier releases.
 _NOT_FINITE: Final = re.compile("holds NaN or infinity|training diverged")
 
 
 def check_timer(round_: Round) -> str:
-    """Return the key of the timer that asks again for what is missing."""
+    """Return the key of the timer that re-requests missing task states and updates."""
     return f"check/{round_.round_id}"
 
 
 def take_in(context: RoundContext, event: TaskChanged) -> None:
-    """Learn how a participant's task stands."""
-    who, task, round_ = event.participant, event.task, context.round
-    participant = context.participant(who)
-    foreign = task.start_sha256 != context.training(who).start_sha256
+    """Apply a change in the state of a participant's task to the round."""
+    proplet_id, task, round_ = event.participant, event.task, context.round
+    participant = context.participant(proplet_id)
+    foreign = task.start_sha256 != context.training(proplet_id).start_sha256
     if not (round_.collecting or round_.max_staleness) or participant is None or foreign:
         unwanted = participant is None or participant.accepted is None or foreign
         if unwanted and not task.status.final:
             context.emit(cancel(task, "not wanted"))
         if round_.collecting and participant is not None:
-            fail(context, who, OTHER_LAUNCH.name)
+            fail(context, proplet_id, OTHER_LAUNCH.name)
     elif participant.accepted is None and task.status is TaskStatus.SUCCEEDED:
-        context.change_participant(who, succeeded=True)
+        context.change_participant(proplet_id, succeeded=True)
         if round_.collecting:
-            # Its update may be on its way still; if it does not come, it is asked for.
+            # Its update may still be in transit. If it does not arrive, request a resend.
             check_by(context, event.at + UPDATE_ON_ITS_WAY_S)
     elif participant.accepted is None and task.status.final:
-        fail(context, who, task.why if round_.failures < TOLD_IN_FULL else task.name)
-        context.change_participant(who, failed_by_numbers=_NOT_FINITE.search(task.why) is not None)
+        fail(context, proplet_id, task.why if round_.failures < TOLD_IN_FULL else task.name)
+        context.change_participant(
+            proplet_id, failed_by_numbers=_NOT_FINITE.search(task.why) is not None
+        )
 
 
 def fail(context: RoundContext, who: str, why: str) -> None:
-    """Note why a task cannot bring an update; the first reason stands."""
+    """Record why a task cannot deliver an update. Only the first reason is kept."""
     participant, first = context.participant(who), context.round.first_failed
     if participant is None or participant.failed is not None:
         return
@@ -67,32 +69,32 @@ def fail(context: RoundContext, who: str, why: str) -> None:
 
 
 def check_by(context: RoundContext, at: float) -> None:
-    """Look for what is missing at this time at the latest."""
+    """Schedule the next check for missing data no later than `at`, and reset its backoff."""
     due = context.round.check_at
     if due is None or at < due:
-        # Never later: successes that keep coming must not put the looking off.
+        # Never postpone it, or a stream of successful tasks could delay the check indefinitely.
         plan_check(context, at)
     context.change(checks=0)
 
 
 def cancel(task: TaskInfo, reason: str) -> Publish:
-    """Return the wish to end a task."""
+    """Build the request to cancel a task."""
     topic = CANCEL.format(task_id=task.task_id)
     return Publish(topic, CancelTask(reason=reason).encode(), expiry_s=_CANCEL_EXPIRY_S)
 
 
 def cancel_running(context: RoundContext, spare: Container[str] = ()) -> None:
-    """Cancel the tasks that run although their update is not wanted any more."""
-    for who, _ in context.missing():
-        task = context.task(who)
-        if task is not None and not task.status.final and who not in spare:
+    """Cancel the running tasks whose updates are no longer needed, except those in `spare`."""
+    for proplet_id, _ in context.missing():
+        task = context.task(proplet_id)
+        if task is not None and not task.status.final and proplet_id not in spare:
             context.emit(cancel(task, f"round {context.round.status}"))
 
 
 def discard_updates(context: RoundContext) -> None:
-    """Have the large updates of the last round deleted, which else stay until their deadlines.
+    """Ask devices to delete the previous round's large updates before their deadlines.
 
-    Devices have time for that while this one's are averaged, and less when the next round begins.
+    Devices are idle while this round is aggregated, and are busier once the next round starts.
     """
     name = model_name(context.round.model_uri)
     if context.round.measures or not (tasks := context.changes.get("read", name)):
@@ -104,21 +106,21 @@ def discard_updates(context: RoundContext) -> None:
 
 
 def leave_updates(context: RoundContext, participants: Iterable[str]) -> None:
-    """Let the large updates of a round that has ended stay for the next: others may read them.
+    """Retain a finished round's large updates until the next round, so others can read them.
 
     Args:
-        context: The round.
-        participants: From whom nothing more is expected.
+        context: The finished round.
+        participants: The participants from which nothing more is expected.
     """
     round_ = context.round
     if round_.measures or round_.base is None or round_.base.size <= INLINE_LIMIT:
         return
-    tasks = [task.task_id for who in participants if (task := context.task(who))]
+    tasks = [task.task_id for proplet_id in participants if (task := context.task(proplet_id))]
     context.changes.put("read", model_name(round_.model_uri), tuple(tasks))
 
 
 def stuck(round_: Round) -> bool:
-    """Tell whether the quorum cannot be reached any more, nor waiting can help."""
+    """Return whether the quorum is unreachable and further waiting cannot help."""
     policy, possible = round_.policy, round_.invited - round_.out
     if possible >= round_.quorum:
         return False
@@ -126,52 +128,57 @@ def stuck(round_: Round) -> bool:
 
 
 def ask_again(context: RoundContext) -> None:
-    """Ask for what should be there: task states by the start, updates and totals by a resend."""
+    """Re-request missing data: task states by repeating the start, updates and totals by resend."""
     if context.connection is None:
-        # What is asked now would wait in memory; the next connection begins with a check.
+        # Requests would only queue up in memory. The next connection starts with a check.
         context.change(check_at=None)
         return
     round_ = context.round
     context.fetch_next()
     absent = [
-        (who, participant) for who, participant in context.missing() if participant.failed is None
+        (proplet_id, participant)
+        for proplet_id, participant in context.missing()
+        if participant.failed is None
     ]
-    if any(context.task(who) is None and not context.is_late(who) for who, _ in absent):
-        left = max(1.0, round_.deadline - context.at)
+    if any(
+        context.task(proplet_id) is None and not context.is_late(proplet_id)
+        for proplet_id, _ in absent
+    ):
+        remaining_s = max(1.0, round_.deadline - context.at)
         start = context.start.encode()
         topic = (ROUND_EVALUATE if round_.measures else ROUND_START).template
-        context.emit(Publish(topic, start, expiry_s=left, durable=False))
+        context.emit(Publish(topic, start, expiry_s=remaining_s, durable=False))
     owing = [
         task
-        for who, participant in absent
-        if _owes(context, who, participant) and (task := context.task(who))
+        for proplet_id, participant in absent
+        if _owes(context, proplet_id, participant) and (task := context.task(proplet_id))
     ]
-    late = [task for task in owing if context.at >= task.at + UPDATE_ON_ITS_WAY_S]
-    for task in late:
+    overdue = [task for task in owing if context.at >= task.at + UPDATE_ON_ITS_WAY_S]
+    for task in overdue:
         topic = RESEND.format(task_id=task.task_id)
         context.emit(Publish(topic, expiry_s=_CANCEL_EXPIRY_S, durable=False))
-    if (found := context.summed) is not None and found.is_lost:
+    if (total := context.summed) is not None and total.is_lost:
         context.emit(order_total(SUM_RESEND, round_.round_id))
     context.change(checks=round_.checks + 1)
     wait = backoff(context.round.checks, FIRST_CHECK_S, LAST_CHECK_S)
-    plan_check(context, context.at + (wait if len(late) == len(owing) else UPDATE_ON_ITS_WAY_S))
+    plan_check(context, context.at + (wait if len(overdue) == len(owing) else UPDATE_ON_ITS_WAY_S))
 
 
 def order_total(topic: Topic, round_id: str) -> Publish:
-    """Return the wish to get the total of a round again, or never more."""
+    """Build the request to resend or discard a round's total, depending on `topic`."""
     name = topic.format(sum_id=round_id)
     return Publish(name, expiry_s=_CANCEL_EXPIRY_S, durable=False)
 
 
 def _owes(context: RoundContext, who: str, participant: Participant) -> bool:
-    """Tell whether a participant's update is missing, and not only on its way."""
+    """Return whether a participant's update is missing, rather than still being fetched."""
     if context.round.policy.is_summed:
-        return False  # the sum server asks for what it lacks
+        return False  # The sum server requests its missing inputs itself.
     is_due = participant.succeeded and participant.may_be_resent and participant.held is None
     return is_due and not context.is_awaited(who)
 
 
 def plan_check(context: RoundContext, at: float) -> None:
-    """Look for what is missing at this time."""
+    """Schedule the next check for missing data."""
     context.emit(SetTimer(check_timer(context.round), at))
     context.change(check_at=at)

@@ -1,6 +1,6 @@
-"""What people are told of a round that completed, and may not have done what they think.
+"""Warnings about a round that completed but may not have had the intended effect.
 
-Above all whether the model became much worse, and to which version one would go back (ROUND-060).
+The main one reports that the model became much worse, and names the rollback target (ROUND-060).
 """
 
 import math
@@ -18,13 +18,13 @@ from roost.protocol.round.messages import DEFAULT_MODEL_NAME, Evaluation, ModelV
 from roost.protocol.round.update import NUM_SAMPLES
 
 LOST: Final = 0.3
-"""Of accuracy, between 0 and 1; half of what there was is as bad."""
+"""The drop in accuracy (on a 0 to 1 scale) that counts as much worse. So does losing half of it."""
 GROWTH: Final = 10.0
-"""Of the loss."""
+"""The factor by which the loss must grow to count as much worse."""
 _GUESSING: Final = 1.0
-"""A loss below which its growth ruins nothing while the accuracy stays."""
+"""The floor for the baseline loss. Growth below it is harmless while the accuracy holds."""
 _CHANCE: Final = 3.0
-"""Standard errors: with few samples accuracy changes by chance."""
+"""The standard errors by which accuracy must drop, since it is noisy with few samples."""
 _SHOWN: Final = 3
 _CURE: Final = (
     "Does the script train the very object that it gives to the round, or another one? Or did it "
@@ -35,11 +35,11 @@ _CURE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Decline:
-    """A model that became much worse.
+    """A finding that a model became much worse.
 
     Attributes:
-        better: The version to go back to.
-        message: What became worse, and what to do.
+        better: The version to roll back to.
+        message: A description of what became worse and how to recover.
     """
 
     better: int
@@ -47,49 +47,49 @@ class Decline:
 
 
 def find_decline(context: RoundContext) -> Decline | None:
-    """Compare the version that a round made with its base, and the base with its own parent.
+    """Compare a round's new version with its base, and the base with its parent.
 
-    Like is compared with like: trainings with trainings, and what was measured of standing models
-    on samples held out with the same of others. So a training that went wrong is told by its own
-    round, and a mean that is worse than each of its parts by the next.
+    Training metrics are compared with training metrics, and held-out evaluations with held-out
+    evaluations. A failed training is therefore reported by its own round, while an aggregate that
+    is worse than each of its inputs is reported by the next round.
     """
     round_, index = context.round, context.index
     line = index.models.get(model_name(round_.model_uri)) if index else None
-    versions = {each.version: each for each in line.versions} if line else {}
+    versions = {version.version: version for version in line.versions} if line else {}
     base = versions.get(round_.base.version) if round_.base else None
     if base is None:
         return None
     parent = versions.get(base.parent) if base.parent is not None else None
     pairs = list(_measured_twice(context, base.publish_id))
     if parent is not None and pairs:
-        earlier, now = (mean_evaluation(each) for each in zip(*pairs, strict=True))
-        how = much_worse(earlier, now, int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES])))
-        if how is not None:
-            said = f"its base {base.topic} is much worse than {parent.topic}: {how}"
-            return _decline(context, parent, said)
+        earlier, now = (mean_evaluation(evaluations) for evaluations in zip(*pairs, strict=True))
+        change = much_worse(earlier, now, int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES])))
+        if change is not None:
+            message = f"its base {base.topic} is much worse than {parent.topic}: {change}"
+            return _decline(context, parent, message)
     before = base.metrics or base_evaluation(context)
-    how = much_worse(before, metrics(context), samples(context))
-    said = f"the training went much worse than before: {how}"
-    return None if how is None else _decline(context, base, said)
+    change = much_worse(before, metrics(context), samples(context))
+    message = f"the training went much worse than before: {change}"
+    return None if change is None else _decline(context, base, message)
 
 
 def _measured_twice(context: RoundContext, earlier: str) -> Iterator[tuple[Evaluation, Evaluation]]:
-    """Yield what participants measured in the round that made the base, and in this one.
+    """Yield pairs of evaluations by the same participant, in round `earlier` and in this round.
 
-    Others have other data, on which the same model may do much better or worse.
+    Different participants have different data, on which a model may do much better or worse.
     """
     first, second = summed(context.changes, earlier), context.summed
     if first is not None and second is not None:
-        most = context.round.policy.max_samples
-        both = first.base_evaluation(most), second.base_evaluation(most)
-        yield from [both] if all(both) else []
+        max_samples = context.round.policy.max_samples
+        pair = first.base_evaluation(max_samples), second.base_evaluation(max_samples)
+        yield from [pair] if all(pair) else []
         return
-    for who, participant in context.participants():
-        before = context.participant_in(earlier, who)
+    for proplet_id, participant in context.participants():
+        before = context.participant_in(earlier, proplet_id)
         if participant.accepted and before and before.accepted:
-            both = before.accepted.base_evaluation, participant.accepted.base_evaluation
-            if all(both):
-                yield both
+            pair = before.accepted.base_evaluation, participant.accepted.base_evaluation
+            if all(pair):
+                yield pair
 
 
 def _decline(context: RoundContext, better: ModelVersion, said: str) -> Decline:
@@ -98,57 +98,59 @@ def _decline(context: RoundContext, better: ModelVersion, said: str) -> Decline:
         return Decline(better.version, f"{said}. Going back to {better.topic}")
     name = model_name(context.round.model_uri)
     option = "" if name == DEFAULT_MODEL_NAME else f" --name {name}"
-    cure = f"`roost model rollback {better.version}{option}` goes back to {better.topic}"
-    return Decline(better.version, f"{said}. {cure}")
+    advice = f"`roost model rollback {better.version}{option}` goes back to {better.topic}"
+    return Decline(better.version, f"{said}. {advice}")
 
 
 def _odd_ones(context: RoundContext) -> str:
-    """Name the few whose loss is far above that of the others: their data is the likely cause."""
+    """Name the participants whose loss is an outlier, since their data is the likely cause."""
     losses = {
-        who: loss
-        for who, each in context.participants()
-        if each.accepted and (loss := each.accepted.metrics.get("loss")) is not None
+        proplet_id: loss
+        for proplet_id, participant in context.participants()
+        if participant.accepted and (loss := participant.accepted.metrics.get("loss")) is not None
     }
-    usual = median_low(losses.values()) if losses else 0.0
-    odd = tuple(who for who, loss in losses.items() if loss > GROWTH * max(usual, _GUESSING))
-    if not odd:
+    typical = median_low(losses.values()) if losses else 0.0
+    outliers = tuple(
+        proplet_id for proplet_id, loss in losses.items() if loss > GROWTH * max(typical, _GUESSING)
+    )
+    if not outliers:
         return ""
-    most = max(losses.values())
+    highest = max(losses.values())
     return (
-        f". Training ended with a loss of up to {most:.4g} on {named(odd)}, and {usual:.4g} is "
-        "usual: look whether the data there has changed, such as a column's unit"
+        f". Training ended with a loss of up to {highest:.4g} on {named(outliers)}, and "
+        f"{typical:.4g} is usual: look whether the data there has changed, such as a column's unit"
     )
 
 
 def much_worse(before: Mapping[str, float], now: Mapping[str, float], count: int) -> str | None:
-    """Say what became much worse, or None.
+    """Describe how the metrics changed if they became much worse, otherwise return None.
 
     Args:
-        before: Numbers by name, of which ``accuracy`` and ``loss`` count.
-        now: The same of what is judged.
-        count: On how many samples, in the smaller case.
+        before: The baseline metrics by name. Only ``accuracy`` and ``loss`` are compared.
+        now: The metrics to check.
+        count: The smaller of the two sample counts.
     """
-    both = [name for name in ("accuracy", "loss") if name in before and name in now]
-    is_worse = "accuracy" in both and _fell(before["accuracy"], now["accuracy"], count)
-    if "loss" in both:
-        # A model that knows nothing yet has no accuracy to lose.
-        least = _GUESSING if "accuracy" in both else 0.0
-        is_worse |= now["loss"] > GROWTH * max(before["loss"], least) > 0
-    changes = (f"{name} from {before[name]:.4g} to {now[name]:.4g}" for name in both)
+    shared = [name for name in ("accuracy", "loss") if name in before and name in now]
+    is_worse = "accuracy" in shared and _fell(before["accuracy"], now["accuracy"], count)
+    if "loss" in shared:
+        # An untrained model has no accuracy to lose, so check the loss too.
+        floor = _GUESSING if "accuracy" in shared else 0.0
+        is_worse |= now["loss"] > GROWTH * max(before["loss"], floor) > 0
+    changes = (f"{name} from {before[name]:.4g} to {now[name]:.4g}" for name in shared)
     return ", ".join(changes) if is_worse else None
 
 
 def _fell(before: float, now: float, count: int) -> bool:
-    """Tell whether an accuracy, as a share or in percent, fell far, and not by chance."""
-    whole = 1.0 if max(before, now) <= 1 else 100.0
-    was, is_ = before / whole, now / whole
-    mean = min(1.0, max(0.0, (was + is_) / 2))
+    """Return whether an accuracy, as a fraction or percentage, fell sharply and significantly."""
+    scale = 1.0 if max(before, now) <= 1 else 100.0
+    old, new = before / scale, now / scale
+    mean = min(1.0, max(0.0, (old + new) / 2))
     error = math.sqrt(2 * mean * (1 - mean) / max(1, count))
-    return was - is_ > max(min(LOST, was / 2), _CHANCE * error)
+    return old - new > max(min(LOST, old / 2), _CHANCE * error)
 
 
 def nothing_learned(context: RoundContext) -> str | None:
-    """Say whose updates have the parameters of the model that they began with."""
+    """Return a warning that names the participants whose updates changed no parameters, if any."""
     idle = unchanged(context)
     if not idle:
         return None
@@ -158,19 +160,19 @@ def nothing_learned(context: RoundContext) -> str | None:
 
 
 def not_finite(context: RoundContext) -> str | None:
-    """Say which numbers are missing from the means, since they were none."""
-    found: dict[str, list[str]] = {}
-    for who, participant in context.participants():
+    """Return a warning about the metrics left out of the means as NaN or infinite, if any."""
+    senders_by_metric: dict[str, list[str]] = {}
+    for proplet_id, participant in context.participants():
         for name in participant.accepted.not_finite if participant.accepted else ():
-            found.setdefault(name, []).append(who)
+            senders_by_metric.setdefault(name, []).append(proplet_id)
     parts = [
-        f"{name} was NaN or infinite on {named(tuple(who))}"
-        for name, who in list(found.items())[:_SHOWN]
+        f"{name} was NaN or infinite on {named(tuple(senders))}"
+        for name, senders in list(senders_by_metric.items())[:_SHOWN]
     ]
     return f"{'; '.join(parts)}: no mean counts that" if parts else None
 
 
 def named(participants: tuple[str, ...]) -> str:
-    """Name the first of them, and say how many there are."""
+    """List the first few participants, followed by the count of those omitted."""
     more = len(participants) - _SHOWN
     return ", ".join(participants[:_SHOWN]) + (f" and {more} more" if more > 0 else "")

@@ -1,4 +1,4 @@
-"""All rounds together: what is published of them, and how long they are kept."""
+"""Operations on the set of rounds: event dispatch, state publication and retention."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -48,7 +48,7 @@ class LastPublished:
 
 
 def step_one(changes: Changes, round_id: str, event: Event) -> None:
-    """Let an event happen to one round, if there is such a round."""
+    """Apply an event to one round, if that round exists."""
     before: Round | None = changes.get("round", round_id)
     if before is not None:
         context = RoundContext(changes, before, event.at)
@@ -56,19 +56,19 @@ def step_one(changes: Changes, round_id: str, event: Event) -> None:
 
 
 def step_all(changes: Changes, event: Event, only: RoundStatus | None = None) -> None:
-    """Let an event happen to every round that runs."""
+    """Apply an event to every running round, or only to those with the status `only`."""
     for round_ in running(changes):
         if only in (None, round_.status):
             step_one(changes, round_.round_id, event)
 
 
 def running(changes: Changes) -> list[Round]:
-    """Return the rounds that have not ended, oldest first."""
-    return [each for each in changes.all("round").values() if not each.status.final]
+    """Return the unfinished rounds, oldest first."""
+    return [round_ for round_ in changes.all("round").values() if not round_.status.final]
 
 
 def conclude(context: RoundContext, transitions: Sequence[Transition] = ()) -> None:
-    """Keep what became of a round, publish its state, and end it if it went that far."""
+    """Store a changed round, publish its state, and finalize it if it has just finished."""
     if not context.changed:
         return
     context.changes.put("round", context.round.round_id, context.round)
@@ -78,7 +78,7 @@ def conclude(context: RoundContext, transitions: Sequence[Transition] = ()) -> N
 
 
 def _publish_state(context: RoundContext, *, now: bool = False) -> None:
-    """Publish a round's live state; that of a large round at most so often."""
+    """Publish a round's live state, throttled for large rounds unless `now` is set."""
     changes, round_id = context.changes, context.round.round_id
     now = now or context.round.invited <= SMALL
     shown: LastPublished | None = changes.get("shown", round_id)
@@ -94,7 +94,7 @@ def _publish_state(context: RoundContext, *, now: bool = False) -> None:
 
 
 def publish_pending(changes: Changes, round_id: str, at: float) -> None:
-    """Publish what changed since the state was last published."""
+    """Publish a round's state after the throttle has delayed it."""
     round_: Round | None = changes.get("round", round_id)
     if round_ is not None:
         changes.put("shown", round_id, LastPublished(at))
@@ -102,7 +102,7 @@ def publish_pending(changes: Changes, round_id: str, at: float) -> None:
 
 
 def presence_changed(changes: Changes, who: str, at: float) -> None:
-    """Publish the states of the rounds that wait for a proplet that came or went."""
+    """Republish the state of each round that is waiting for a proplet whose presence changed."""
     for round_ in running(changes):
         context = RoundContext(changes, round_, at)
         participant = context.participant(who)
@@ -119,13 +119,13 @@ def _finish(context: RoundContext) -> None:
     changes.put("shapes", round_id, None)
     changes.put("seen", round_id, None)
     done = [
-        who
-        for who, participant in context.participants()
+        proplet_id
+        for proplet_id, participant in context.participants()
         if participant.accepted or not context.round.max_staleness
     ]
     leave_updates(context, done)
-    for who in done:
-        context.forget_task(who)
+    for proplet_id in done:
+        context.forget_task(proplet_id)
     spending.settle(changes, context.round)
     if context.round.goes_back:
         rollbacks.undo(changes, context.round, context.at)
@@ -136,19 +136,19 @@ def _finish(context: RoundContext) -> None:
 
 
 def _ended(changes: Changes) -> list[Round]:
-    """Return the rounds that have ended, the latest first."""
-    ended = [each for each in changes.all("round").values() if each.status.final]
+    """Return the finished rounds, most recent first."""
+    ended = [round_ for round_ in changes.all("round").values() if round_.status.final]
     ended.reverse()
-    return sorted(ended, key=lambda each: each.ended_at or 0.0, reverse=True)
+    return sorted(ended, key=lambda round_: round_.ended_at or 0.0, reverse=True)
 
 
 def _forget_old(changes: Changes) -> None:
-    """Keep of older rounds the outcome, and of the oldest only what tells their id again."""
-    ended = [each for each in _ended(changes) if not each.max_staleness]
-    trained = [each for each in ended if not each.measures]
+    """Evict old rounds: first their participants, then all but a record of their id and result."""
+    ended = [finished for finished in _ended(changes) if not finished.max_staleness]
+    trained = [finished for finished in ended if not finished.measures]
     for round_ in (
         *trained[min(changes.keep.spools, changes.keep.rounds) :],
-        *(e for e in ended if e.measures),
+        *(finished for finished in ended if finished.measures),
     ):
         _forget_participants(changes, round_.round_id)
     for round_ in ended[changes.keep.rounds :]:
@@ -165,32 +165,32 @@ def _forget_old(changes: Changes) -> None:
 
 def _forget_participants(changes: Changes, round_id: str) -> None:
     invited: Invited | None = changes.get(INVITED, round_id)
-    for who in invited.participants if invited else ():
-        changes.put(PARTICIPANT, participant_key(round_id, who), None)
+    for proplet_id in invited.participants if invited else ():
+        changes.put(PARTICIPANT, participant_key(round_id, proplet_id), None)
     changes.put(INVITED, round_id, None)
     changes.put(SUMMED, round_id, None)
 
 
 def tidy(changes: Changes, at: float, *, killed: bool = False) -> None:
-    """Delete the files that nothing needs any more.
+    """Delete the files that are no longer needed.
 
-    While a round is aggregating, its average may be on disk already under a digest that is not
-    known here yet; then models are left to the next time, which is that round's end at latest.
+    An aggregating round's model may already be on disk under a digest that the core does not know
+    yet. In that case models are left until the next cleanup, at the latest when that round ends.
 
     Args:
-        changes: What is known.
-        at: Epoch seconds; what is newer stays.
-        killed: Whether a process may have been killed between writing an update and taking it in.
+        changes: The current state.
+        at: Cutoff in epoch seconds. Newer files are retained.
+        killed: Whether a process may have been killed between spooling and recording an update.
     """
-    ended, open_ = [each for each in _ended(changes) if not each.measures], running(changes)
-    open_ += [each for each in ended if each.max_staleness]
-    models = [each.base.digest for each in open_ if each.base]
-    models += [each.digest for each in changes.all(TRAINING).values()]
-    models += [each.digest for each in publications(changes)]
-    models += [each.publication.digest for each in ended[:_MODELS_KEPT] if each.publication]
+    ended, open_ = [round_ for round_ in _ended(changes) if not round_.measures], running(changes)
+    open_ += [round_ for round_ in ended if round_.max_staleness]
+    models = [round_.base.digest for round_ in open_ if round_.base]
+    models += [training.digest for training in changes.all(TRAINING).values()]
+    models += [publication.digest for publication in publications(changes)]
+    models += [round_.publication.digest for round_ in ended[:_MODELS_KEPT] if round_.publication]
     kept = (*open_, *ended[: changes.keep.spools])
-    rounds = [round_id for each in kept for round_id in (each.round_id, *each.earlier)]
-    unknown = any(each.status is RoundStatus.AGGREGATING for each in open_)
+    rounds = [round_id for round_ in kept for round_id in (round_.round_id, *round_.earlier)]
+    unknown = any(round_.status is RoundStatus.AGGREGATING for round_ in open_)
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools(changes) if killed else None
     states = _states(changes, ended, files)
@@ -200,23 +200,24 @@ def tidy(changes: Changes, at: float, *, killed: bool = False) -> None:
 def _states(
     changes: Changes, ended: Sequence[Round], models: tuple[str, ...] | None
 ) -> tuple[str, ...] | None:
-    """Return the models whose strategies' states stay: those that a round may start from.
+    """Return the digests of the models that a round may start from, to retain their strategy state.
 
-    None is all: if it is not known, and while no round needs any.
+    None retains all states. It is returned if the models are unknown, or if the latest round
+    specified no strategy.
     """
     index: ModelIndex | None = changes.get("index", "")
     if models is None or index is None or not (ended and ended[0].policy.averaging):
         return None
-    listed = (each.digest for line in index.models.values() for each in line.versions)
+    listed = (version.digest for line in index.models.values() for version in line.versions)
     return tuple(dict.fromkeys((*models, *listed)))
 
 
 def _spools(changes: Changes) -> tuple[str, ...]:
-    """Return the files of all updates that count or wait."""
+    """Return the spool files of all accepted and held updates."""
     updates = [
-        each
+        update
         for participant in changes.all(PARTICIPANT).values()
-        for each in (participant.accepted, participant.held)
-        if each is not None
+        for update in (participant.accepted, participant.held)
+        if update is not None
     ]
-    return tuple(each.spool for each in (*updates, *changes.all(SUMMED).values()))
+    return tuple(update.spool for update in (*updates, *changes.all(SUMMED).values()))

@@ -1,8 +1,8 @@
-"""How much privacy rounds with noise have spent (rules DP-010 ff.).
+"""Privacy accounting for rounds that use differential privacy (rules DP-010 ff.).
 
-A version's label says what it and its ancestors cost. Rounds that leave no version to go on from
-(they failed, only measured, or were rolled back) have read the rows all the same: their cost waits
-beside their base, until the next version that is made from it carries it.
+A version's label records the privacy spend of that version and its ancestors. Rounds that leave no
+version to continue from (failed, evaluation-only or rolled back) have still read the data. Their
+spend is recorded against their base model until the next version derived from it takes it over.
 """
 
 from collections.abc import Mapping
@@ -33,14 +33,16 @@ _RELEASES_NOTHING: Final = frozenset(
 
 
 def spent(sums: Sums, delta: float) -> Spent:
-    """Count sums."""
+    """Compose Gaussian mechanisms and return their total privacy spend at the given delta."""
     sums = together(sums)
-    cost = accounting.total(accounting.gaussian(e.noise, e.rate, e.steps) for e in sums)
+    cost = accounting.total(
+        accounting.gaussian(mechanism.noise, mechanism.rate, mechanism.steps) for mechanism in sums
+    )
     return Spent(epsilon=accounting.epsilon(cost, delta), delta=delta, gaussian=sums)
 
 
 def count(context: RoundContext) -> None:
-    """Note on a round what is spent with it, if it and all its ancestors had noise."""
+    """Record a round's cumulative privacy spend, if it and all its ancestors added noise."""
     round_, dp_sgd = context.round, context.round.policy.dp_sgd
     base = context.index.find(round_.model_uri) if context.index else None
     if dp_sgd is None or base is None or base.sums is None:
@@ -51,7 +53,7 @@ def count(context: RoundContext) -> None:
 
 
 def settle(changes: Changes, round_: Round) -> None:
-    """Keep the cost of a round that ended for the next one, unless its version has it."""
+    """Carry a finished round's spend over to the next round, unless its version records it."""
     if round_.policy.dp_sgd is None:
         return
     index: ModelIndex | None = changes.get("index", "")
@@ -66,13 +68,13 @@ def settle(changes: Changes, round_: Round) -> None:
         better = index.find(topic) if index else None
         since = without(round_.privacy.gaussian, (better and better.sums) or ())
         beside[topic] = together((*beside.get(topic, ()), *since))
-    # Nothing begins with a version that is no longer kept.
-    kept = {each: sums for each, sums in beside.items() if sums and (not index or index.find(each))}
+    # No round can start from an evicted version, so drop its entry.
+    kept = {uri: sums for uri, sums in beside.items() if sums and (not index or index.find(uri))}
     show_spent(changes, kept)
 
 
 def of_copy(changes: Changes, version: ModelVersion) -> Spent | None:
-    """Return what a rollback to a version has spent."""
+    """Return the privacy spend to record for a rollback to `version`."""
     beside = _beside(changes).get(version.topic)
     if beside is None or version.sums is None:
         return version.privacy
@@ -80,7 +82,7 @@ def of_copy(changes: Changes, version: ModelVersion) -> Spent | None:
 
 
 def restart(changes: Changes, base: str) -> None:
-    """Forget what other runs spent beside version 0, because a fresh run does not build on them."""
+    """Clear other runs' spend against version 0, because a fresh run does not build on them."""
     if base == MODEL.format(name=model_name(base), version=0):
         beside = _beside(changes)
         show_spent(changes, {topic: sums for topic, sums in beside.items() if topic != base})

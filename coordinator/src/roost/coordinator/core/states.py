@@ -1,7 +1,7 @@
-"""What the coordinator remembers: frozen, digests instead of arrays, stored as JSON.
+"""The coordinator's persistent state: immutable, stored as JSON, with digests instead of arrays.
 
-A round holds counters alone. What there is of each participant is in `participants`: so
-what one update costs does not depend on how many were invited.
+A round holds only counters. Per-participant state is in `participants`, so the cost of handling an
+update does not depend on the number of participants.
 """
 
 from collections.abc import Mapping
@@ -28,11 +28,11 @@ _OPENED_WITHIN_S: Final = 70.0
 
 @dataclass(frozen=True, slots=True)
 class Averaging:
-    """How the updates of a round become a model.
+    """The aggregation strategy that turns a round's updates into a model.
 
     Attributes:
-        strategy: Its name.
-        settings: All its settings that have a value.
+        strategy: The name of the strategy.
+        settings: All strategy settings that have a value.
     """
 
     strategy: str
@@ -41,23 +41,24 @@ class Averaging:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """The part of a start that decides about a round.
+    """The fields of a start request that control how a round runs.
 
     Attributes:
-        k: How many updates close the round.
-        timeout_s: Seconds from receipt to the deadline.
-        on_timeout: What becomes of too few updates at the deadline.
-        min_updates: With ``aggregate``: fewer than these still fail.
-        max_samples: Cap on one update's weight.
-        on_worse: What becomes of a version that is much worse than the one before.
-        averaging: As the start says; None is FedAvg.
-        measure_on: On which samples the model is measured; None: the round trains it.
-        strategy_needs: How many updates the strategy must have.
-        is_summed: Whether only the sum of all updates becomes readable.
-        dp_sgd: With what noise participants train or measure; None: without.
-        at_least: So many updates suffice, and who left is not waited for; None: k must answer.
-        reserve: Who is called, in this order, if too few answer.
-        reserve_after_s: After how long too few answers are too few.
+        k: The number of updates that closes the round.
+        timeout_s: Seconds from receipt of the request to the deadline.
+        on_timeout: The action to take if there are too few updates at the deadline.
+        min_updates: With ``aggregate``, the round still fails with fewer updates than this.
+        max_samples: The cap on a single update's weight.
+        on_worse: The action to take if the new version is much worse than the previous one.
+        averaging: The requested aggregation strategy, or None for FedAvg.
+        measure_on: The samples to evaluate the model on, or None for a training round.
+        strategy_needs: The minimum number of updates that the strategy requires.
+        is_summed: Whether the round uses secure aggregation, which reveals only the sum.
+        dp_sgd: The DP-SGD settings for training or evaluation, or None if no noise is added.
+        at_least: The number of updates that suffices, in which case the round does not wait for
+            participants that left. If None, k participants must respond.
+        reserve: The proplets to call, in order, if too few participants respond.
+        reserve_after_s: Seconds to wait for enough responses before calling the reserve.
     """
 
     k: int = 0
@@ -77,7 +78,7 @@ class Policy:
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
-        """Take from a start what decides about the round."""
+        """Extract the policy from a start request."""
         return cls(
             policy.k_of_n,
             policy.timeout_s,
@@ -94,35 +95,36 @@ class Policy:
 
     @property
     def only_counts(self) -> bool:
-        """Whether participants tell no more than about how many rows they have."""
+        """Whether participants report only their approximate number of rows."""
         return self.dp_sgd is not None and self.dp_sgd.steps == 0
 
     @property
     def opened_within_s(self) -> float:
-        """How much longer than the devices a sum may take, whose members must open it."""
+        """The extra seconds allowed for the committee to unmask a secure sum, otherwise 0."""
         return _OPENED_WITHIN_S if self.is_summed else 0.0
 
     @property
     def fewest(self) -> int:
-        """How many updates suffice when no more can come."""
+        """The number of updates that suffices when no more can arrive."""
         return self.min_updates if self.on_timeout is OnTimeout.AGGREGATE else self.wanted
 
     @property
     def wanted(self) -> int:
-        """With fewer updates than these, too few have answered."""
+        """The number of updates below which too few participants have responded."""
         return min(self.k, self.at_least or self.k)
 
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """That a proplet of the reserve was asked to take part.
+    """A record that a reserve proplet was called into a round.
 
     Attributes:
-        who: Its id.
-        why: For people.
-        after_s: Seconds since the round began.
-        launch: The `round_id` of the start that launched its task.
-        steps: How many it is given, if work is to fit the round; 0: it is not.
+        who: The proplet's id.
+        why: A human-readable reason.
+        after_s: Seconds from the start of the round to the call.
+        launch: The `round_id` of the start request that launched its task.
+        steps: The number of training steps assigned to fit the round's time budget, or 0 if the
+            round has none.
     """
 
     who: str
@@ -134,17 +136,17 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """The model that a round starts from.
+    """The base model that a round starts from.
 
     Attributes:
-        version: Its number.
-        digest: Over its tensors.
-        size: Bytes of its file.
+        version: The version number.
+        digest: The digest of its tensors.
+        size: The file size in bytes.
         binary: Whether it is a safetensors file.
-        shapes: Digest over names and shapes; None until the file was read.
-        dtypes: Not read: only states that an earlier version stored have it.
-        summary: Not read either.
-        f16: Names of its F16 tensors.
+        shapes: The digest of its tensor names and shapes, or None until the file is read.
+        dtypes: Unused. It is only present in states stored by an earlier release.
+        summary: Unused, like `dtypes`.
+        f16: The names of its F16 tensors.
     """
 
     version: int
@@ -159,19 +161,19 @@ class Base:
 
 @dataclass(frozen=True, slots=True)
 class Publication:
-    """A model on its way to the model server.
+    """A model that is being published to the model server.
 
     Attributes:
-        publish_id: What made it; one publish_id becomes one version.
-        name: Name of the model.
-        digest: Over its tensors; also names the file with its content.
+        publish_id: The id of the round or rollback that produced it. Each id yields one version.
+        name: The name of the model.
+        digest: The digest of its tensors, which also names the file that holds them.
         binary: Whether it is a safetensors file.
-        parent: Version it was made from.
-        metrics: Said in its label.
-        version: The number it was last sent with.
-        tries: How often it was sent.
-        parent_evaluation: How good the version is that it was made from.
-        privacy: Said in its label.
+        parent: The version it was derived from.
+        metrics: The metrics to include in its label.
+        version: The version number it was last sent with.
+        tries: The number of times it was sent.
+        parent_evaluation: The evaluation metrics of the parent version.
+        privacy: The privacy spend to include in its label.
     """
 
     publish_id: str
@@ -188,47 +190,48 @@ class Publication:
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One round.
+    """The state of one round.
 
     Attributes:
-        round_id: Its id.
-        start_sha256: Digest of the accepted start's bytes.
-        model_uri: Topic of the base model.
-        policy: How it is run.
-        status: Where it stands.
-        started_at: Epoch seconds of the receipt.
-        invited: How many participants it has; `Invited` says which.
-        base: The base model, once an index listed it.
-        updates: How many updates were accepted.
-        held: How many wait until the base was read.
-        failures: How many participants' tasks cannot bring an update.
-        out: How many from whom no update can be expected any more, nor was one accepted.
-        diverged: How many of these have trained to NaN or infinity.
-        first_failed: The first participants whose tasks failed, for the live state.
-        refusals: How many updates were refused, by reason.
-        uninvited: How many updates came from others.
-        last_refusal: For people.
-        unreachable_since: When the participants' failures first made k unreachable.
-        checks: How often missing task states and updates were asked for.
-        check_at: When that is done next.
-        publication: The averaged model on its way.
-        version: Number of the new version, once listed.
-        model_topic: Topic of the new version, once listed.
-        reason: Name of the failure.
-        message: What went wrong and what exists, for people.
-        ended_at: Epoch seconds of the end.
-        columns: What the first accepted update said of its data's features.
-        resumed: Whether the strategy went on from its state of the base; None if it keeps none.
-        worse_than: If the model became much worse, the version to go back to.
-        max_staleness: In how many later rounds its updates still count once it has closed; 0 also
-            when the next one took them over.
-        earlier: Rounds whose participants still trained when it began, and calls of its reserve.
-        short_copy: Whether devices fetch the short copy of the base model.
-        non_trainable: How many of the model's tensors training does not learn; None if it was not
-            looked at.
-        privacy: What is spent with it; None: nothing is promised.
-        carried: What of that was spent by other rounds that began with its base.
-        called: Who of its reserve was called.
+        round_id: The round's id.
+        start_sha256: The digest of the accepted start request's bytes.
+        model_uri: The topic of the base model.
+        policy: The rules for running the round.
+        status: The current status.
+        started_at: When the request was received, in epoch seconds.
+        invited: The number of participants. `Invited` lists them.
+        base: The base model, once the model index has listed it.
+        updates: The number of accepted updates.
+        held: The number of updates held until the base model has been read.
+        failures: The number of participants whose tasks cannot deliver an update.
+        out: The number of participants with no accepted update and none still expected.
+        diverged: The number of those participants whose training produced NaN or infinity.
+        first_failed: The first participants whose tasks failed, shown in the live state.
+        refusals: The number of rejected updates, by reason.
+        uninvited: The number of updates from devices that were not invited.
+        last_refusal: A human-readable description of the last rejection.
+        unreachable_since: When participant failures first made k unreachable.
+        checks: The number of times that missing task states and updates were requested.
+        check_at: When they are requested next.
+        publication: The aggregated model that is being published.
+        version: The number of the new version, once the index lists it.
+        model_topic: The topic of the new version, once the index lists it.
+        reason: The reason code of the failure.
+        message: A human-readable account of what failed and what was produced.
+        ended_at: When the round finished, in epoch seconds.
+        columns: The data features reported by the first accepted update.
+        resumed: Whether the strategy resumed from its state for the base model, or None if the
+            strategy is stateless.
+        worse_than: The version to roll back to if the model became much worse.
+        max_staleness: The number of later rounds in which its updates still count after it
+            closes. Reset to 0 once the next round takes over its stragglers.
+        earlier: The rounds whose participants were still training when this one started, and the
+            launches of its reserve.
+        short_copy: Whether devices fetch the quantized copy of the base model.
+        non_trainable: The number of non-trainable tensors in the model, or None if not checked.
+        privacy: The privacy spend including this round, or None if there is no guarantee.
+        carried: The part of that spend incurred by other rounds with the same base model.
+        called: The reserve proplets that were called.
     """
 
     round_id: str
@@ -270,17 +273,17 @@ class Round:
 
     @property
     def deadline(self) -> float:
-        """Epoch seconds at which the time is up."""
+        """The time at which the round times out, in epoch seconds."""
         return self.started_at + self.policy.timeout_s + self.policy.opened_within_s
 
     @property
     def goes_back(self) -> bool:
-        """Whether the version that it made is to be rolled back."""
+        """Whether the version that the round produced must be rolled back."""
         return self.worse_than is not None and self.policy.on_worse is OnWorse.ROLL_BACK
 
     @property
     def measures(self) -> bool:
-        """Whether it only measures its base model, and makes no version."""
+        """Whether the round only evaluates its base model and produces no version."""
         return self.policy.measure_on is not None
 
     @property
@@ -290,15 +293,16 @@ class Round:
 
     @property
     def full(self) -> bool:
-        """Whether no update counts in it any more."""
+        """Whether the round has closed or reached its quorum, so that no further update counts."""
         return not self.collecting or self.updates >= self.quorum
 
     @property
     def quorum(self) -> int:
-        """How many updates close it.
+        """The number of updates that closes the round.
 
-        Who trained to NaN or infinity is not waited for, unless that are most: then the order is at
-        fault, not a device.
+        The round does not wait for participants that diverged to NaN or infinity, unless most of
+        them did, which points to the request rather than a device, or too few would remain for the
+        strategy.
         """
         others = self.invited - self.diverged
         if not self.diverged or others < max(self.diverged, self.policy.strategy_needs):
@@ -308,14 +312,14 @@ class Round:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The bytes of an accepted start, kept while the round runs."""
+    """The payload of an accepted start request, stored while the round runs."""
 
     payload: str
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The outcome as it was told, to be told again; and the bytes that travelled, from it."""
+    """A round's published outcome, stored for republishing, and the bytes of traffic it reports."""
 
     payload: str
     traffic: int = 0
@@ -323,7 +327,7 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class PastRound:
-    """What is kept for ever of a round: enough to know its id again."""
+    """The permanent record of a round, with just enough to detect the reuse of its id."""
 
     start_sha256: str
     outcome: str
@@ -331,41 +335,43 @@ class PastRound:
 
 @dataclass(frozen=True, slots=True)
 class Experiment:
-    """Many rounds in a row under one policy.
+    """A sequence of rounds that share one policy.
 
     Attributes:
-        experiment_id: Its id.
-        order_sha256: Digest of the accepted order's bytes.
-        order: The order itself as JSON: the next start is made of it.
-        rounds: How many there shall be.
-        completed: How many there were.
-        status: Where it stands.
-        current_round: Id of the round that runs or was the last.
-        model_uri: Base of the current round.
-        message: Why it ended, for people.
-        started_at: When it was ordered, in epoch seconds; 0 for one of an earlier version.
-        best: The best that was measured, as ``until`` compares it; None: nothing yet.
-        in_vain: How many rounds in a row brought nothing better.
-        invited: Who is invited to the current round; empty if the order and the round's id tell.
-        turns: How often each participant was invited, if that decides.
-        max_staleness: So many rounds later an update still counts.
-        busy: Who still trains for an earlier round than the next.
-        in_use: Versions from which they do.
-        unmeasurable: Whether no participant had samples to measure on; then none is asked again.
-        traffic: Bytes that travelled for its rounds.
-        measured: What of the newest version was measured by rounds that did nothing else.
-        measuring: Whether it has ended, and its last version is still being measured.
-        measurers: Who measures that version; empty: everybody.
-        within_s: How long that may take; 0: as long as any round.
-        continues: What made the version that it began with; None: that is its model's first.
-        round_ended_at: When its last round ended; 0: none has, or one of an earlier version.
-        lasted: How many seconds its last rounds took.
-        steps: What its current round gives to each participant, if its work is to fit.
-        privacy: What is spent with the last of its rounds that had noise.
-        ready: With `at_least`: who was ready when its last round began.
-        quorum: With `at_least`: how many updates close that round.
-        timetable: With `cron`: which times have passed.
-        failed: With `cron`: the number of failed rounds that it continued after.
+        experiment_id: The experiment's id.
+        order_sha256: The digest of the accepted request's bytes.
+        order: The request as JSON, from which each round's start request is built.
+        rounds: The requested number of rounds.
+        completed: The number of completed rounds.
+        status: The current status.
+        current_round: The id of the running or most recent round.
+        model_uri: The base model of the current round.
+        message: A human-readable reason why it finished or is waiting.
+        started_at: When it was requested, in epoch seconds, or 0 if an earlier release stored it.
+        best: The best score so far, as ``until`` compares it, or None if there is none yet.
+        in_vain: The number of consecutive rounds without improvement.
+        invited: The participants of the current round. Empty if they follow from the request and
+            the round id.
+        turns: The number of times each participant was invited, if selection depends on it.
+        max_staleness: The maximum number of rounds by which an update may be stale.
+        busy: The participants that are still training for an earlier round.
+        in_use: The model versions that those participants are training from.
+        unmeasurable: Whether no participant had evaluation samples. If so, none is asked again.
+        traffic: The total bytes transferred for its rounds.
+        measured: The kinds of evaluation round already run on the latest version.
+        measuring: Whether it has finished but its final version is still being evaluated.
+        measurers: The participants that evaluate that version. Empty means all of them.
+        within_s: The timeout of that evaluation, or 0 for the usual round timeout.
+        continues: The publish id of its initial version, or None if that is the model's first.
+        round_ended_at: When its last round finished, or 0 if none has or an earlier release
+            stored it.
+        lasted: The durations of its most recent rounds, in seconds.
+        steps: Each participant's training steps in the current round, if it has a time budget.
+        privacy: The privacy spend as of its last round that added noise.
+        ready: With `at_least`, the participants that were ready when its last round started.
+        quorum: With `at_least`, the number of updates that closes that round.
+        timetable: With `cron`, the scheduling state.
+        failed: With `cron`, the number of failed rounds that it continued after.
     """
 
     experiment_id: str
@@ -409,20 +415,20 @@ class Experiment:
 
 @dataclass(frozen=True, slots=True)
 class CurvePart:
-    """Numbers of some rounds of an experiment, as they were told."""
+    """One part of an experiment's learning curve, as published."""
 
     payload: str
 
 
 @dataclass(frozen=True, slots=True)
 class Rollback:
-    """An old version on its way to become a new one.
+    """A rollback in progress, which republishes an old version as a new one.
 
     Attributes:
-        rollback_id: Its id, also the new version's publish_id.
-        model_uri: Topic of the old version.
-        publication: What becomes of it.
-        ready: Whether the content was fetched.
+        rollback_id: The rollback's id, which is also the new version's publish id.
+        model_uri: The topic of the old version.
+        publication: The new version that is being published.
+        ready: Whether the old version's content has been fetched.
     """
 
     rollback_id: str
@@ -433,10 +439,10 @@ class Rollback:
 
 @dataclass(frozen=True, slots=True)
 class RolledBack:
-    """What is kept for ever of a rollback, so that the same order never makes a second version.
+    """The permanent record of a rollback, so that a repeated request creates no second version.
 
     Attributes:
-        version: The version whose content was wanted.
+        version: The version that was requested to be restored.
     """
 
     version: int
@@ -444,10 +450,10 @@ class RolledBack:
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """A model whose versions this coordinator numbers.
+    """A model whose version numbers this coordinator assigns.
 
     Attributes:
-        since: Its latest version when that began.
+        since: The model's latest version when the coordinator took it over.
     """
 
     since: int
@@ -455,7 +461,7 @@ class Lineage:
 
 @dataclass(frozen=True, slots=True)
 class CoordinatorStatus:
-    """What the coordinator's own state topic says, and when a refusal was last shown on it."""
+    """The content of the coordinator's state topic, and when it last showed a rejection."""
 
     open_rounds: tuple[str, ...] = ()
     running_experiments: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""The coordinator's own retained state: what runs, and what was refused outside any round."""
+"""The coordinator's retained state: what is running, and rejections that belong to no round."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -14,55 +14,57 @@ from roost.protocol.round.topics import COORDINATOR_STATE
 from roost.wire.refusal import Refusal
 
 REFUSALS_EVERY_S: Final = 1.0
-STATUS: Final = "ledger"  # as earlier versions called what they stored
+STATUS: Final = "ledger"  # The name under which earlier releases stored it.
 STATUS_TIMER: Final = "ledger"
 
 
 def count_refusal(changes: Changes, at: float, refusal: Refusal, detail: str) -> None:
-    """Count a refusal that belongs to no round, log it, and show it within a second."""
+    """Count and log a rejection that belongs to no round, and publish it within a second."""
     status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
     count = status.refusals.get(refusal.name, 0) + 1
-    said = f"{refusal.name} ({refusal.code}): {detail}. {refusal.cure}"
-    changes.emit(note("order.refused", "warning", refusal.name, why=said))
+    message = f"{refusal.name} ({refusal.code}): {detail}. {refusal.cure}"
+    changes.emit(note("order.refused", "warning", refusal.name, why=message))
     refusals = {**status.refusals, refusal.name: count}
-    after = replace(status, refusals=refusals, last_refusal=said[:4096])
+    after = replace(status, refusals=refusals, last_refusal=message[:4096])
     due = status.refusal_shown_at + REFUSALS_EVERY_S
     if at >= due:
         _write(changes, replace(after, refusal_shown_at=at))
     else:
-        # A flood of bad orders must not become a flood of retained messages.
+        # A flood of invalid requests must not become a flood of retained messages.
         changes.put(STATUS, "", after)
         changes.emit(SetTimer(f"{STATUS_TIMER}/", due))
 
 
 def show_refusals(changes: Changes, at: float) -> None:
-    """Show what was counted since the last time."""
+    """Publish the rejections counted since the state was last published."""
     status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
     _write(changes, replace(status, refusal_shown_at=at))
 
 
 def show_running(changes: Changes) -> None:
-    """Show which rounds and experiments run, if that changed or nothing was ever shown."""
-    known: CoordinatorStatus | None = changes.get(STATUS, "")
-    status = known or CoordinatorStatus()
-    rounds = (each.round_id for each in changes.all("round").values() if not each.status.final)
+    """Publish the running rounds and experiments if they changed or were never published."""
+    stored: CoordinatorStatus | None = changes.get(STATUS, "")
+    status = stored or CoordinatorStatus()
+    rounds = (
+        round_.round_id for round_ in changes.all("round").values() if not round_.status.final
+    )
     experiments = (
-        each.experiment_id for each in changes.all("experiment").values() if not each.status.final
+        run.experiment_id for run in changes.all("experiment").values() if not run.status.final
     )
     after = replace(status, open_rounds=tuple(rounds), running_experiments=tuple(experiments))
-    if after != known:
+    if after != stored:
         _write(changes, after)
 
 
 def show_unadopted(changes: Changes, names: tuple[str, ...]) -> None:
-    """Show which models are not this coordinator's to number, if that changed."""
+    """Publish the models that this coordinator does not own, if they changed."""
     status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
     if names != status.unadopted:
         _write(changes, replace(status, unadopted=names))
 
 
 def show_spent(changes: Changes, beside: Mapping[str, Sums]) -> None:
-    """Show what was spent that no version carries yet, if that changed."""
+    """Publish the privacy spend that no version records yet, if it changed."""
     status: CoordinatorStatus = changes.get(STATUS, "") or CoordinatorStatus()
     if beside != status.spent_beside:
         _write(changes, replace(status, spent_beside=beside))

@@ -1,4 +1,4 @@
-"""Finds strategies by name: each is a file of ``core/strategies``, or of a folder of one's own."""
+"""Lookup of aggregation strategies by name, in ``core/strategies`` or in a custom directory."""
 
 import pkgutil
 from collections.abc import Mapping
@@ -17,77 +17,77 @@ from roost.wire.message import describe
 from roost.wire.refusal import Refused
 
 _ON_DEVICES: Final = {"fedprox": '"proximal_mu": 0.01', "scaffold": '"scaffold": 1'}
-"""What others call a strategy, and here is a hyperparameter of the training guest."""
+"""Algorithms that other frameworks call strategies, but are guest hyperparameters in Roost."""
 
 
 def add_folder(folder: str) -> None:
-    """Find strategies in this folder as well; those that Roost has keep their names."""
+    """Add a directory of custom strategies. Built-in strategies take precedence by name."""
     strategies.__path__.append(folder)
 
 
 def names() -> list[str]:
     """Return the names of all strategies."""
-    found = (each.name for each in pkgutil.iter_modules(strategies.__path__))
-    return sorted(name for name in found if not name.startswith("_"))
+    modules = (module.name for module in pkgutil.iter_modules(strategies.__path__))
+    return sorted(name for name in modules if not name.startswith("_"))
 
 
 def kind(name: str) -> type[Strategy]:
-    """Return the class of a strategy.
+    """Return the strategy class with the given name.
 
     Raises:
-        Refused: there is none of this name, or its file cannot be used.
+        Refused: If no strategy has this name, or its module cannot be used.
     """
     if name in _ON_DEVICES and name not in names():
-        how = f"add {_ON_DEVICES[name]} to the hyperparameters"
-        raise Refused(BAD_POLICY, f"'{name}' changes how devices train, with any strategy: {how}")
+        hint = f"add {_ON_DEVICES[name]} to the hyperparameters"
+        raise Refused(BAD_POLICY, f"'{name}' changes how devices train, with any strategy: {hint}")
     if name not in names():
-        there = ", ".join(names())
-        raise Refused(BAD_POLICY, f"there is no strategy '{name}'; there are {there}{_empty()}")
+        available = ", ".join(names())
+        raise Refused(BAD_POLICY, f"there is no strategy '{name}'; there are {available}{_empty()}")
     try:
         module = import_module(f"{strategies.__name__}.{name}")
     except Exception as error:
-        why = f"{type(error).__name__}: {error}"
-        raise Refused(BAD_POLICY, f"strategy '{name}' cannot be loaded: {why}") from error
-    found = _defined_in(module)
-    if not found:
+        reason = f"{type(error).__name__}: {error}"
+        raise Refused(BAD_POLICY, f"strategy '{name}' cannot be loaded: {reason}") from error
+    classes = _defined_in(module)
+    if not classes:
         raise Refused(BAD_POLICY, f"{module.__file__} defines no subclass of Strategy")
-    return found[-1]
+    return classes[-1]
 
 
 def _empty() -> str:
-    """Name the folders that somebody added, and that have no strategy: their names may be wrong."""
-    folders = [each for each in strategies.__path__[1:] if not any(pkgutil.iter_modules([each]))]
-    return "".join(f"; the folder {each} has none" for each in folders)
+    """Return a hint about custom directories without strategies, whose paths may be mistyped."""
+    folders = [
+        folder for folder in strategies.__path__[1:] if not any(pkgutil.iter_modules([folder]))
+    ]
+    return "".join(f"; the folder {folder} has none" for folder in folders)
 
 
 def _defined_in(module: ModuleType) -> list[type[Strategy]]:
-    classes = (each for each in vars(module).values() if isinstance(each, type))
+    classes = (value for value in vars(module).values() if isinstance(value, type))
     return [
-        each
-        for each in classes
-        if issubclass(each, Strategy) and each.__module__ == module.__name__
+        cls for cls in classes if issubclass(cls, Strategy) and cls.__module__ == module.__name__
     ]
 
 
 def load(name: str | None, settings: Mapping[str, float] | None = None) -> Strategy:
-    """Return a strategy with its settings.
+    """Instantiate a strategy with the given settings.
 
     Args:
-        name: None is FedAvg.
-        settings: Those that are left out have their defaults.
+        name: The strategy's name, or None for FedAvg.
+        settings: The settings. Those that are omitted take their defaults.
 
     Raises:
-        Refused: there is none of this name, or it cannot have these settings.
+        Refused: If no strategy has this name, or the settings are invalid.
     """
     name = name or DEFAULT_STRATEGY
-    wanted, given = kind(name), dict(settings or {})
-    for setting in given:
-        if setting not in wanted.model_fields:
-            known = ", ".join(wanted.model_fields) or "none"
-            detail = f"strategy '{name}' has no setting '{setting}'; its settings: {known}"
+    cls, values = kind(name), dict(settings or {})
+    for setting in values:
+        if setting not in cls.model_fields:
+            available = ", ".join(cls.model_fields) or "none"
+            detail = f"strategy '{name}' has no setting '{setting}'; its settings: {available}"
             raise Refused(BAD_POLICY, detail)
     try:
-        strategy = wanted.model_validate(given)
+        strategy = cls.model_validate(values)
     except ValidationError as error:
         raise Refused(BAD_POLICY, f"strategy '{name}': {describe(error)}") from None
     for setting, value in strategy.model_dump(exclude_none=True).items():
@@ -97,10 +97,10 @@ def load(name: str | None, settings: Mapping[str, float] | None = None) -> Strat
 
 
 def averaging(policy: RoundPolicy) -> Averaging | None:
-    """Return how a round averages, with all settings; None if its order does not say it.
+    """Return a round's strategy with all its settings, or None if the request specifies neither.
 
     Raises:
-        Refused: as `load`.
+        Refused: If `load` rejects the strategy or its settings.
     """
     if policy.strategy is None and policy.strategy_settings is None:
         return None
@@ -109,11 +109,11 @@ def averaging(policy: RoundPolicy) -> Averaging | None:
 
 
 def strategy_problem(policy: RoundPolicy, fewest: int) -> str | None:
-    """Say why updates cannot be averaged as ordered, or None.
+    """Return why the requested strategy cannot aggregate the round's updates, or None.
 
     Args:
-        policy: What is ordered.
-        fewest: With how many updates the round may end.
+        policy: The round or experiment request.
+        fewest: The minimum number of updates with which the round may finish.
     """
     if policy.strategy is None and policy.strategy_settings is None:
         return None
@@ -122,11 +122,11 @@ def strategy_problem(policy: RoundPolicy, fewest: int) -> str | None:
     except Refused as problem:
         return problem.detail
     name = policy.strategy or DEFAULT_STRATEGY
-    least, most = strategy.fewest_updates, strategy.most_updates
-    if fewest < least:
-        return f"strategy '{name}' needs {least} updates, the round may end with {fewest}"
-    if policy.k_of_n > most:
-        return f"strategy '{name}' takes {most} updates, k_of_n is {policy.k_of_n}"
+    minimum, maximum = strategy.fewest_updates, strategy.most_updates
+    if fewest < minimum:
+        return f"strategy '{name}' needs {minimum} updates, the round may end with {fewest}"
+    if policy.k_of_n > maximum:
+        return f"strategy '{name}' takes {maximum} updates, k_of_n is {policy.k_of_n}"
     return None
 
 

@@ -1,6 +1,6 @@
-"""Updates of which only the sum came: what it holds, and which participants are in it.
+"""Secure aggregation results: the sum of a round's updates, and which participants it includes.
 
-Two messages tell of it, in any order: the total itself, and the sum server's word how it ended.
+The result arrives as two messages, in either order: the total, and the sum server's outcome.
 """
 
 from dataclasses import dataclass, field, replace
@@ -17,19 +17,19 @@ SUMMED: Final = "summed"
 
 @dataclass(frozen=True, slots=True)
 class Summed:
-    """A private sum of a round's updates, as far as it is known.
+    """The secure sum of a round's updates, as far as it has been received.
 
     Attributes:
-        spool: The total's file; empty: it has not come.
+        spool: The total's spool file, or empty if the total has not arrived.
         share: The sum of the devices' weights: samples with an extension, else samples / cap.
-        base_share: The same of the samples that they hold out.
-        parameters: How many numbers the total has of parameters.
-        metrics: Means of what devices measured while they trained.
-        evaluation: Means of what they measured of the base model before.
-        size: Bytes of the total, and of what each device handed in.
-        ended: Whether the sum server said how it ended.
-        missing: Who is not in it.
-        problem: Why there is no total.
+        base_share: The same sum for their held-out samples.
+        parameters: The number of parameter values in the total.
+        metrics: The means of the devices' training metrics.
+        evaluation: The means of their evaluations of the base model, made before training.
+        size: The size in bytes of the total, and of each device's masked input.
+        ended: Whether the sum server has reported the outcome.
+        missing: The devices that are not included in the sum.
+        problem: The reason why there is no total, or None.
         extension: None if the total has only the compact encoding.
         unextended: The devices that sent no extension, if others did.
     """
@@ -49,20 +49,20 @@ class Summed:
 
     @property
     def is_whole(self) -> bool:
-        """Whether the total is here, and who is in it is known."""
+        """Whether both the total and the outcome, which names the contributors, have arrived."""
         return self.ended and bool(self.spool)
 
     @property
     def is_lost(self) -> bool:
-        """Whether there is a total that has not come: it is sent before its end is told."""
+        """Whether the total was lost: it is sent before the outcome, but only that has arrived."""
         return self.ended and not self.spool and self.problem is None
 
     def samples(self, max_samples: int) -> int:
-        """Return on how many samples the devices trained."""
+        """Return the total number of samples that the devices trained on."""
         return round(self.share * self._unit(max_samples))
 
     def base_evaluation(self, max_samples: int) -> Evaluation:
-        """Return how good the devices find the base model, and on how many samples."""
+        """Return the devices' evaluation of the base model, including its sample count."""
         samples = round(self.base_share * self._unit(max_samples))
         return {**self.evaluation, NUM_SAMPLES: samples} if samples else {}
 
@@ -72,18 +72,18 @@ class Summed:
 
 
 def summed(changes: Changes, round_id: str) -> Summed | None:
-    """Return what is known of a round's sum."""
-    found: Summed | None = changes.get(SUMMED, round_id)
-    return found
+    """Return a round's secure sum as received so far, if any."""
+    total: Summed | None = changes.get(SUMMED, round_id)
+    return total
 
 
 def learn_total(changes: Changes, round_id: str, total: Summed) -> bool:
-    """Keep a total; False: there is one already."""
-    known = summed(changes, round_id) or Summed()
-    if known.spool:
+    """Store a round's total. Return False if it already has one."""
+    stored = summed(changes, round_id) or Summed()
+    if stored.spool:
         return False
-    total = replace(total, ended=known.ended, missing=known.missing, problem=known.problem)
-    changes.put(SUMMED, round_id, replace(total, unextended=known.unextended))
+    total = replace(total, ended=stored.ended, missing=stored.missing, problem=stored.problem)
+    changes.put(SUMMED, round_id, replace(total, unextended=stored.unextended))
     return True
 
 
@@ -94,7 +94,7 @@ def learn_end(
     why: str | None,
     unextended: tuple[str, ...],
 ) -> None:
-    """Note how a sum has ended."""
-    known = summed(changes, round_id) or Summed()
-    ended = replace(known, ended=True, missing=missing, problem=why, unextended=unextended)
+    """Record the outcome that the sum server reported for a round."""
+    stored = summed(changes, round_id) or Summed()
+    ended = replace(stored, ended=True, missing=missing, problem=why, unextended=unextended)
     changes.put(SUMMED, round_id, ended)

@@ -1,4 +1,4 @@
-"""Judging updates: each is accepted once, or refused with its own reason and counted."""
+"""Update validation: each update is accepted once, or rejected with a reason and counted."""
 
 from typing import TypeAlias
 
@@ -38,24 +38,24 @@ _ONLY_MEASURES = (
     "an update, but this round measures: its program must take the argument `evaluate`",
 )
 _SPARE_BYTES = 1_048_576
-# A 32-bit number takes 4 bytes in the base's file and up to some 20 as JSON text.
+# A 32-bit value takes 4 bytes in the base model's file and up to about 20 as JSON text.
 _TEXT_FACTOR = 8
 
 
 def receive(context: RoundContext, arrival: Arrival) -> None:
-    """Judge an update; if only its shape is in question, it waits until the base was read.
+    """Validate an update. If only the shape check remains, hold it until the base model is read.
 
-    One that comes too late for this round, but not for the next, waits for that.
+    An update that is too late for this round but may count in the next is held for that round.
     """
-    who, base = arrival.sender, context.round.base
-    problem = _standing(context, who) or _content(context, arrival)
+    sender, base = arrival.sender, context.round.base
+    problem = _standing(context, sender) or _content(context, arrival)
     problem = problem or _noise(context.round, is_private=arrival.is_private)
     if context.round.measures:
         problem = problem or _ONLY_MEASURES
     if problem is None and (base is None or base.shapes is None or context.round.full):
-        participant = context.participant(who)
+        participant = context.participant(sender)
         if participant is not None and participant.held is None:
-            context.change_participant(who, held=arrival, turn=context.round.held)
+            context.change_participant(sender, held=arrival, turn=context.round.held)
             return
         problem = DUPLICATE, "another one waits to be judged"
     _accept(context, arrival, problem)
@@ -69,7 +69,7 @@ def receive_evaluation(
     *,
     is_private: bool = False,
 ) -> None:
-    """Judge what a participant says that only measured the model."""
+    """Validate the result of a participant that only evaluated the model."""
     problem = _standing(context, sender)
     if problem is None and not context.round.measures:
         problem = BAD_UPDATE, "it has no parameters"
@@ -83,7 +83,7 @@ def receive_evaluation(
 
 
 def _accept(context: RoundContext, arrival: Arrival, problem: Problem | None) -> None:
-    """Accept an update that lies in the spool, or refuse it and drop its file."""
+    """Run the final checks on a spooled update, then accept it or reject it and delete its file."""
     problem = problem or _shape(context, arrival) or _columns(context.round, arrival)
     if problem is not None:
         refuse(context, arrival.sender, problem)
@@ -116,7 +116,7 @@ def _accept(context: RoundContext, arrival: Arrival, problem: Problem | None) ->
 
 
 def judge_held(context: RoundContext) -> None:
-    """Judge the updates that waited, in the order in which they came."""
+    """Validate the held updates in order of arrival."""
     for arrival in take_held(context):
         if context.round.full and context.round.max_staleness:
             context.change_participant(arrival.sender, held=arrival, turn=context.round.held)
@@ -125,7 +125,7 @@ def judge_held(context: RoundContext) -> None:
 
 
 def take_held(context: RoundContext) -> list[Arrival]:
-    """Return the updates that wait, in the order in which they came; they wait no longer."""
+    """Remove the held updates from their participants, and return them in order of arrival."""
     if not context.round.held:
         return []
     held = [
@@ -135,11 +135,11 @@ def take_held(context: RoundContext) -> list[Arrival]:
     ]
     for _, arrival in held:
         context.change_participant(arrival.sender, held=None)
-    return [arrival for _, arrival in sorted(held, key=lambda each: each[0])]
+    return [arrival for _, arrival in sorted(held, key=lambda entry: entry[0])]
 
 
 def refuse_held(context: RoundContext) -> None:
-    """Refuse the updates that wait: the round is over for them."""
+    """Reject the held updates because the round has closed."""
     held = take_held(context)
     for arrival in held:
         refuse(context, arrival.sender, (LATE, f"the round is {context.round.status}"))
@@ -148,7 +148,7 @@ def refuse_held(context: RoundContext) -> None:
 
 
 def judge_offer(context: RoundContext, sender: str, manifest: Manifest) -> Problem | None:
-    """Say why a large update is not worth fetching, or None."""
+    """Return why a large update should be rejected without fetching it, or None."""
     problem, base = _standing(context, sender), context.round.base
     if context.round.measures:
         return problem or _ONLY_MEASURES
@@ -159,7 +159,7 @@ def judge_offer(context: RoundContext, sender: str, manifest: Manifest) -> Probl
 
 
 def refuse(context: RoundContext, sender: str, problem: Problem) -> None:
-    """Count a refused update and remember it for the outcome."""
+    """Count a rejected update and record the reason for the round's outcome."""
     refusal, detail = problem
     participant, round_ = context.participant(sender), context.round
     is_over = round_.ended_at is not None and not round_.max_staleness
@@ -170,7 +170,7 @@ def refuse(context: RoundContext, sender: str, problem: Problem) -> None:
 
 
 def count_refusal(context: RoundContext, refusal: Refusal, said: str) -> None:
-    """Count a refusal on the round, show it and log it."""
+    """Count a rejection on the round, show it in the round's state and log it."""
     round_ = context.round
     count = round_.refusals.get(refusal.name, 0) + 1
     context.change(refusals={**round_.refusals, refusal.name: count}, last_refusal=said)
@@ -180,12 +180,12 @@ def count_refusal(context: RoundContext, refusal: Refusal, said: str) -> None:
 
 
 def refuse_unreadable(context: RoundContext, sender: str, problem: Problem) -> None:
-    """Refuse an update of which nothing is kept; who sent it and when goes before the content."""
+    """Reject an unreadable update. A problem with its sender or timing takes precedence."""
     refuse(context, sender, _standing(context, sender) or problem)
 
 
 def _standing(context: RoundContext, sender: str) -> Problem | None:
-    """Say why nothing from this sender can be accepted now."""
+    """Return why nothing can be accepted from this sender right now, or None."""
     participant, round_ = context.participant(sender), context.round
     if participant is None and context.has_participants:
         return NOT_INVITED, f"'{sender}' is not in the start's participants"
@@ -202,37 +202,37 @@ def _standing(context: RoundContext, sender: str) -> Problem | None:
 
 
 def _content(context: RoundContext, arrival: Arrival) -> Problem | None:
-    """Say what is wrong with what the update says."""
-    cap, asked = context.round.policy.max_samples, context.training(arrival.sender)
-    if arrival.round_id != asked.round_id:
+    """Return the problem with the update's claimed round, base model or sample count, if any."""
+    cap, training = context.round.policy.max_samples, context.training(arrival.sender)
+    if arrival.round_id != training.round_id:
         return WRONG_ROUND, f"it says round '{arrival.round_id}'"
-    if copied_from(arrival.base_model_uri) != asked.model_uri:
-        return WRONG_BASE, f"it says {arrival.base_model_uri}, the round has {asked.model_uri}"
+    if copied_from(arrival.base_model_uri) != training.model_uri:
+        return WRONG_BASE, f"it says {arrival.base_model_uri}, the round has {training.model_uri}"
     if not 0 < arrival.num_samples <= cap:
         return BAD_SAMPLES, f"num_samples is {arrival.num_samples}, allowed are 1 to {cap}"
     return None
 
 
 def _noise(round_: Round, *, is_private: bool) -> Problem | None:
-    """Say if something lacks the noise that was ordered."""
+    """Return a problem if the round requires noise and the sender does not report adding it."""
     if round_.policy.dp_sgd is None or is_private:
         return None
     return NOT_PRIVATE, "it does not say that it has the noise that was ordered"
 
 
 def _columns(round_: Round, arrival: Arrival) -> Problem | None:
-    """Say if the features behind an update are those behind the first one in another order.
+    """Return a problem if the update has the first update's features in a different order.
 
-    Other names are no fault: two people may call the same thing differently.
+    Different names are allowed, since device owners may name the same feature differently.
     """
-    here, there = (text.split(", ") for text in (arrival.columns, round_.columns))
-    if here == there or sorted(here) != sorted(there):
+    columns, expected = (text.split(", ") for text in (arrival.columns, round_.columns))
+    if columns == expected or sorted(columns) != sorted(expected):
         return None
     return OTHER_COLUMNS, f"its columns are {arrival.columns}; the others' are {round_.columns}"
 
 
 def _shape(context: RoundContext, arrival: Arrival) -> Problem | None:
-    """Say how the update's tensors differ from those of the base, which was read."""
+    """Return how the update's tensors mismatch the base model, which must have been read."""
     base = context.round.base
     assert base is not None
     if arrival.shapes != base.shapes:

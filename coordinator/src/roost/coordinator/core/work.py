@@ -1,6 +1,6 @@
-"""What rounds that give steps learn about the speed of their devices.
+"""Device speed estimates, learned from rounds that assign training steps.
 
-It comes from how long tasks ran, which a private sum does not hide.
+They are based on task run times, which secure aggregation does not hide.
 """
 
 from collections.abc import Iterator
@@ -33,66 +33,73 @@ _TOO_LONG: Final = 1.5
 
 @dataclass(frozen=True, slots=True)
 class KnownSpeeds:
-    """The speeds of one name as they were told, and when."""
+    """The published device speeds for one program and model, and when they were published."""
 
     payload: str
     at: float
 
 
 def known(changes: Changes, name: str) -> dict[str, Speed]:
-    """Return how fast devices are with one program and model."""
+    """Return the speed of each device for the program and model that `name` identifies."""
     stored: KnownSpeeds | None = changes.get(KIND, name)
     return dict(Speeds.decode(stored.payload.encode()).devices) if stored else {}
 
 
 def give(context: RoundContext, start: RoundStart) -> None:
-    """Note each participant's steps: its update may count in a later round."""
+    """Record each participant's assigned steps, since its update may count in a later round."""
     steps, scales = start.steps or {}, start.update_scales or {}
-    for who in start.participants:
-        if who in steps and not context.round.measures:
-            context.change_participant(who, steps=steps[who], update_scale=scales.get(who))
+    for proplet_id in start.participants:
+        if proplet_id in steps and not context.round.measures:
+            context.change_participant(
+                proplet_id, steps=steps[proplet_id], update_scale=scales.get(proplet_id)
+            )
 
 
 def learn(context: RoundContext) -> dict[str, Work] | None:
-    """Judge the devices of a round that has ended; return how they did, if they got steps."""
-    given = list(_given(context))
-    if not given or not context.start:
+    """Update the speed estimates from a finished round, and return the work done by each device.
+
+    Return None if the round assigned no steps.
+    """
+    assigned = list(_given(context))
+    if not assigned or not context.start:
         return None
     start = RoundStart.decode(context.start.encode())
     name, work_s, work = speeds.name_of(start), start.work_s, {}
     devices = known(context.changes, name)
-    for who, participant in given:
-        taken, seconds = _taken(context, who, participant), _seconds(context, who)
-        # Who was cut off early may have been about to finish.
+    for proplet_id, participant in assigned:
+        taken, seconds = _taken(context, proplet_id, participant), _seconds(context, proplet_id)
+        # A task that was cancelled early may have been about to finish.
         is_slow = taken is None and work_s is not None and (seconds or 0) >= work_s / 2
         if seconds is not None and (taken or is_slow):
-            before = devices.pop(who, None)
+            before = devices.pop(proplet_id, None)
             steps = taken or participant.steps
-            devices[who] = speeds.judged(before, steps, seconds, finished=bool(taken))
-        work[who] = Work(
+            devices[proplet_id] = speeds.judged(before, steps, seconds, finished=bool(taken))
+        work[proplet_id] = Work(
             steps=participant.steps,
             update_scale=participant.update_scale if taken != 0 else None,
             taken=taken,
             seconds=seconds,
-            next_steps=speeds.steps_in(devices.get(who), work_s) if work_s else None,
+            next_steps=speeds.steps_in(devices.get(proplet_id), work_s) if work_s else None,
         )
     _keep(context, name, dict(list(devices.items())[-MAX_PARTICIPANTS:]))
     return work
 
 
 def doubts(context: RoundContext) -> str | None:
-    """Say whose work does not fit the round, and what to do."""
-    given = list(_given(context))
-    deaf = [who for who, each in given if _taken(context, who, each) == 0]
-    if deaf:
+    """Return a warning with advice if devices ignored their steps or were far too slow, or None."""
+    assigned = list(_given(context))
+    ignoring = [name for name, record in assigned if _taken(context, name, record) == 0]
+    if ignoring:
         return (
-            f"{some(deaf, _SHOWN)} did not take the steps that the round gave. A script has to ask "
-            "for them, with `fl.batches(loader)` or `fl.steps(n)`; else the guest, roost.train or "
-            "the manager's federated-learning.toml is of an earlier release"
+            f"{some(ignoring, _SHOWN)} did not take the steps that the round gave. A script has to "
+            "ask for them, with `fl.batches(loader)` or `fl.steps(n)`; else the guest, roost.train "
+            "or the manager's federated-learning.toml is of an earlier release"
         )
-    single = [who for who, each in given if each.steps == 1 and each.accepted]
+    single = [name for name, record in assigned if record.steps == 1 and record.accepted]
     work_s = RoundStart.decode(context.start.encode()).work_s if single else None
-    slow = [who for who in single if work_s and (_seconds(context, who) or 0) > _TOO_LONG * work_s]
+    slow = [
+        name for name in single if work_s and (_seconds(context, name) or 0) > _TOO_LONG * work_s
+    ]
     if slow:
         return (
             f"a single step took {some(slow, _SHOWN)} far longer than {work_s:g} s, with what a "
@@ -102,11 +109,13 @@ def doubts(context: RoundContext) -> str | None:
 
 
 def _given(context: RoundContext) -> Iterator[tuple[str, Participant]]:
-    return ((who, each) for who, each in context.participants() if each.steps)
+    return (
+        (name, participant) for name, participant in context.participants() if participant.steps
+    )
 
 
 def _taken(context: RoundContext, who: str, participant: Participant) -> int | None:
-    """Return how many steps a participant took; 0: it does not say; None: it did not finish."""
+    """Return the steps that a participant took, 0 if it reported none, or None if unfinished."""
     if participant.accepted is not None and not context.round.policy.is_summed:
         return int(min(max(0, participant.accepted.metrics.get("steps", 0)), MAX_STEPS))
     task = context.task(who)
@@ -115,7 +124,7 @@ def _taken(context: RoundContext, who: str, participant: Participant) -> int | N
 
 
 def _seconds(context: RoundContext, who: str) -> float | None:
-    """Return how long a participant's task ran. Its update may have come before its last state."""
+    """Return a task's run time in seconds, extrapolated if its final state has not arrived yet."""
     task = context.task(who)
     if task is None or task.ran_s is None:
         return None
@@ -128,6 +137,6 @@ def _keep(context: RoundContext, name: str, devices: dict[str, Speed]) -> None:
     changes.put(KIND, name, KnownSpeeds(payload.decode(), context.at))
     changes.emit(Publish(SPEEDS.format(name=name), payload, retain=True))
     stored = changes.all(KIND)
-    for old in sorted(stored, key=lambda each: stored[each].at)[:-KEPT]:
+    for old in sorted(stored, key=lambda key: stored[key].at)[:-KEPT]:
         changes.put(KIND, old, None)
         changes.emit(Publish(SPEEDS.format(name=old), retain=True))

@@ -1,7 +1,7 @@
-"""How updates become a model: what a strategy is, and what it gets.
+"""The aggregation strategy interface: `Strategy` and the `Block` of parameters that it receives.
 
-Each file in this folder is one strategy, found by its name. specs/strategies.md shows how to write
-another one.
+Each module in this package is one strategy, looked up by module name. See specs/strategies.md for
+how to write another.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -17,17 +17,17 @@ __all__ = ["Block", "Floats", "Strategy"]
 
 
 class Block:
-    """The same numbers of the base model and of all updates: a piece of one tensor, flat.
+    """A flat slice of one tensor, taken from the base model and from every update.
 
-    A large model comes in many blocks, so that memory stays small.
+    A large model is processed in many blocks to keep memory use low.
 
     Attributes:
-        size: How many numbers there are.
-        metrics: What each participant measured while it trained, by name.
-        state: The numbers of the strategy's state that belong to these, by name; zeros at first.
-            Whatever `average` leaves here is kept with the new model.
-        rounds: How many rounds made the state, with this one.
-        measured: What `measure` returned, summed over all blocks of the model.
+        size: The number of parameters in the block.
+        metrics: Each participant's training metrics, by name.
+        state: The strategy's state for these parameters, by name, initially zeros. Whatever
+            `average` leaves here is stored with the new model.
+        rounds: The number of rounds that have contributed to the state, including this one.
+        measured: The result of `measure`, summed over all blocks of the model.
     """
 
     def __init__(
@@ -38,14 +38,14 @@ class Block:
         weights: Sequence[int],
         metrics: Sequence[Mapping[str, float]] = (),
     ) -> None:
-        """Read numbers when they are asked for.
+        """Create a block that reads its values lazily.
 
         Args:
-            size: How many there are.
-            base: Returns those of the base model.
-            read: Returns those of each update, in order; each is used up before the next.
-            weights: Number of samples of each update.
-            metrics: Of each update.
+            size: The number of parameters.
+            base: Returns the base model's values.
+            read: Yields each update's values in order. Each is consumed before the next is read.
+            weights: The sample count of each update.
+            metrics: The training metrics of each update.
         """
         self.size = size
         self._base, self._read, self._samples = base, read, weights
@@ -56,33 +56,33 @@ class Block:
 
     @cached_property
     def weights(self) -> Floats:
-        """Number of samples of each update."""
+        """The sample count of each update."""
         return np.asarray(self._samples, np.float64)
 
     @cached_property
     def base(self) -> Floats:
-        """The base model's numbers."""
+        """The base model's values."""
         return np.array(self._base(), np.float64)
 
     @cached_property
     def updates(self) -> Floats:
-        """The updates' numbers: a row for each update."""
+        """The updates' values, with one row per update."""
         rows = np.empty((len(self._samples), self.size))
         for row, update in zip(rows, self._read(), strict=True):
             row[:] = update
         return rows
 
     def mean(self, weights: Iterable[float] | None = None) -> Floats:
-        """Return the mean of the updates, weighted by their samples or by other numbers."""
+        """Return the mean of the updates, weighted by `weights` or by default by sample count."""
         size = self.size
-        wanted = self._samples if weights is None else weights
-        return weighted_sum(self._read(), wanted, np.empty(size), np.empty(size))
+        mean_weights = self._samples if weights is None else weights
+        return weighted_sum(self._read(), mean_weights, np.empty(size), np.empty(size))
 
     def mean_step(self, factors: Floats) -> Floats:
-        """Return the base model, moved by the mean of the updates' steps, weighted by samples.
+        """Return the base model plus the sample-weighted mean of the updates' scaled steps.
 
         Args:
-            factors: By what the step of each update is multiplied before.
+            factors: The factor by which each update's step is scaled before averaging.
         """
         weights = factors * self.weights
         share = float(weights.sum() / self.weights.sum())
@@ -90,22 +90,23 @@ class Block:
 
 
 class Strategy(BaseModel):
-    """Makes a model's numbers of the base model's and the updates'.
+    """An aggregation strategy, which computes a new model from the base model and the updates.
 
-    The fields of a strategy are its settings. Its docstring says what it is for, then, in a
-    paragraph of its own, what to know before one chooses it.
+    A strategy's fields are its settings. The first paragraph of its docstring states its purpose,
+    and the second what to know before choosing it.
 
     Attributes:
-        state: Names of what it keeps from one round to the next: as many numbers as the model has,
-            for each name.
-        sums_only: It reads updates by `mean` alone. Then blocks stay long for any number of
-            updates, which is faster.
-        takes_total: It does as well with one update that is the mean of all.
-        most_updates: With how many it can deal.
-        whole_updates: It compares the updates' values of each parameter. So it cannot do with the
-            largest changes of each update: the values of all others would win.
-        holds_out: It holds bad updates out, and its result lies among the others. So it makes the
-            tensors that training does not learn, too.
+        state: The names of the arrays that it carries from round to round. Each is as large as the
+            model.
+        sums_only: Whether it reads updates only through `mean`. Blocks can then stay large for any
+            number of updates, which is faster.
+        takes_total: Whether it gives the same result for a single update that is the mean of all,
+            as secure aggregation requires.
+        most_updates: The maximum number of updates that it can handle.
+        whole_updates: Whether it compares updates coordinate by coordinate. It then cannot use
+            top-k sparsification, because the unchanged values would outvote the changed ones.
+        holds_out: Whether it is robust, excluding bad updates and staying within the range of the
+            others. It is then also applied to non-trainable tensors.
     """
 
     model_config = ConfigDict(frozen=True, strict=True, extra="forbid", allow_inf_nan=False)
@@ -119,31 +120,31 @@ class Strategy(BaseModel):
 
     @property
     def name(self) -> str:
-        """The name of its file."""
+        """The strategy's name, which is the name of its module."""
         return type(self).__module__.rpartition(".")[2]
 
     @property
     def fewest_updates(self) -> int:
-        """How many it needs."""
+        """The minimum number of updates that the strategy requires."""
         return 1
 
     def measure(self, block: Block) -> Floats:
-        """Return numbers about whole updates, such as squares for their norms.
+        """Return a block's contribution to whole-update statistics, such as squared norms.
 
-        It sees all blocks of the model before `average` sees the first. Leave it out if `average`
-        needs none.
+        This is called on every block of the model before `average` is called on the first. Override
+        it only if `average` needs such statistics.
         """
         raise NotImplementedError
 
     def average(self, block: Block) -> Floats:
-        """Return the new model's numbers for a block."""
+        """Return the new model's values for a block."""
         raise NotImplementedError
 
     def average_non_trainable(self, block: Block) -> Floats:
-        """Return the new numbers of what training does not learn, such as running variances.
+        """Return the new values for a block of a non-trainable tensor, such as running variances.
 
-        Devices measured them, and a step like those that `average` makes could take a variance
-        below 0. So this is their mean, and the state stays as it is.
+        These are statistics measured on the devices, and an optimizer step could make a variance
+        negative. Unless the strategy is robust, this returns their mean and leaves the state as is.
         """
         return self.average(block) if self.holds_out else block.mean()
 
@@ -156,29 +157,31 @@ class Strategy(BaseModel):
         state: dict[str, Floats] | None = None,
         rounds: int = 1,
     ) -> Floats:
-        """Return the new model of a round that is small enough to write down.
+        """Aggregate a small, in-memory round and return the new model.
 
-        Nothing in Roost needs it: it is there to hold a strategy against known numbers.
+        Roost itself does not call this. It exists for testing a strategy against known values.
 
         Args:
-            base: The base model's numbers.
-            updates: Those of each update.
-            weights: Number of samples of each update; 1 if left out.
-            metrics: Of each update.
-            state: What was kept from the rounds before, to which this one's is added; a dictionary
-                that is empty at first.
-            rounds: How many rounds there were, with this one.
+            base: The base model's values.
+            updates: The values of each update.
+            weights: The sample count of each update. The default is 1 for each.
+            metrics: The training metrics of each update.
+            state: The state from earlier rounds, updated in place. Pass an empty dictionary for
+                the first round.
+            rounds: The number of rounds so far, including this one.
         """
-        rows = [np.asarray(each, np.float64) for each in updates]
+        rows = [np.asarray(update, np.float64) for update in updates]
         start, count = np.asarray(base, np.float64), len(rows)
-        told = metrics or [{}] * count
-        block = Block(start.size, lambda: start, lambda: iter(rows), weights or [1] * count, told)
-        kept = {} if state is None else state
-        block.state = {name: kept.get(name, np.zeros(start.size)) for name in self.state}
+        all_metrics = metrics or [{}] * count
+        block = Block(
+            start.size, lambda: start, lambda: iter(rows), weights or [1] * count, all_metrics
+        )
+        stored = {} if state is None else state
+        block.state = {name: stored.get(name, np.zeros(start.size)) for name in self.state}
         block.rounds = rounds
-        with np.errstate(all="ignore"):  # as in a round, which refuses what is not finite
+        with np.errstate(all="ignore"):  # As in a round, which rejects non-finite results.
             if type(self).measure is not Strategy.measure:
                 block.measured = self.measure(block)
-            made = self.average(block)
-        kept.update(block.state)
-        return made
+            model = self.average(block)
+        stored.update(block.state)
+        return model

@@ -5,9 +5,9 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class FedAdagrad(Strategy):
-    """Adagrad at the coordinator: steps of a parameter shrink the more it has moved.
+    """Server-side Adagrad: a parameter's steps shrink the more it has moved.
 
-    It slows down for good: not for models that are taught for hundreds of rounds.
+    The step size only decreases, so it does not suit models trained for hundreds of rounds.
     """
 
     lr: float = Field(default=0.1, gt=0, description="how far a parameter goes in the first round")
@@ -18,7 +18,7 @@ class FedAdagrad(Strategy):
     takes_total = True
 
     def average(self, block: Block) -> Floats:
-        """Divide the mean step by the size of all steps so far."""
+        """Scale the mean step by the root of the accumulated squared steps."""
         change = block.mean() - block.base
         squares = block.state["squares"] + change**2
         block.state["squares"] = squares

@@ -1,4 +1,4 @@
-"""FedAdam (Reddi et al. 2021), with the correction for the first rounds that Adam has."""
+"""FedAdam (Reddi et al. 2021), with Adam's bias correction."""
 
 import math
 
@@ -7,9 +7,9 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class FedAdam(Strategy):
-    """Adam at the coordinator: each parameter has its own pace. For sparse and uneven data.
+    """Server-side Adam, with an adaptive step size per parameter. For sparse and non-IID data.
 
-    Try several `lr`, usually from 0.01 to 0.1: the best one differs by model.
+    Try several values of `lr`, usually from 0.01 to 0.1, since the best one depends on the model.
     """
 
     lr: float = Field(default=0.03, gt=0, description="how far a parameter goes in a round")
@@ -22,14 +22,14 @@ class FedAdam(Strategy):
     takes_total = True
 
     def average(self, block: Block) -> Floats:
-        """Divide the mean step by its usual size."""
+        """Apply a bias-corrected Adam step, using the mean change as the pseudo-gradient."""
         change = block.mean() - block.base
         step = self.beta1 * block.state["step"] + (1 - self.beta1) * change
         square = self.next_square(block.state["square"], change**2)
         block.state.update(step=step, square=square)
-        early = math.sqrt(1 - self.beta2**block.rounds) / (1 - self.beta1**block.rounds)
-        return block.base + self.lr * early * step / (square**0.5 + self.tau)
+        correction = math.sqrt(1 - self.beta2**block.rounds) / (1 - self.beta1**block.rounds)
+        return block.base + self.lr * correction * step / (square**0.5 + self.tau)
 
     def next_square(self, last: Floats, now: Floats) -> Floats:
-        """Return the mean square of the steps, with the present one."""
+        """Return the second-moment estimate, updated with the current squared step."""
         return self.beta2 * last + (1 - self.beta2) * now

@@ -5,7 +5,7 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class FedAvgM(Strategy):
-    """FedAvg with momentum: steadier where devices have very different data."""
+    """FedAvg with server momentum, which is more stable on strongly non-IID data."""
 
     lr: float = Field(default=1.0, gt=0, description="how far to go")
     momentum: float = Field(default=0.9, ge=0, lt=1, description="how much of the last step stays")
@@ -15,7 +15,7 @@ class FedAvgM(Strategy):
     takes_total = True
 
     def average(self, block: Block) -> Floats:
-        """Go on in the direction of the last rounds."""
+        """Apply the mean step with momentum from earlier rounds."""
         step = self.momentum * block.state["step"] + (block.mean() - block.base)
         block.state["step"] = step
         return block.base + self.lr * step

@@ -6,10 +6,10 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class FedNova(Strategy):
-    """FedAvg in which devices with more data, and so more steps, do not pull the model their way.
+    """FedAvg normalized by local steps, so devices that take more steps do not bias the model.
 
-    Steps are counted by samples and batch size, unless all participants report `steps` among their
-    metrics. Devices must train without momentum and `proximal_mu`.
+    Steps are derived from the sample count and batch size, unless all participants report a `steps`
+    metric. Devices must train without momentum and without `proximal_mu`.
     """
 
     batch_size: int = Field(default=32, ge=1, description="that of the devices' hyperparameters")
@@ -17,10 +17,10 @@ class FedNova(Strategy):
     sums_only = True
 
     def average(self, block: Block) -> Floats:
-        """Count each update as if all had taken the same number of steps."""
-        if all("steps" in each for each in block.metrics):
-            steps = np.asarray([max(1.0, each["steps"]) for each in block.metrics])
+        """Rescale each update as if all devices had taken the same number of steps."""
+        if all("steps" in metrics for metrics in block.metrics):
+            steps = np.asarray([max(1.0, metrics["steps"]) for metrics in block.metrics])
         else:
             steps = np.ceil(block.weights / self.batch_size)
-        usual = (steps * block.weights).sum() / block.weights.sum()
-        return block.mean_step(usual / steps)
+        mean_steps = (steps * block.weights).sum() / block.weights.sum()
+        return block.mean_step(mean_steps / steps)

@@ -6,11 +6,11 @@ from roost.coordinator.core.strategies.fedadam import FedAdam
 
 
 class FedYogi(FedAdam):
-    """FedAdam that forgets large steps more slowly: calmer if few devices take part in a round.
+    """FedAdam that forgets large steps more slowly. It is more stable with few devices per round.
 
-    Try several `lr`, usually from 0.01 to 0.1: the best one differs by model.
+    Try several values of `lr`, usually from 0.01 to 0.1, since the best one depends on the model.
     """
 
     def next_square(self, last: Floats, now: Floats) -> Floats:
-        """Go towards the present square by a share of it, not of the difference."""
+        """Move the second moment toward the current square by a fraction of that square."""
         return last + (1 - self.beta2) * np.sign(now - last) * now

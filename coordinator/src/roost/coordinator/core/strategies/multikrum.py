@@ -6,10 +6,10 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class MultiKrum(Strategy):
-    """The mean of those updates that have others close by; the rest is left out as a whole.
+    """The mean of the updates that are closest to their neighbors. Outliers are dropped entirely.
 
-    It ignores how many samples an update has, and leaves out honest devices whose data is unlike
-    that of others. It needs 2 × `attackers` + 3 updates, and compares any two: slow for hundreds.
+    It ignores sample counts, and drops honest devices whose data differs from that of the others.
+    It needs 2 × `attackers` + 3 updates, and compares every pair, which is slow for hundreds.
     """
 
     attackers: int = Field(default=1, ge=0, description="how many updates may be bad")
@@ -19,11 +19,11 @@ class MultiKrum(Strategy):
 
     @property
     def fewest_updates(self) -> int:
-        """The paper's bound: below it the attackers could agree on an update that is chosen."""
+        """The paper's bound. With fewer updates, colluding attackers could get theirs selected."""
         return 2 * self.attackers + 3
 
     def measure(self, block: Block) -> Floats:
-        """Return the squared distance between any two updates."""
+        """Return the pairwise squared distances between the updates."""
         updates = block.updates
         squares = np.zeros((len(updates), len(updates)))
         for number, update in enumerate(updates):

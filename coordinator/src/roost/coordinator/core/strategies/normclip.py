@@ -6,9 +6,9 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class NormClip(Strategy):
-    """FedAvg that shortens steps that are too long, so that nobody can drag the model far away.
+    """FedAvg with norm clipping of each update, so that no device can move the model far.
 
-    It weighs updates by their samples, as participants say them: limit these by `max_samples`.
+    Updates are weighted by self-reported sample counts, so cap those with `max_samples`.
     """
 
     norm: float | None = Field(
@@ -18,11 +18,11 @@ class NormClip(Strategy):
     holds_out = True
 
     def measure(self, block: Block) -> Floats:
-        """Return the squared length of each update's step."""
+        """Return the squared norm of each update's step."""
         return np.asarray(((block.updates - block.base) ** 2).sum(axis=1))
 
     def average(self, block: Block) -> Floats:
-        """Return the mean of the shortened steps, from the base model on."""
+        """Return the base model plus the mean of the clipped steps."""
         lengths = np.sqrt(block.measured)
         longest = self.norm or np.median(lengths)
         return block.mean_step(np.where(lengths > longest, longest / lengths, 1))

@@ -8,9 +8,9 @@ from roost.coordinator.core.strategies import Block, Floats, Strategy
 
 
 class TrimmedMean(Strategy):
-    """The mean of each parameter without its largest and smallest values.
+    """The mean of each parameter, excluding its largest and smallest values.
 
-    It ignores how many samples an update has, and rare data that only few devices have.
+    It ignores sample counts, and it ignores rare data that only a few devices have.
     """
 
     whole_updates: ClassVar[bool] = True
@@ -21,7 +21,7 @@ class TrimmedMean(Strategy):
     )
 
     def average(self, block: Block) -> Floats:
-        """Return the mean of the rows in the middle."""
+        """Return the mean of each parameter after trimming both extremes."""
         ordered = np.sort(block.updates, axis=0)
         out = int(self.trim * len(ordered))
         return np.asarray(ordered[out : len(ordered) - out].mean(axis=0))
