@@ -1,1 +1,1 @@
-"""Model versions on disk and as retained MQTT messages; never overwritten, bounded, indexed."""
+"""The model server: an indexed, bounded store of immutable model versions, on disk and in MQTT."""

@@ -1,4 +1,4 @@
-"""The model server's process: ``python -m roost.model_server``."""
+"""The model server's entry point: ``python -m roost.model_server``."""
 
 import itertools
 import sys
@@ -15,7 +15,7 @@ with quick_imports():
 
 
 def build(settings: ModelServerSettings, context: Context) -> Wiring:
-    """Put the model server's parts together."""
+    """Wire up the model server's core and adapters."""
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
     files = Files(settings.state_dir, lambda: f"{process}-{next(count)}")
     performers = Performers(context.session, context.fetcher, files, context.clock, context.blobs)
@@ -29,7 +29,7 @@ def build(settings: ModelServerSettings, context: Context) -> Wiring:
 
 
 def main() -> int:
-    """Run the model server until it is told to end."""
+    """Run the model server until it is stopped."""
     settings = load_settings(ModelServerSettings)
     return serve(OWNER, settings, lambda context: build(settings, context))
 

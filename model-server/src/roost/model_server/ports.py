@@ -1,4 +1,4 @@
-"""What the model server's shell needs of the outside; real ones in adapters, fakes in tests."""
+"""Interfaces to the outside world, implemented by the adapters and by fakes in tests."""
 
 from pathlib import Path
 from typing import Protocol
@@ -8,10 +8,10 @@ from roost.wire.blob import Manifest
 
 
 class Fetcher(Protocol):
-    """Fetches retained topics and blobs."""
+    """A client for downloading retained messages and blobs."""
 
     def fetch_payload(self, topic: str, timeout_s: float, into: Path) -> Received:
-        """Write what a topic holds, inline or as a blob, to a file."""
+        """Write a topic's retained content, whether inline or a blob, to a file."""
 
     def fetch_blob(self, manifest: Manifest, timeout_s: float, into: Path) -> None:
         """Write a blob's verified bytes to a file."""

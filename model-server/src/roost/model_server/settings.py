@@ -7,7 +7,7 @@ from roost.chassis.settings import ServiceSettings
 
 
 class ModelServerSettings(ServiceSettings):
-    """What the model server can be told."""
+    """The model server's settings."""
 
     state_dir: Path = Field(
         default=Path(".roost/model-server"), description="folder of the model server's own state"

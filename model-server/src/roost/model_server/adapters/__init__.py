@@ -1,1 +1,1 @@
-"""Files and messages around the model server's core."""
+"""Adapters that handle files and messages for the model server's core."""

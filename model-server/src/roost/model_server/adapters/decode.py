@@ -1,4 +1,4 @@
-"""Messages to events; models are on disk when their event exists."""
+"""Decoding of MQTT messages into events. A model is on disk before its event is created."""
 
 from typing import Any, Final
 
@@ -24,29 +24,29 @@ from roost.protocol.round.topics import (
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import RETAINED_ORDER, Refused
 
-# The states come before requests, so that the bases in use are known.
+# Subscribe to the states first, so that the base models in use are known before any request.
 SUBSCRIPTIONS: Final = (EXPERIMENT_STATE, ROUND_STATE, MODEL_INDEX, MODEL_PUBLISH, ROUND_START)
 
 
 class Decode:
-    """Turns messages into events."""
+    """The decoder from messages to events."""
 
     def __init__(self, files: Files) -> None:
-        """Keep models in this folder."""
+        """Create a decoder that stores submitted models in `files`."""
         self._files = files
 
     def __call__(self, received: Received, at: float) -> Any:
-        """Return the event that a message means, or None.
+        """Return the event for a message, or None if the message is irrelevant.
 
         Raises:
-            Refused: the state of a round or an experiment cannot be read.
+            Refused: If the state of a round or an experiment is malformed.
         """
         if received.topic == MODEL_PUBLISH.template:
             return self._publish(received, at)
         if received.topic == ROUND_START.template:
             return _round_start(received, at)
         if received.topic == MODEL_INDEX.template:
-            # What is not retained is this server's own, just published.
+            # An index that is not retained is the echo of one that this server just published.
             return (
                 IndexKept(at, received.payload.decode(errors="replace"))
                 if received.retain
@@ -71,11 +71,11 @@ class Decode:
 
 def _round_start(received: Received, at: float) -> CopyWanted | None:
     try:
-        wanted = RoundStart.decode(received.payload).model_uri
-    except Refused:  # the coordinator says so
+        requested = RoundStart.decode(received.payload).model_uri
+    except Refused:  # The coordinator reports invalid requests.
         return None
-    model_uri = copied_from(wanted)
-    return None if received.retain or model_uri == wanted else CopyWanted(at, model_uri)
+    model_uri = copied_from(requested)
+    return None if received.retain or model_uri == requested else CopyWanted(at, model_uri)
 
 
 def _round_state(round_id: str, received: Received, at: float) -> RoundTold:

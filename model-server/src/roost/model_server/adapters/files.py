@@ -1,4 +1,4 @@
-"""Model files on disk: whole or absent, in place only after they are durable."""
+"""Atomic storage of model files, which are moved into place only after they are durable."""
 
 import hashlib
 import os
@@ -19,18 +19,18 @@ from roost.wire.refusal import Refused
 
 
 class FileDamaged(Exception):  # noqa: N818 - names an outcome
-    """A version's file is missing, or its bytes are not those that were stored."""
+    """A version's file is missing, or its content differs from what was stored."""
 
 
 class Files:
-    """The model server's folder."""
+    """The model server's directory of model files."""
 
     def __init__(self, folder: Path, nonce: Callable[[], str]) -> None:
-        """Use a folder; it is created.
+        """Open or create the directory.
 
         Args:
-            folder: Holds ``models`` and ``incoming``.
-            nonce: Returns a text that no earlier arrival had.
+            folder: The directory that holds ``models`` and ``incoming``.
+            nonce: Returns a string that is unique across all arrivals.
         """
         self._models, self._incoming = folder / "models", folder / "incoming"
         self._models.mkdir(parents=True, exist_ok=True)
@@ -45,10 +45,10 @@ class Files:
         return self._incoming / self._nonce()
 
     def take_in(self, payload: bytes, at: float) -> Submitted:
-        """Keep a publish request's file and read what the core judges.
+        """Store a publish request's payload as an incoming file, and return its event.
 
         Raises:
-            Refused: it is no usable model.
+            Refused: If it is not a valid model.
         """
         path = self.temporary()
         try:
@@ -60,34 +60,34 @@ class Files:
         return self.read(path, at)
 
     def read(self, path: Path, at: float, sha256: str | None = None) -> Submitted:
-        """Read an incoming file and make it durable; it is deleted when it cannot be used.
+        """Validate an incoming file, make it durable and return its event. Delete it on failure.
 
         Args:
-            path: The file.
-            at: Epoch seconds.
-            sha256: Its digest, if that was just made: of a large file it takes a while.
+            path: The incoming file.
+            at: The current time in epoch seconds.
+            sha256: The file's digest, if already known. It saves hashing a large file again.
 
         Raises:
-            Refused: it is no usable model.
+            Refused: If it is not a valid model.
         """
         try:
-            os.utime(path, (at, at))  # by which it is tidied; the disk's clock may jump
-            # Its name, too: the store will soon rely on it.
-            synced = [self._syncing.submit(sync, each) for each in (path, self._incoming)]
+            os.utime(path, (at, at))  # Cleanup uses the service's clock, as the system's may jump.
+            # Sync the directory too, since the store will soon refer to the file by name.
+            synced = [self._syncing.submit(sync, target) for target in (path, self._incoming)]
             with mapped(path) as content:
-                form, label, found = _examine(content)
+                form, label, tensor_digest = _examine(content)
                 sha256 = sha256 or hashlib.sha256(content).hexdigest()
                 size = len(content)
-            for each in synced:
-                each.result()
+            for future in synced:
+                future.result()
         except (Refused, OSError):
             path.unlink()
             raise
         self._examined.add(path.name)
-        return Submitted(at, path.name, label, found, sha256, size, form.value)
+        return Submitted(at, path.name, label, tensor_digest, sha256, size, form.value)
 
     def release(self, version: Version) -> None:
-        """Give an incoming file its final name, unless that was done before."""
+        """Move an incoming file to its final path, unless it was already moved."""
         incoming = self._incoming / version.file
         if incoming.is_file():
             incoming.replace(self.path(version))
@@ -97,25 +97,25 @@ class Files:
                 self._whole.add(version.id)
 
     def check(self, version: Version) -> None:
-        """Make sure that a version's file is whole; it is read once in a process.
+        """Verify a version's file against its digest. An intact file is read once per process.
 
         Raises:
-            FileDamaged: it is not.
+            FileDamaged: If the file is missing or damaged.
         """
         path = self.path(version)
         if version.id in self._whole:
             return
-        found = file_sha256(path) if path.is_file() else None
-        if found != version.sha256:
-            what = "is missing" if found is None else f"has the digest {found}"
-            raise FileDamaged(f"{path} {what}, {version.sha256} was stored")
+        actual = file_sha256(path) if path.is_file() else None
+        if actual != version.sha256:
+            problem = "is missing" if actual is None else f"has the digest {actual}"
+            raise FileDamaged(f"{path} {problem}, {version.sha256} was stored")
         self._whole.add(version.id)
 
     def restore(self, version: Version, copy: Path) -> None:
-        """Put a copy in the place of a damaged file; it is deleted if it is no better.
+        """Replace a damaged file with a copy.
 
         Raises:
-            FileDamaged: it is not.
+            FileDamaged: If the copy is damaged too, in which case the copy is deleted.
         """
         if file_sha256(copy) != version.sha256:
             copy.unlink()
@@ -125,15 +125,15 @@ class Files:
         sync(self._models)
 
     def path(self, version: Version) -> Path:
-        """Return where a version lies."""
+        """Return the path of a version's file."""
         return self._models / file_name(version.name, version.version, version.form)
 
     def copy_path(self, version: Version) -> Path:
-        """Return where the short copy of a version lies, if there is one."""
+        """Return the path of a version's quantized copy, whether or not it exists."""
         return self.path(version).with_suffix(".short")
 
     def copy(self, version: Version) -> Path:
-        """Make a short copy of a version, unless there is one; a JSON model stays as it is."""
+        """Create a version's quantized copy if needed. A JSON model is copied unchanged."""
         path = self.copy_path(version)
         if not path.exists():
             with mapped(self.path(version)) as content:
@@ -146,7 +146,7 @@ class Files:
         self._examined.discard(file)
 
     def tidy(self, keep: Iterable[str], before: float) -> None:
-        """Delete incoming files that an earlier process left, but these."""
+        """Delete the incoming files older than `before`, except those in `keep`."""
         kept = set(keep)
         for path in self._incoming.iterdir():
             if path.name not in kept and path.stat().st_mtime < before:

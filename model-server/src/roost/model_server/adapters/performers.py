@@ -1,4 +1,4 @@
-"""What the core's effects do outside: release, publish, refresh, clear."""
+"""Implementations of the core's effects: release, publish, refresh and clear."""
 
 import itertools
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -46,7 +46,7 @@ OWNER: Final = "model-server"
 
 
 class Performers:
-    """The model server's effects on the world."""
+    """The handlers that perform the model server's effects and report the results as events."""
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class Performers:
         clock: Callable[[], float],
         blobs: BlobFolder | None = None,
     ) -> None:
-        """Use these parts."""
+        """Store the dependencies."""
         self._session, self._fetcher, self._files = session, fetcher, files
         self._blobs = blobs or BlobFolder()
         self._clock, self._since = clock, clock()
-        self._offered: set[str] = set()  # versions whose chunks went with their release
+        self._offered: set[str] = set()  # Versions whose chunks were sent with their release.
 
     def table(self) -> Mapping[type[Any], Callable[[Any], Iterable[Any] | None]]:
-        """Return the function of each effect."""
+        """Return the handler for each effect type."""
         return {
             FetchSubmission: self.fetch_submission,
             Release: self.release,
@@ -78,7 +78,7 @@ class Performers:
         }
 
     def fetch_submission(self, effect: FetchSubmission) -> Iterable[Any]:
-        """Fetch a large model and take it in as if it had come whole."""
+        """Fetch a large model and store it as if it had arrived inline."""
         into = self._files.temporary()
         try:
             self._fetcher.fetch_blob(effect.manifest, FETCH_TIMEOUT_S, into)
@@ -95,7 +95,7 @@ class Performers:
         return SubmissionUnreadable(self._clock(), refusal, detail, sha256=sha256)
 
     def release(self, effect: Release) -> Iterable[Any]:
-        """Put a version in its place and on its topic."""
+        """Move a version's file into place and publish it on its topic."""
         version = effect.version
 
         def tell() -> Iterable[Any]:
@@ -112,7 +112,7 @@ class Performers:
             return [self._spoiled(version, error)]
 
     def offer_blob(self, effect: OfferBlob) -> Iterable[Any]:
-        """Publish a version's chunks now if its release did not wait for them."""
+        """Publish a version's chunks, unless they were already sent with its release."""
         version = effect.version
         if version.id in self._offered:
             self._offered.remove(version.id)
@@ -124,7 +124,7 @@ class Performers:
         return self._blobs.put(_manifest(version), self._files.path(version))
 
     def publish_copy(self, effect: PublishCopy) -> Iterable[Any]:
-        """Publish a short copy of a version; again if a round wants it again."""
+        """Publish a version's quantized copy. It is republished whenever a round requests it."""
 
         def tell() -> Iterable[Any]:
             self._files.check(effect.version)
@@ -147,12 +147,12 @@ class Performers:
         return self._told(tell)
 
     def clear(self, effect: Clear) -> Iterable[Any]:
-        """Take versions off their topics and off the disk."""
+        """Remove versions from the broker and from disk."""
 
         def tell() -> Iterable[Any]:
             for version in effect.versions:
                 topics = (version.topic, copy_of(version.topic))
-                messages: Iterable[Publish] = [Publish(each, retain=True) for each in topics]
+                messages: Iterable[Publish] = [Publish(topic, retain=True) for topic in topics]
                 if version.size > INLINE_LIMIT:
                     messages = itertools.chain(messages, self._blobs.withdraw(_manifest(version)))
                 copy = self._files.copy_path(version)
@@ -163,12 +163,12 @@ class Performers:
                 self._send(messages)
                 copy.unlink(missing_ok=True)
                 self._files.path(version).unlink(missing_ok=True)
-            return [Cleared(self._clock(), tuple(each.id for each in effect.versions))]
+            return [Cleared(self._clock(), tuple(cleared.id for cleared in effect.versions))]
 
         return self._told(tell)
 
     def refresh(self, effect: Refresh) -> Iterable[Any]:
-        """Publish small topics again, blobs too where the broker forgot, the index last."""
+        """Republish each version's topics, with blobs if the broker lost them, then the index."""
         spoiled: list[Any] = []
 
         def tell() -> Iterable[Any]:
@@ -186,10 +186,10 @@ class Performers:
         return [*self._told(tell), *spoiled]
 
     def _mend(self, version: Version) -> None:
-        """Make sure that a version's file is whole; else take the copy that the broker kept.
+        """Verify a version's file, and restore it from the broker's retained copy if damaged.
 
         Raises:
-            FileDamaged: there is no whole copy either.
+            FileDamaged: If the broker has no intact copy either.
         """
         try:
             self._files.check(version)
@@ -206,14 +206,14 @@ class Performers:
         return Spoiled(self._clock(), version.name, version.version, str(error))
 
     def _told(self, tell: Callable[[], Iterable[Any]]) -> Iterable[Any]:
-        """Tell the broker something; if it cannot be told now, the core says so again later."""
+        """Run a publishing step, and report a failure as `Unsent` so that the core retries."""
         try:
             return tell()
         except (ChassisError, OSError) as error:
             return [Unsent(self._clock(), str(error))]
 
     def refuse(self, effect: Refuse) -> Iterable[Any]:
-        """End this process; what made an earlier one end may be mended by now."""
+        """Stop the process, unless the effect is from an earlier one and may no longer apply."""
         if effect.at >= self._since:
             self._session.on_fatal(effect.why)
         return ()
@@ -231,7 +231,7 @@ class Performers:
     def _told_on(
         self, topic: str, path: Path, manifest: Manifest, *, with_blob: bool
     ) -> Iterator[Publish]:
-        """Yield what puts a file on a topic, inline or as a blob."""
+        """Yield the messages that publish a file on a topic, inline or as a blob."""
         if manifest.size <= INLINE_LIMIT:
             yield Publish(topic, path.read_bytes(), retain=True)
             return
@@ -244,12 +244,12 @@ class Performers:
         send_all(self._session, messages, SEND_TIMEOUT_S)
 
     def drop_incoming(self, effect: DropIncoming) -> Iterable[Any]:
-        """Delete a refused file."""
+        """Delete a rejected or duplicate incoming file."""
         self._files.drop(effect.file)
         return ()
 
     def tidy(self, effect: Tidy) -> Iterable[Any]:
-        """Delete what an earlier process left."""
+        """Delete the incoming files that an earlier process left behind."""
         self._files.tidy(effect.keep, effect.before)
         return ()
 

@@ -1,1 +1,1 @@
-"""All decisions of the model server; pure (no clock, I/O, randomness or logging)."""
+"""The model server's decision logic. It is pure: no clock, I/O, randomness or logging."""

@@ -1,4 +1,4 @@
-"""Whether a publish request is accepted: it names the next version, or is the same again."""
+"""Validation of publish requests, which must name the next version or repeat an earlier one."""
 
 from typing import Final, TypeAlias
 
@@ -16,18 +16,18 @@ from roost.protocol.round.topics import MODEL
 from roost.wire.refusal import Refusal
 
 INITIAL: Final = "initial"
-"""The publish_id of a version 0 that came without one."""
+"""The default publish id, for a version 0 that was submitted without one."""
 
 Problem: TypeAlias = tuple[Refusal, str]
 
 
 def publish_id(label: ModelLabel) -> str:
-    """Return what a request is recognised by when it comes again."""
+    """Return the id by which a repeated publish request is recognized."""
     return label.publish_id or INITIAL
 
 
 def same_again(event: Submitted, versions: list[Version]) -> Version | None:
-    """Return the version that this very request made before."""
+    """Return the version that an identical earlier request created, if any."""
     for version in versions:
         if version.publish_id == publish_id(event.label) and version.digest == event.digest:
             return version
@@ -35,7 +35,7 @@ def same_again(event: Submitted, versions: list[Version]) -> Version | None:
 
 
 def problem_of(event: Submitted, versions: list[Version]) -> Problem | None:
-    """Say why a request cannot be accepted, or None."""
+    """Return why a publish request must be rejected, or None."""
     label = event.label
     if label.digest is not None and label.digest != event.digest:
         return WRONG_DIGEST, f"the tensors have {event.digest}, its label says {label.digest}"
@@ -46,22 +46,25 @@ def problem_of(event: Submitted, versions: list[Version]) -> Problem | None:
 
 def _number_problem(label: ModelLabel, versions: list[Version]) -> Problem | None:
     name, version = label.name, label.version
-    for each in versions:
-        if each.publish_id == publish_id(label):
-            return VERSION_TAKEN, f"'{each.publish_id}' made {each.topic} with other tensors"
-    following = versions[-1].version + 1 if versions else 0
-    if version < following:
-        return VERSION_TAKEN, f"{name} {version} was sent, next is {following}"
-    if version > following:
-        return VERSION_GAP, f"{name} {version} was sent, next is {following}"
-    # One that is no longer kept is a parent still: a round may have begun just before it went.
+    for existing in versions:
+        if existing.publish_id == publish_id(label):
+            return (
+                VERSION_TAKEN,
+                f"'{existing.publish_id}' made {existing.topic} with other tensors",
+            )
+    expected = versions[-1].version + 1 if versions else 0
+    if version < expected:
+        return VERSION_TAKEN, f"{name} {version} was sent, next is {expected}"
+    if version > expected:
+        return VERSION_GAP, f"{name} {version} was sent, next is {expected}"
+    # An evicted version is still a valid parent: a round may have started just before eviction.
     if version > 0 and label.parent not in range(version):
         return WRONG_PARENT, f"{name} had no version {label.parent} to be the parent"
     return None
 
 
 def version_of(event: Submitted) -> Version:
-    """Return the version that an accepted request makes."""
+    """Build the version that an accepted request creates."""
     label = event.label
     return Version(
         name=label.name,

@@ -1,4 +1,4 @@
-"""What the model server's core asks its adapters to do; those of one lane in order."""
+"""Effects that the model server's adapters perform. Effects in the same lane run in order."""
 
 from dataclasses import dataclass
 
@@ -6,22 +6,22 @@ from roost.model_server.core.states import Version
 from roost.wire.blob import Manifest
 
 LANE = "models"
-"""In order: a model before the index that lists it, and the clearing of others after that."""
+"""The lane that publishes a model, then the index that lists it, then clears evicted versions."""
 
 
 @dataclass(frozen=True, slots=True)
 class FetchSubmission:
-    """Fetch a model that came as a manifest; answered as if it had come whole."""
+    """Fetch a model sent as a manifest. Results in the same event as an inline model."""
 
     manifest: Manifest
 
-    lane = "intake"  # one at a time: memory stays bounded, and versions keep their order
+    lane = "intake"  # One at a time, to bound memory use and keep versions in order.
     ahead = True
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Give an incoming file its name and publish it on its topic; answered by Released."""
+    """Move an incoming file into place and publish it on its topic. Results in `Released`."""
 
     version: Version
 
@@ -30,9 +30,9 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class OfferBlob:
-    """Publish the chunks of a large version, unless ``Release`` did.
+    """Publish the chunks of a large version, unless ``Release`` already did.
 
-    They come after the index: on this machine nobody waits for them.
+    They are sent after the index, because readers on this machine do not need them.
     """
 
     version: Version
@@ -42,7 +42,7 @@ class OfferBlob:
 
 @dataclass(frozen=True, slots=True)
 class PublishCopy:
-    """Publish a short copy of a version on its own topic."""
+    """Publish a version's quantized copy on its own topic."""
 
     version: Version
 
@@ -51,7 +51,7 @@ class PublishCopy:
 
 @dataclass(frozen=True, slots=True)
 class PublishIndex:
-    """Publish the index; everything that it lists is there already."""
+    """Publish the index. Every version that it lists has already been published."""
 
     text: str
 
@@ -60,7 +60,7 @@ class PublishIndex:
 
 @dataclass(frozen=True, slots=True)
 class Clear:
-    """Clear topics and files of versions that no index lists any more; answered by Cleared."""
+    """Clear the topics and files of versions that are no longer listed. Results in `Cleared`."""
 
     versions: tuple[Version, ...]
 
@@ -69,12 +69,12 @@ class Clear:
 
 @dataclass(frozen=True, slots=True)
 class Refresh:
-    """After a reconnect: publish what a broker may have forgotten, the index last.
+    """Republish what the broker may have lost, after a reconnect. The index is sent last.
 
     Attributes:
-        versions: All that are released.
+        versions: All released versions.
         text: The index.
-        blobs: Whether the broker forgot, so that blobs are published as well.
+        blobs: Whether the broker lost its data, so that blobs must be republished too.
     """
 
     versions: tuple[Version, ...]
@@ -86,11 +86,11 @@ class Refresh:
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """End the process: this state folder is not the one that the broker's index tells of.
+    """Stop the process because its state directory does not match the broker's index.
 
     Attributes:
-        at: Epoch seconds; one that an earlier process left is not obeyed.
-        why: What is wrong, and what to do.
+        at: The time in epoch seconds. An effect left by an earlier process is ignored.
+        why: The problem and how to fix it.
     """
 
     at: float
@@ -101,7 +101,7 @@ class Refuse:
 
 @dataclass(frozen=True, slots=True)
 class DropIncoming:
-    """Delete an incoming file that was refused or is here already."""
+    """Delete an incoming file that was rejected or is a duplicate."""
 
     file: str
 
@@ -110,7 +110,7 @@ class DropIncoming:
 
 @dataclass(frozen=True, slots=True)
 class Tidy:
-    """Delete incoming files but these and what is newer: a killed process left them."""
+    """Delete incoming files left by a killed process: those before `before` and not in `keep`."""
 
     keep: tuple[str, ...]
     before: float

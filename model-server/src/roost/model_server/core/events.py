@@ -1,4 +1,4 @@
-"""What happens to the model server. Each event carries its time."""
+"""Events that the model server handles. Every event has a timestamp."""
 
 from dataclasses import dataclass, field
 
@@ -11,15 +11,15 @@ from roost.wire.refusal import Refusal
 
 @dataclass(frozen=True, slots=True)
 class Submitted(Event):
-    """A readable model lies in the incoming folder.
+    """A well-formed model was stored in the incoming directory.
 
     Attributes:
-        file: Its name there; unique to this arrival.
-        label: What it says about itself.
-        digest: Over its tensors, as computed.
-        sha256: Of the file.
-        size: Bytes of the file.
-        form: json or safetensors.
+        file: Its file name, which is unique to this arrival.
+        label: The label embedded in the model.
+        digest: The computed digest of its tensors.
+        sha256: The digest of the file.
+        size: The file size in bytes.
+        form: The file format: json or safetensors.
     """
 
     file: str
@@ -32,20 +32,20 @@ class Submitted(Event):
 
 @dataclass(frozen=True, slots=True)
 class SubmissionOffered(Event):
-    """A model came as a manifest."""
+    """A model arrived as a manifest, and its content has yet to be fetched."""
 
     manifest: Manifest
 
 
 @dataclass(frozen=True, slots=True)
 class SubmissionUnreadable(Event):
-    """A publish request came that cannot be used; nothing of it is kept.
+    """An unusable publish request arrived. Its content is discarded.
 
     Attributes:
-        refusal: Why.
-        detail: With the culprit's name.
-        label: What the model said about itself, if that could be read.
-        sha256: Of the blob that was being fetched.
+        refusal: The reason for the rejection.
+        detail: A description that names the offending value.
+        label: The model's label, if it could be read.
+        sha256: The digest of the blob that was being fetched, if any.
     """
 
     refusal: Refusal
@@ -56,7 +56,7 @@ class SubmissionUnreadable(Event):
 
 @dataclass(frozen=True, slots=True)
 class Released(Event):
-    """A version is on disk and on its topic; answers ``Release``."""
+    """The result of ``Release``: a version is on disk and published on its topic."""
 
     name: str
     version: int
@@ -64,7 +64,7 @@ class Released(Event):
 
 @dataclass(frozen=True, slots=True)
 class Spoiled(Event):
-    """The file of a version is missing or damaged, and the broker has no whole copy."""
+    """A version's file is missing or damaged, and the broker has no intact copy."""
 
     name: str
     version: int
@@ -73,38 +73,38 @@ class Spoiled(Event):
 
 @dataclass(frozen=True, slots=True)
 class Cleared(Event):
-    """Versions are off their topics and off the disk; answers ``Clear``."""
+    """The result of ``Clear``: versions were removed from the broker and from disk."""
 
     ids: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Unsent(Event):
-    """The broker, or the disk, did not take something; whatever it was, it is tried again."""
+    """A broker or disk operation failed. Everything is republished later."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
 class Refreshed(Event):
-    """The broker has everything again; answers ``Refresh``."""
+    """The result of ``Refresh``: the broker has all versions and the index again."""
 
 
 @dataclass(frozen=True, slots=True)
 class IndexKept(Event):
-    """The index that the broker had kept came, before anything was told on this connection."""
+    """The broker's retained index arrived, before anything was published on this connection."""
 
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class ExperimentTold(Event):
-    """The state of an experiment came.
+    """An experiment's state message arrived.
 
     Attributes:
-        experiment_id: Its id.
-        model_uri: What its next round begins with; None once it has ended.
-        in_use: Older models from which participants still train.
+        experiment_id: The experiment's id.
+        model_uri: The base model of its next round, or None once it has finished.
+        in_use: The older models that participants are still training from.
     """
 
     experiment_id: str
@@ -114,10 +114,10 @@ class ExperimentTold(Event):
 
 @dataclass(frozen=True, slots=True)
 class CopyWanted(Event):
-    """A round begins whose participants fetch a short copy of its base model.
+    """A round is starting whose participants fetch the quantized copy of its base model.
 
     Attributes:
-        model_uri: The topic of the model itself.
+        model_uri: The topic of the unquantized model.
     """
 
     model_uri: str
@@ -125,13 +125,13 @@ class CopyWanted(Event):
 
 @dataclass(frozen=True, slots=True)
 class RoundTold(Event):
-    """The state of a round came.
+    """A round's state message arrived.
 
     Attributes:
-        round_id: Its id.
-        model_uri: Its base model; None once the round has ended.
-        measure_on: If it only measured that, on which samples.
-        evaluation: What came of it; empty until then.
+        round_id: The round's id.
+        model_uri: Its base model, or None once the round has finished.
+        measure_on: For an evaluation round, the samples that it evaluates the model on.
+        evaluation: The evaluation results, or empty until they are available.
     """
 
     round_id: str

@@ -1,7 +1,7 @@
-"""The model server's core: which versions there are, and which publish requests are accepted.
+"""The model server's core, which tracks versions and accepts or rejects publish requests.
 
-A request is accepted if its version is the next one, or is the same again with the same digest.
-Nothing is ever overwritten. Which versions are kept says ``retention``.
+A request is accepted if it names the next version, or repeats an earlier request with the same
+digest. Nothing is ever overwritten. The ``retention`` module decides which versions are retained.
 """
 
 from collections.abc import Callable, Mapping
@@ -59,12 +59,12 @@ _Handlers: TypeAlias = Mapping[type[Any], Callable[[Changes, Any], None]]
 
 
 class ModelServerCore:
-    """All decisions of the model server.
+    """The model server's decision logic.
 
     Attributes:
-        kinds: What is stored.
-        volatile: The connection; which blobs are being fetched.
-        effects: What the adapters carry out.
+        kinds: The kinds of persistent state and their types.
+        volatile: The kinds that are not stored: the connection and the blobs being fetched.
+        effects: The effect types that the adapters perform.
     """
 
     kinds: Mapping[str, type[Any]] = {
@@ -78,11 +78,11 @@ class ModelServerCore:
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
     def __init__(self, keep: int) -> None:
-        """Say how many of the newest versions of each model are kept."""
+        """Initialize the core with the number of newest versions to retain per model."""
         self._handlers: _Handlers = {**_HANDLERS, Released: partial(_released, keep=keep)}
 
     def handle(self, event: Any, view: View) -> Decision:
-        """Decide what one event changes."""
+        """Return the state changes and effects that result from one event."""
         changes = Changes(view)
         self._handlers[type(event)](changes, event)
         return changes.decision()
@@ -93,12 +93,12 @@ def _set_aside(changes: Changes, event: SetAside) -> None:
 
 
 def _offered(changes: Changes, event: SubmissionOffered) -> None:
-    """Fetch a blob once: its owner may clear it as soon as the index lists the model."""
+    """Fetch a blob only once, since its publisher may clear it as soon as the model is listed."""
     sha256 = event.manifest.sha256
     versions = changes.all("version").values()
-    known = next((each for each in versions if each.sha256 == sha256), None)
-    if known is not None:
-        _answer_again(changes, known)
+    existing = next((version for version in versions if version.sha256 == sha256), None)
+    if existing is not None:
+        _answer_again(changes, existing)
     elif changes.get("fetching", sha256) is not None:
         changes.emit(note("model.repeated", sha256=sha256))
     else:
@@ -114,17 +114,17 @@ def _unreadable(changes: Changes, event: SubmissionUnreadable) -> None:
 def _submitted(changes: Changes, event: Submitted) -> None:
     _fetched(changes, event.sha256)
     versions = versions_of(event.label.name, changes)
-    again, problem = same_again(event, versions), problem_of(event, versions)
-    if again is not None:
+    existing, problem = same_again(event, versions), problem_of(event, versions)
+    if existing is not None:
         changes.emit(DropIncoming(event.file))
-        _answer_again(changes, again)
+        _answer_again(changes, existing)
     elif problem is not None:
         changes.emit(DropIncoming(event.file))
         _refuse(changes, event.label, problem)
     else:
         version = version_of(event)
         changes.put("version", version.id, version)
-        # Before the broker's copies are known it waits: nothing there may be overwritten.
+        # Wait until the broker's retained state is known, so that nothing on it is overwritten.
         if refresh.is_told(changes):
             changes.emit(Release(version))
 
@@ -135,17 +135,17 @@ def _fetched(changes: Changes, sha256: str | None) -> None:
 
 
 def _released(changes: Changes, event: Released, keep: int) -> None:
-    """List a version that is on its topic, and clear those that are not kept any more."""
+    """Add a published version to the index, and evict the versions that are no longer retained."""
     version: Version | None = changes.get("version", f"{event.name}/{event.version}")
     if version is None or version.released:
         return
     version = _learn_from_parent(changes, replace(version, released=True))
     changes.put("version", version.id, version)
-    there = [each for each in versions_of(version.name, changes) if each.released]
-    old = retention.superfluous(there, keep, changes)
-    for each in old:
-        changes.put("version", each.id, None)
-        changes.put("clearing", each.id, each)
+    listed = [other for other in versions_of(version.name, changes) if other.released]
+    old = retention.superfluous(listed, keep, changes)
+    for evicted in old:
+        changes.put("version", evicted.id, None)
+        changes.put("clearing", evicted.id, evicted)
     refresh.tell_index(changes)
     if version.size > INLINE_LIMIT:
         changes.emit(OfferBlob(version))
@@ -155,18 +155,18 @@ def _released(changes: Changes, event: Released, keep: int) -> None:
 
 
 def _learn_from_parent(changes: Changes, version: Version) -> Version:
-    """Note what a new version tells of how good its parent is.
+    """Update the parent's evaluation from a new version's label, and return the new version.
 
-    One with its parent's content, as a rollback makes it, is as good.
+    A version with the same content as its parent, such as a rollback, inherits its evaluation.
     """
     parent: Version | None = changes.get("version", f"{version.name}/{version.parent}")
     if parent is None or not parent.released:
         return version
     evaluation = parent.evaluation
     if not parent.is_measured:
-        # Mostly it is the same samples again: a mean would count them twice.
-        both = evaluation, version.parent_evaluation
-        evaluation = max(both, key=lambda each: each.get(NUM_SAMPLES, 0))
+        # These usually cover the same samples, which a mean would count twice.
+        candidates = evaluation, version.parent_evaluation
+        evaluation = max(candidates, key=lambda result: result.get(NUM_SAMPLES, 0))
     changes.put("version", parent.id, replace(parent, evaluation=evaluation))
     if version.digest != parent.digest:
         return version
@@ -174,7 +174,7 @@ def _learn_from_parent(changes: Changes, version: Version) -> Version:
 
 
 def _spoiled(changes: Changes, event: Spoiled) -> None:
-    """Forget a version whose file was lost before anybody could read it; keep all others."""
+    """Log a damaged version, and forget it only if it was never released."""
     version: Version | None = changes.get("version", f"{event.name}/{event.version}")
     if version is None:
         return
@@ -184,29 +184,31 @@ def _spoiled(changes: Changes, event: Spoiled) -> None:
 
 
 def _copy_wanted(changes: Changes, event: CopyWanted) -> None:
-    """Publish a copy of a version that there is; without one the coordinator ends the round."""
-    there = (each for each in released(changes) if each.topic == event.model_uri)
-    changes.emit(*map(PublishCopy, there))
+    """Publish a version's quantized copy. If there is no such version, the round fails anyway."""
+    matching = (version for version in released(changes) if version.topic == event.model_uri)
+    changes.emit(*map(PublishCopy, matching))
 
 
 def _round_told(changes: Changes, event: RoundTold) -> None:
-    """Remember what a round is based on; if it measured that, list what came of it."""
+    """Record a round's base model, and add any evaluation results to the index."""
     retention.on_round(changes, event)
-    found = (each for each in released(changes) if each.topic == event.model_uri)
-    version = next(found, None) if event.evaluation else None
+    matching = (candidate for candidate in released(changes) if candidate.topic == event.model_uri)
+    version = next(matching, None) if event.evaluation else None
     if version is None or event.round_id in version.measured_by:
         return
-    by = (*version.measured_by, event.round_id)[-MEASURED_BY_KEPT:]
+    rounds = (*version.measured_by, event.round_id)[-MEASURED_BY_KEPT:]
     if event.measure_on is MeasureOn.ALL:
-        version = replace(version, test=event.evaluation, measured_by=by)
+        version = replace(version, test=event.evaluation, measured_by=rounds)
     else:
-        version = replace(version, evaluation=event.evaluation, measured_by=by, is_measured=True)
+        version = replace(
+            version, evaluation=event.evaluation, measured_by=rounds, is_measured=True
+        )
     changes.put("version", version.id, version)
     refresh.tell_index(changes)
 
 
 def _answer_again(changes: Changes, version: Version) -> None:
-    """Answer a sender that missed the index: it gets another one, now or with the release."""
+    """Respond to a repeated request by republishing the index, now or with the release."""
     changes.emit(note("model.repeated", topic=version.topic, publish_id=version.publish_id))
     if version.released:
         refresh.tell_index(changes)

@@ -1,4 +1,4 @@
-"""The index: all released versions by model, oldest first, and the last refusals."""
+"""The model index: all released versions by model, oldest first, and the latest rejections."""
 
 from collections.abc import Iterable
 
@@ -9,32 +9,32 @@ from roost.wire.refusal import Refused
 
 
 def versions_of(name: str, view: View) -> list[Version]:
-    """Return all versions of a model in their order, those on their way included."""
-    versions = [each for each in view.all("version").values() if each.name == name]
-    return sorted(versions, key=lambda each: each.version)
+    """Return all versions of a model in ascending order, including unreleased ones."""
+    versions = [v for v in view.all("version").values() if v.name == name]
+    return sorted(versions, key=lambda v: v.version)
 
 
 def released(view: View) -> list[Version]:
-    """Return the versions that are on disk and on their topics."""
-    return [each for each in view.all("version").values() if each.released]
+    """Return the versions that are on disk and published on their topics."""
+    return [version for version in view.all("version").values() if version.released]
 
 
 def unreleased(view: View) -> list[Version]:
-    """Return the versions that are on their way."""
-    return [each for each in view.all("version").values() if not each.released]
+    """Return the versions that were accepted but are not released yet."""
+    return [version for version in view.all("version").values() if not version.released]
 
 
 def refusals(view: View) -> tuple[RefusedPublish, ...]:
-    """Return the last publish requests that were turned down."""
-    kept: Refusals | None = view.get("refusals", "")
-    return kept.last if kept else ()
+    """Return the most recently rejected publish requests."""
+    stored: Refusals | None = view.get("refusals", "")
+    return stored.last if stored else ()
 
 
 def index_text(versions: Iterable[Version], refused: tuple[RefusedPublish, ...]) -> str:
-    """Return the index of these versions."""
+    """Build the JSON index for the given versions and rejections."""
     lines: dict[str, list[Version]] = {}
-    for each in sorted(versions, key=lambda each: (each.name, each.version)):
-        lines.setdefault(each.name, []).append(each)
+    for version in sorted(versions, key=lambda version: (version.name, version.version)):
+        lines.setdefault(version.name, []).append(version)
     models = {
         name: ModelLine(latest=line[-1].version, versions=tuple(map(_entry, line)))
         for name, line in lines.items()
@@ -43,26 +43,26 @@ def index_text(versions: Iterable[Version], refused: tuple[RefusedPublish, ...])
 
 
 def best(versions: list[Version]) -> Version | None:
-    """Return the best version of a model; None if none was measured."""
+    """Return the best version of a model, or None if none was evaluated."""
     if not versions:
         return None
     entries = tuple(map(_entry, versions))
-    found = ModelLine(latest=versions[-1].version, versions=entries).best
-    return next((each for each in versions if found and each.version == found.version), None)
+    winner = ModelLine(latest=versions[-1].version, versions=entries).best
+    return next((v for v in versions if winner and v.version == winner.version), None)
 
 
 def current(view: View) -> str:
-    """Return the index of what is released now."""
+    """Build the JSON index of the currently released versions."""
     return index_text(released(view), refusals(view))
 
 
 def listed(text: str) -> list[Version]:
-    """Return the versions that an index lists; none if it is no index."""
+    """Return the versions that an index lists, or none if the text is not a valid index."""
     try:
         index = ModelIndex.decode(text.encode())
     except Refused:
         return []
-    return [_listed(name, each) for name, line in index.models.items() for each in line.versions]
+    return [_listed(name, entry) for name, line in index.models.items() for entry in line.versions]
 
 
 def _entry(version: Version) -> ModelVersion:

@@ -1,8 +1,8 @@
-"""What the broker's copies are, and how they become those of the disk again (MODEL-036 ff.).
+"""Reconciliation of the broker's retained messages with the models on disk (MODEL-036 ff.).
 
-After each connect the index that the broker had kept comes first, before anything is told. It says
-what the broker remembers: nothing, if it does not come; less than it should; or versions that were
-evicted since, if it is a copy of an earlier time.
+After each connect, the broker's retained index is read before anything is published. If no index
+arrives, the broker has lost everything. An index may also lack versions or, if the broker was
+restored from an older state, list versions that have since been evicted.
 """
 
 from typing import Final
@@ -24,34 +24,34 @@ _OWED: Final = ("owed", "blobs")
 
 
 def tell_index(changes: Changes) -> None:
-    """Publish the index, unless one will be published after all models anyway."""
+    """Publish the index, unless a pending refresh will publish it after all models anyway."""
     if is_told(changes):
         changes.emit(PublishIndex(current(changes)))
 
 
 def is_told(view: View) -> bool:
-    """Whether the broker has what it should have, so that news may be told by itself."""
+    """Return whether the broker is in sync, so that changes can be published individually."""
     return view.get(*_LINK) is Link.TOLD
 
 
 def on_started(changes: Changes, event: Started) -> None:
-    """Delete what an earlier process left."""
-    changes.emit(Tidy(tuple(each.file for each in unreleased(changes)), event.at))
+    """Delete the incoming files that an earlier process left behind."""
+    changes.emit(Tidy(tuple(version.file for version in unreleased(changes)), event.at))
 
 
 def on_connected(changes: Changes, event: Connected) -> None:
-    """Wait for the index that the broker kept; if it kept none, not for long."""
+    """Wait for the broker's retained index, with a short timeout in case it has none."""
     changes.put(*_LINK, Link.READING)
     changes.emit(SetTimer(_READ_BACK, event.at + READ_BACK_S))
 
 
 def on_disconnected(changes: Changes, _event: Disconnected) -> None:
-    """Tell nothing until the broker's copies are known again."""
+    """Stop publishing until the broker's retained state is known again."""
     changes.put(*_LINK, None)
 
 
 def on_timer(changes: Changes, event: TimerFired) -> None:
-    """Tell everything: the broker kept no index, or did not take something."""
+    """Republish everything, because the broker had no index or an earlier publish failed."""
     if event.key == _READ_BACK and changes.get(*_LINK) is Link.READING:
         _refresh(changes, event.at, forgot=True)
     elif event.key == _AGAIN and is_told(changes):
@@ -59,24 +59,24 @@ def on_timer(changes: Changes, event: TimerFired) -> None:
 
 
 def on_index_kept(changes: Changes, event: IndexKept) -> None:
-    """Compare what the broker kept with what there is."""
+    """Reconcile the broker's retained index with the local versions."""
     versions = changes.all("version").values()
-    latest = {each.name: each.version for each in sorted(versions, key=_number)}
-    gone: list[Version] = []
-    for each in listed(event.text):
-        here: Version | None = changes.get("version", each.id)
-        if here is None and each.version < latest.get(each.name, 0):
-            gone.append(each)
-        elif here is None or here.digest != each.digest:
+    latest = {entry.name: entry.version for entry in sorted(versions, key=_number)}
+    evicted: list[Version] = []
+    for entry in listed(event.text):
+        local: Version | None = changes.get("version", entry.id)
+        if local is None and entry.version < latest.get(entry.name, 0):
+            evicted.append(entry)
+        elif local is None or local.digest != entry.digest:
             changes.put(*_LINK, None)
-            changes.emit(ClearTimer(_READ_BACK), Refuse(event.at, _why_foreign(each)))
+            changes.emit(ClearTimer(_READ_BACK), Refuse(event.at, _why_foreign(entry)))
             return
-    for each in gone:
-        changes.put("clearing", each.id, each)
+    for entry in evicted:
+        changes.put("clearing", entry.id, entry)
     if changes.get(*_LINK) is Link.READING:
         _refresh(changes, event.at, forgot=event.text != current(changes))
-    elif gone:
-        changes.emit(Clear(tuple(gone)))
+    elif evicted:
+        changes.emit(Clear(tuple(evicted)))
 
 
 def _number(version: Version) -> int:
@@ -93,7 +93,7 @@ def _why_foreign(entry: Version) -> str:
 
 
 def _refresh(changes: Changes, at: float, *, forgot: bool) -> None:
-    """Tell everything in order, and what an absent broker kept from being released or cleared."""
+    """Republish everything in order, then retry pending clears and releases."""
     blobs = forgot or changes.get(*_OWED) is not None
     changes.put(*_LINK, Link.TOLD)
     if blobs:
@@ -106,19 +106,19 @@ def _refresh(changes: Changes, at: float, *, forgot: bool) -> None:
 
 
 def on_refreshed(changes: Changes, _event: Refreshed) -> None:
-    """Note that no blob is missing any more."""
+    """Record that the broker has all blobs again."""
     if changes.get(*_OWED) is not None:
         changes.put(*_OWED, None)
 
 
 def on_cleared(changes: Changes, event: Cleared) -> None:
-    """Forget what is off the broker and off the disk."""
+    """Forget the versions that were removed from the broker and from disk."""
     for id_ in event.ids:
         changes.put("clearing", id_, None)
 
 
 def on_unsent(changes: Changes, event: Unsent) -> None:
-    """Tell everything again in a while; a new connection does so sooner."""
+    """Schedule a full republish after a delay. A reconnect triggers one sooner."""
     changes.emit(
         SetTimer(_AGAIN, event.at + AGAIN_S),
         note("broker.lagging", "error", "unsent", why=event.why, again_s=AGAIN_S),

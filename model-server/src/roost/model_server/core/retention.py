@@ -1,9 +1,13 @@
-"""Which versions of a model are kept (MODEL-035).
+"""The retention policy for model versions (MODEL-035).
 
-The newest ones, the best one and version 0; the base of each round that has not ended, and the
-version that it made; what the next round of an experiment begins with, and what its participants
-still train from for earlier ones; and what a rollback made, for a while. The retained states of
-rounds and experiments say what is in use, and that is remembered.
+These versions are retained:
+
+* The newest versions, the best version and version 0.
+* The base model of each unfinished round, and the version that the round produced.
+* The base model of an experiment's next round, and the models that its stragglers are training.
+* For a while, each version created by a rollback.
+
+The versions in use are learned from the retained states of rounds and experiments, and are stored.
 """
 
 from typing import Final
@@ -17,45 +21,45 @@ from roost.protocol.round.label import is_of_rollback
 from roost.wire.ids import DERIVED_SEPARATOR
 
 BASE_KEPT_S: Final = 8 * 86_400.0
-"""No round is open for longer than a week; one whose end was never told is forgotten then."""
+"""Seconds after which a round whose end was never reported is forgotten. None lasts over a week."""
 
 ROLLBACK_KEPT: Final = 10
-"""What a rollback made stays until so many newer versions were made, if fewer are kept, too."""
+"""A rollback's version is retained until this many newer ones exist, even if `keep` is lower."""
 
 _KIND: Final = "round"
 _EXPERIMENT: Final = "experiment/"
 
 
 def on_round(changes: Changes, event: RoundTold) -> None:
-    """Remember what an open round is based on, also over a restart.
+    """Record an open round's base model, which persists across restarts.
 
-    One of an experiment that has ended holds its versions until the experiment says what the next
-    begins with: another model's publisher may come in between.
+    A finished round of an experiment keeps its versions pinned until the experiment reports its
+    next base model, because another publisher may add versions in between.
     """
     _forget_old(changes, event.at)
-    known: Base | None = changes.get(_KIND, event.round_id)
+    stored: Base | None = changes.get(_KIND, event.round_id)
     if event.model_uri is not None:
-        if known is None or known.topic != event.model_uri:
+        if stored is None or stored.topic != event.model_uri:
             changes.put(_KIND, event.round_id, Base(event.model_uri, event.at))
-    elif known is not None:
+    elif stored is not None:
         experiment_id = event.round_id.rpartition(DERIVED_SEPARATOR)[0]
-        goes_on = changes.get(_KIND, _EXPERIMENT + experiment_id) is not None
-        ended = Base(known.topic, known.at, ended=True)
-        changes.put(_KIND, event.round_id, ended if goes_on else None)
+        is_running = changes.get(_KIND, _EXPERIMENT + experiment_id) is not None
+        ended = Base(stored.topic, stored.at, ended=True)
+        changes.put(_KIND, event.round_id, ended if is_running else None)
 
 
 def on_experiment(changes: Changes, event: ExperimentTold) -> None:
-    """Remember what the next round of an experiment begins with."""
+    """Record the base model of an experiment's next round, and unpin its finished rounds."""
     _forget_old(changes, event.at)
     for id_, base in changes.all(_KIND).items():
         if base.ended and id_.rpartition(DERIVED_SEPARATOR)[0] == event.experiment_id:
             changes.put(_KIND, id_, None)
     id_ = _EXPERIMENT + event.experiment_id
-    known: Base | None = changes.get(_KIND, id_)
-    now = (event.model_uri, event.in_use)
-    if ((known.topic, known.older) if known else (None, ())) != now:
-        told = Base(event.model_uri, event.at, older=event.in_use) if event.model_uri else None
-        changes.put(_KIND, id_, told)
+    stored: Base | None = changes.get(_KIND, id_)
+    topics = (event.model_uri, event.in_use)
+    if ((stored.topic, stored.older) if stored else (None, ())) != topics:
+        pinned = Base(event.model_uri, event.at, older=event.in_use) if event.model_uri else None
+        changes.put(_KIND, id_, pinned)
 
 
 def _forget_old(changes: Changes, at: float) -> None:
@@ -65,26 +69,26 @@ def _forget_old(changes: Changes, at: float) -> None:
 
 
 def superfluous(versions: list[Version], keep: int, view: View) -> list[Version]:
-    """Return the versions of one model that are not kept any more.
+    """Return the versions of one model that should be evicted.
 
     Args:
-        versions: All that it has, oldest first.
-        keep: How many of the newest are kept.
-        view: What is in use.
+        versions: All versions of the model, oldest first.
+        keep: The number of newest versions to retain.
+        view: The state that records which versions are in use.
     """
     in_use = view.all(_KIND)
     bases = {topic for base in in_use.values() for topic in (base.topic, *base.older)}
-    newest = sorted(versions, key=lambda each: each.version, reverse=True)
-    # Whoever sent it may not have seen it listed yet, and would have it made again.
-    awaited = [each for each in versions if each.publish_id in in_use]
+    newest = sorted(versions, key=lambda version: version.version, reverse=True)
+    # The publisher may not have seen the version listed yet, and would publish it again.
+    awaited = [version for version in versions if version.publish_id in in_use]
     kept = [*newest[:keep], best(versions)]
-    young = newest[0].version - ROLLBACK_KEPT
-    awaited += [e for e in versions if e.version > young and is_of_rollback(e.publish_id)]
+    cutoff = newest[0].version - ROLLBACK_KEPT
+    awaited += [e for e in versions if e.version > cutoff and is_of_rollback(e.publish_id)]
     return [
-        each
-        for each in versions
-        if each not in kept
-        and each not in awaited
-        and each.version != 0
-        and each.topic not in bases
+        version
+        for version in versions
+        if version not in kept
+        and version not in awaited
+        and version.version != 0
+        and version.topic not in bases
     ]

@@ -1,4 +1,4 @@
-"""What the model server remembers."""
+"""The model server's state."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -13,26 +13,26 @@ class Version:
     """One version of a model.
 
     Attributes:
-        name: Name of the model.
-        version: Its number.
-        topic: Its retained topic.
-        digest: Over its tensors.
-        sha256: Of its file.
-        size: Bytes of its file.
-        form: json or safetensors.
-        parent: Version it was made from.
-        publish_id: What made it.
-        metrics: As its label says.
-        evaluation: How good it is, as those measured who trained it further.
-        parent_evaluation: How good its parent is; counts for that once this one is released.
-        test: How good it is on a device's test set.
-        measured_by: The last rounds that did nothing else than measure it.
-        is_measured: Whether one of them made ``evaluation``: what others measure by the way does
-            not count then.
-        architecture: As its label says.
-        privacy: As its label says.
-        file: Name of its incoming file; it has moved once the version is released.
-        released: Whether it is on disk under its name and on its topic.
+        name: The name of the model.
+        version: The version number.
+        topic: The topic on which it is retained.
+        digest: The digest of its tensors.
+        sha256: The digest of its file.
+        size: The file size in bytes.
+        form: The file format: json or safetensors.
+        parent: The version it was derived from.
+        publish_id: The id of the request that created it.
+        metrics: The training metrics from its label.
+        evaluation: Its evaluation by the participants that trained from it or evaluated it.
+        parent_evaluation: The evaluation of its parent, applied to the parent on release.
+        test: Its evaluation on a device's test set.
+        measured_by: The most recent evaluation rounds for this version.
+        is_measured: Whether ``evaluation`` comes from an evaluation round. If so, evaluations
+            made during training rounds are ignored.
+        architecture: The architecture from its label.
+        privacy: The privacy spend from its label.
+        file: The name of its incoming file, which is moved when the version is released.
+        released: Whether it is at its final path and published on its topic.
     """
 
     name: str
@@ -57,31 +57,31 @@ class Version:
 
     @property
     def id(self) -> str:
-        """Id of the entity."""
+        """The key under which the version is stored."""
         return f"{self.name}/{self.version}"
 
 
 def file_name(name: str, version: int, form: str) -> str:
-    """Return what the file of a released version is called."""
+    """Return the file name of a released version."""
     return f"{name}_v{version}.{form}"
 
 
 @dataclass(frozen=True, slots=True)
 class Refusals:
-    """The last publish requests that were turned down."""
+    """The most recently rejected publish requests."""
 
     last: tuple[RefusedPublish, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Base:
-    """What a round that has not ended is based on, or the next one of an experiment.
+    """The base model of an unfinished round, or of an experiment's next round.
 
     Attributes:
-        topic: Topic of the model.
-        at: When the state of the round or experiment said so, in epoch seconds.
-        ended: Whether the round has ended, but its experiment has not told yet how it goes on.
-        older: Topics of older models from which participants of an experiment still train.
+        topic: The topic of the model.
+        at: When the round's or experiment's state reported it, in epoch seconds.
+        ended: Whether the round has finished but its experiment has not reported what follows.
+        older: The topics of older models that the experiment's stragglers are training from.
     """
 
     topic: str
@@ -92,13 +92,13 @@ class Base:
 
 @dataclass(frozen=True, slots=True)
 class Owed:
-    """The broker forgot, and has not got its blobs back yet."""
+    """A marker that the broker lost its blobs and they have not been republished yet."""
 
     since: float
 
 
 class Link(StrEnum):
-    """What is known of the broker's copies; volatile."""
+    """The state of reconciliation with the broker. It is not stored."""
 
-    READING = "reading"  # connected; what the broker kept of the index is on its way
-    TOLD = "told"  # everything was told on this connection, or is being told in order
+    READING = "reading"  # Connected, and waiting for the broker's retained index.
+    TOLD = "told"  # Everything was republished on this connection, or is queued in order.
