@@ -3,8 +3,10 @@
 from dataclasses import replace
 
 from roost.manager.core.changes import Changes
+from roost.manager.core.legacy_messages import is_marked_offline
 from roost.manager.core.proplet import Proplet
 from roost.manager.core.task_effects import state_of
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.state import TaskStatus
 
@@ -19,10 +21,10 @@ def tell(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> None
     gone = _is_gone(proplet)
     if before.presence is not None and gone == _is_gone(before):
         return
-    why = why_away(proplet.id)
+    why, code = (why_away(proplet.id), MessageCode.PROPLET_OFFLINE) if gone else (None, None)
     for task in changes.tasks_at(proplet.id):
-        if task.status is not TaskStatus.QUEUED and gone != (task.message == why):
-            told = replace(task, message=why if gone else None)
+        if task.status is not TaskStatus.QUEUED and gone != is_marked_offline(task, proplet.id):
+            told = replace(task, message=why, message_code=code)
             changes.keep(told)
             changes.emit(state_of(told, at))
 

@@ -39,6 +39,7 @@ from roost.manager.core.task import (
 from roost.manager.core.task_effects import TIMER_PREFIX, state_of, stop_order, timer
 from roost.manager.core.task_group import Spread, Unmatched
 from roost.manager.core.task_steps import LEASE_S
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.orders import StopReason
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import PROTOCOL_VERSION
@@ -77,7 +78,8 @@ def _wait(changes: Changes, task: Task, at: float) -> Task:
         again_at = task_group_proplets.settles_until(changes.link, at)
     elif task.request.memory_free_mb is not None and not task.pinned:
         again_at = at + FELT_EVERY_S
-    waiting = replace(task, message=_why_waiting(changes, task, at), again_at=again_at)
+    code, message = _why_waiting(changes, task, at)
+    waiting = replace(task, message=message, message_code=code, again_at=again_at)
     known = changes.get(TASK, task.id)
     changes.keep(waiting)
     if known is None or replace(known, again_at=again_at) != waiting:
@@ -201,28 +203,30 @@ def _tried(task: Task) -> set[str | None]:
     return {task.proplet, *(each.proplet for each in task.failures)}
 
 
-def _why_waiting(changes: Changes, task: Task, at: float) -> str:
+def _why_waiting(changes: Changes, task: Task, at: float) -> tuple[MessageCode, str]:
     about_image = why_waiting(changes, task)
     if about_image is not None:
-        return about_image
+        return MessageCode.AWAITING_IMAGE, about_image
     pinned = task.request.proplet
     proplet = None if pinned is None else changes.proplet(pinned)
     unheard = proplet is not None and _may_yet_tell(changes, proplet, at)
     if task.request.proplets is not None or unheard:
-        return "the manager has just connected, and hears which proplets there are"
+        why = "the manager has just connected, and hears which proplets there are"
+        return MessageCode.MANAGER_CONNECTING, why
     if pinned is None:
         return _why_nobody(changes, task.request, at)
     if proplet is None:
-        return f"proplet '{pinned}' was never seen; known: {changes.all_proplets(at).names}"
+        why = f"proplet '{pinned}' was never seen; known: {changes.all_proplets(at).names}"
+        return MessageCode.UNKNOWN_PROPLET, why
     if not proplet.takes_tasks:
-        return proplet.why_not
-    return absence.why_away(pinned)
+        return MessageCode.PROPLET_UNAVAILABLE, proplet.why_not
+    return MessageCode.PROPLET_OFFLINE, absence.why_away(pinned)
 
 
-def _why_nobody(changes: Changes, request: TaskRequest, at: float) -> str:
+def _why_nobody(changes: Changes, request: TaskRequest, at: float) -> tuple[MessageCode, str]:
     """Say why no proplet takes a task; thousands may want the same, one after the other."""
     wanted = repr(placement_reasons.wanted_by(request))
-    told: tuple[float, str] | None = changes.get(WHY, wanted)
+    told: tuple[float, MessageCode, str] | None = changes.get(WHY, wanted)
     if told is None or at >= told[0] + _WHY_KEPT_S:
         why, slow = (
             changes.all_proplets(at).why_none(request),
@@ -230,9 +234,9 @@ def _why_nobody(changes: Changes, request: TaskRequest, at: float) -> str:
         )
         if slow:
             why += f"; its image is long on its way to {', '.join(slow[:_NAMED])}"
-        told = (at, why)
+        told = (at, changes.all_proplets(at).reason_code(request), why)
         changes.put(WHY, wanted, told)
-    return told[1]
+    return told[1], told[2]
 
 
 def _forget_answers(changes: Changes, *, learnt: bool) -> None:
@@ -312,7 +316,9 @@ def _take_back(changes: Changes, proplet: Proplet, presence: Presence, at: float
         if sent and (task.id, task.number) not in held:
             _lose(changes, task, at, proplet.why_not)
         elif task.status is TaskStatus.QUEUED and task.message != proplet.why_not:
-            waiting = replace(task, message=proplet.why_not)
+            waiting = replace(
+                task, message=proplet.why_not, message_code=MessageCode.PROPLET_UNAVAILABLE
+            )
             changes.keep(waiting)
             changes.emit(state_of(waiting, at))
 

@@ -9,10 +9,12 @@ from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
 from roost.manager.core.changes import Changes
+from roost.manager.core.legacy_messages import offline_code
 from roost.manager.core.proplet import Proplet, quiet_since
 from roost.manager.core.service_update import Update
 from roost.manager.core.states import HEARD, KNOWN, THE, UPDATE, KnownProplet
 from roost.protocol.task.calendar import in_words
+from roost.protocol.task.codes import OfflineCode
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.release import UPDATE as ROLLOUT
@@ -48,8 +50,8 @@ def follow(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> No
         drained_since = _drained_since(after, card, at)
         lost = _lost(after, card, at)
         after = replace(_told(after, card, at), drained_since=drained_since, lost=lost)
-        if after.why == _STOPPED and _is_updating(changes, proplet.id):
-            after = replace(after, why=_UPDATING)
+        if offline_code(after) == OfflineCode.STOPPED and _is_updating(changes, proplet.id):
+            after = replace(after, why=_UPDATING, why_code=OfflineCode.UPDATING)
     _keep(changes, after, known)
 
 
@@ -157,11 +159,13 @@ def _told(known: KnownProplet, card: Presence, since: float | None) -> KnownProp
         return replace(known, card=card)
     was_away = known.card.status is PresenceStatus.OFFLINE
     is_back = was_away and card.status is PresenceStatus.ONLINE
+    code, why = _why_gone(card)
     return replace(
         known,
         card=card,
         since=since,
-        why=_why_away(known, card) if is_back else _why_gone(card),
+        why=_why_away(known, card) if is_back else why,
+        why_code=code,
         away_since=known.since if is_back else None,
     )
 
@@ -192,10 +196,10 @@ def _possessions(card: Presence) -> set[str]:
     }
 
 
-def _why_gone(card: Presence) -> str | None:
+def _why_gone(card: Presence) -> tuple[OfflineCode | None, str | None]:
     if card.status is not PresenceStatus.OFFLINE:
-        return None
-    return _STOPPED if card.stopped else _LOST
+        return None, None
+    return (OfflineCode.STOPPED, _STOPPED) if card.stopped else (OfflineCode.LOST, _LOST)
 
 
 def _why_away(known: KnownProplet, card: Presence) -> str:
@@ -207,7 +211,7 @@ def _why_away(known: KnownProplet, card: Presence) -> str:
         card.device_boot_id == before.device_boot_id  # an older Roost does not tell it
     ):
         why = "its proplet was stopped" if before.stopped else "its proplet ended and began anew"
-        if known.why == _UPDATING:
+        if offline_code(known) == OfflineCode.UPDATING:
             why = "it restarted to change its release of Roost"
     elif before.stopped:
         why = "its device was shut down, or restarted"
@@ -244,6 +248,7 @@ def _state(known: KnownProplet) -> PropletState:
         status=card.status,
         since=_moment(known.since),
         why=known.why,
+        why_code=offline_code(known),
         away_since=_moment(known.away_since),
         trouble=known.trouble,
         trouble_since=_moment(known.trouble_since),

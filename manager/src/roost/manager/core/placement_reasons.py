@@ -5,6 +5,7 @@ from functools import cached_property
 from typing import Final, TypeAlias
 
 from roost.manager.core.proplet import Proplet
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.wire.names import some
@@ -36,11 +37,26 @@ class AllProplets:
 
     def why_none(self, request: TaskRequest) -> str:
         """Say why there is no such proplet."""
-        if not any(each.serves_now(self._at) and each.fits(request) for each in self._proplets):
+        if not self._are_busy(request):
             return self._what_is_missing(request)
         memory = request.memory_free_mb
         lack = "" if memory is None else f" or have less than {memory} MB of free memory"
         return f"all proplets that can run it are busy{lack}: it starts when one of them has room"
+
+    def reason_code(self, request: TaskRequest) -> MessageCode:
+        """Return the code for the message of `why_none`."""
+        if self._are_busy(request):
+            return MessageCode.PROPLETS_BUSY
+        if not self._serving(request):
+            is_unknown = request.selector and not self._labels_named_in(request)
+            return MessageCode.UNKNOWN_LABEL if is_unknown else MessageCode.NO_MATCHING_PROPLET
+        is_program = any(image.startswith(PROGRAM_SCHEME) for image in request.images)
+        if is_program and not any(proplet.pick(request.images) for proplet in self._proplets):
+            return MessageCode.UNKNOWN_PROGRAM
+        return MessageCode.NO_MATCHING_PROPLET
+
+    def _are_busy(self, request: TaskRequest) -> bool:
+        return any(each.serves_now(self._at) and each.fits(request) for each in self._proplets)
 
     def _what_is_missing(self, request: TaskRequest) -> str:
         named = ", ".join(f"{label}={value}" for label, value in request.selector.items())
@@ -65,16 +81,20 @@ class AllProplets:
 
     def _known_values(self, request: TaskRequest) -> str:
         """Name the values of the labels that a task asks for: one may be mistyped."""
+        found = self._labels_named_in(request)
+        return (
+            f"there are {', '.join(sorted(found)[:_SHOWN])}" if found else "none has such a label"
+        )
+
+    def _labels_named_in(self, request: TaskRequest) -> set[str]:
+        """Return the known proplets' ``name=value`` labels whose names are in the selector."""
         cards = [each.presence.selected_by for each in self._proplets if each.presence is not None]
-        found = {
+        return {
             f"{label}={card[label]}"
             for card in cards
             for label in request.selector
             if label in card
         }
-        return (
-            f"there are {', '.join(sorted(found)[:_SHOWN])}" if found else "none has such a label"
-        )
 
     def who_can(self, images: tuple[str, ...]) -> str:
         """Name the proplets that can run one of these images, online or not."""

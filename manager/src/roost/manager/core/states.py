@@ -178,6 +178,7 @@ class KnownProplet:
         clock_ahead_s: How far its clock was ahead when it last jumped.
         clock_since: When that was.
         lost: The last labels, mounts and programs that it has no more, and since when.
+        why_code: The `OfflineCode` of `why`; None unless it is offline.
     """
 
     card: Presence
@@ -193,6 +194,7 @@ class KnownProplet:
     clock_ahead_s: float = 0.0
     clock_since: float | None = None
     lost: tuple[tuple[str, float], ...] = ()
+    why_code: str | None = None
 
 
 STORED: Final[Mapping[str, type[Any]]] = {

@@ -153,6 +153,8 @@ class Task:
         update: How its last update stands.
         refused_images: Guests that the policy of its pinned proplet refused before they started.
         first_refusal: The message of the first such refusal.
+        message_code: The `MessageCode` of `message`, if it has one; set the two together.
+        first_refusal_code: The `MessageCode` of `first_refusal`, if it has one.
     """
 
     request: TaskRequest
@@ -188,6 +190,8 @@ class Task:
     counted_from: int = 0
     refused_images: tuple[str, ...] = ()
     first_refusal: str | None = None
+    message_code: str | None = None
+    first_refusal_code: str | None = None
 
     @property
     def number(self) -> int:

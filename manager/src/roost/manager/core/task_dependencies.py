@@ -15,6 +15,7 @@ from roost.manager.core.images import look_up
 from roost.manager.core.states import FOLLOWERS, WAITING, Waiting
 from roost.manager.core.task import CancelAsked, Task, new_task
 from roost.manager.core.task_effects import state_of
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.refusals import LAUNCH_TASK, UNKNOWN_TASK
 from roost.protocol.task.request import RunIf, TaskRequest
 from roost.protocol.task.state import Launch, TaskStatus
@@ -122,7 +123,7 @@ def _judge(changes: Changes, waiting: Waiting, at: float) -> None:
     elif waiting.left:
         others = f" and {len(waiting.left) - 1} more" if waiting.left[1:] else ""
         message = f"waits for task '{waiting.left[0]}'{others} {_WANTED[run_if]}"
-        shown = replace(task, message=message)
+        shown = replace(task, message=message, message_code=MessageCode.AWAITING_TASKS)
         changes.put(WAITING, task.id, replace(waiting, task=shown))
         changes.emit(state_of(shown, at))
     elif run_if is RunIf.FAILED and waiting.failed is None:

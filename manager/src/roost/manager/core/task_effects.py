@@ -162,6 +162,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         failures=task.failures or None,
         reason=task.reason,
         message=None if task.message is None else task.message[:TEXT_CHARS],
+        message_code=task.message_code,
         exit_code=task.exit_code,
         stderr_tail=task.stderr_tail,
         stdout_tail=task.stdout_tail,

@@ -5,6 +5,7 @@ from typing import Final
 
 from roost.manager.core.guest_fallback import may_try_another_guest
 from roost.manager.core.task import Reported, Task
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import FailedAttempt
 from roost.wire.backoff import backoff
@@ -41,8 +42,12 @@ def _with_next_guest(task: Task, event: Reported) -> Task:
         task,
         refused_images=(*task.refused_images, task.image),
         first_refusal=task.first_refusal or event.report.message,
+        first_refusal_code=(
+            task.first_refusal_code if task.first_refusal else event.report.message_code
+        ),
         again_at=event.at,
         message=f"{event.proplet} does not let that guest read its data; trying the next one",
+        message_code=MessageCode.AWAITING_RETRY,
         accepted=False,
         missing_at=None,
     )
@@ -65,6 +70,7 @@ def retried(task: Task, event: Reported) -> Task:
         failures=(*task.failures, failure),
         again_at=event.at + pause_s,
         message=told,
+        message_code=MessageCode.AWAITING_RETRY,
         accepted=False,
         lease_at=None,
         missing_at=None,

@@ -29,6 +29,7 @@ from roost.manager.core.task import (
 )
 from roost.manager.core.task_group import MemberEnded, Spread, Unmatched
 from roost.manager.core.task_retries import may_retry, retried
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.health import ENDS_APART_S
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.state import Tally, TaskStatus
@@ -143,7 +144,7 @@ def _image_known(task: Task, event: ImageKnown) -> Task:
 
 
 def _image_missing(task: Task, event: ImageMissing) -> Task:
-    return replace(task, reason=event.reason.value, message=event.message)
+    return replace(task, reason=event.reason.value, message=event.message, message_code=None)
 
 
 def _assigned(task: Task, event: Assigned) -> Task:
@@ -160,6 +161,7 @@ def _assigned(task: Task, event: Assigned) -> Task:
         missing_at=None,
         again_at=None,
         message=None,
+        message_code=None,
         progress=None,
         usage=None,
         service=None,
@@ -185,6 +187,7 @@ def _reported(task: Task, event: Reported) -> Task:
     report = event.report
     # What a service or a preparation said before is over when it says how it does now.
     said = None if task.preparing or task.compiling or report.service is not None else task.message
+    kept_code = None if said is None else task.message_code
     changed = replace(
         task,
         accepted=True,
@@ -194,6 +197,7 @@ def _reported(task: Task, event: Reported) -> Task:
         progress=report.progress if report.progress is not None else task.progress,
         usage=report.usage or task.usage,
         message=report.message or said,
+        message_code=report.message_code if report.message else kept_code,
         service=report.service or task.service,
         ends=_ends(task, event),
     )
@@ -206,6 +210,7 @@ def _reported(task: Task, event: Reported) -> Task:
         changed,
         reason=reason,
         message=first_refusal or report.message,
+        message_code=task.first_refusal_code if first_refusal else report.message_code,
         exit_code=report.exit_code,
         stderr_tail=report.stderr_tail,
         stdout_tail=report.stdout_tail,
@@ -230,20 +235,31 @@ def _times_lost(task: Task) -> int:
 
 
 def _lost(task: Task, event: Lost) -> Task:
-    return replace(task, accepted=False, lease_at=None, missing_at=None, message=event.why)
+    return replace(
+        task,
+        accepted=False,
+        lease_at=None,
+        missing_at=None,
+        message=event.why,
+        message_code=MessageCode.AWAITING_RETRY,
+    )
 
 
 def _given_up(task: Task, event: Lost) -> Task:
     text = f"{event.why}; that was attempt {_times_lost(task)} of {MAX_ATTEMPTS}"
-    return replace(_lost(task, event), reason=FailureReason.LOST.value, message=text)
+    return replace(
+        _lost(task, event), reason=FailureReason.LOST.value, message=text, message_code=None
+    )
 
 
 def _spread(task: Task, event: Spread) -> Task:
-    return replace(task, tally=Tally(proplets=event.proplets), again_at=None, message=None)
+    return replace(
+        task, tally=Tally(proplets=event.proplets), again_at=None, message=None, message_code=None
+    )
 
 
 def _unmatched(task: Task, event: Unmatched) -> Task:
-    return replace(task, reason=task_group.UNMATCHED, message=event.message)
+    return replace(task, reason=task_group.UNMATCHED, message=event.message, message_code=None)
 
 
 def _member_ended(task: Task, event: MemberEnded) -> Task:
@@ -251,12 +267,16 @@ def _member_ended(task: Task, event: MemberEnded) -> Task:
     tally = task_group.count(task.tally, event)
     reason = task_group.FAILED if tally.failed else None
     return replace(
-        task, tally=tally, reason=reason, message=task_group.tell(task.message, tally, event)
+        task,
+        tally=tally,
+        reason=reason,
+        message=task_group.tell(task.message, tally, event),
+        message_code=None,
     )
 
 
 def _cancelled(task: Task, event: CancelAsked) -> Task:
-    return replace(task, reason=TaskStatus.CANCELLED.value, message=event.reason)
+    return replace(task, reason=TaskStatus.CANCELLED.value, message=event.reason, message_code=None)
 
 
 def _replaced(task: Task, event: Replaced) -> Task:
@@ -270,15 +290,19 @@ def _replaced(task: Task, event: Replaced) -> Task:
         accepted=False,
         missing_at=None,
         message=None,
+        message_code=None,
         failures=(),
         refused_images=(),
         first_refusal=None,
+        first_refusal_code=None,
         service=None,
     )
 
 
 def _expired(task: Task, _event: DeadlinePassed) -> Task:
-    return replace(task, reason=TaskStatus.EXPIRED.value, message=_why_expired(task))
+    return replace(
+        task, reason=TaskStatus.EXPIRED.value, message=_why_expired(task), message_code=None
+    )
 
 
 def _why_expired(task: Task) -> str:

@@ -6,7 +6,7 @@ from typing import Final
 
 from pydantic import Field
 from roost.protocol.task.fields import ProgramRef
-from roost.wire.message import Count, Part
+from roost.wire.message import Count, Part, Seconds
 
 
 class HealthCheck(Part):
@@ -62,4 +62,9 @@ class ServiceStatus(Part):
     """The restart count and health of a service. The accompanying message has details."""
 
     restarts: Count = Field(default=0, description="how often it was started again")
+    pause_s: Seconds | None = Field(
+        default=None,
+        description="delay between its last exit and its restart; absent once a health check has "
+        "run since",
+    )
     health: Health | None = Field(default=None, description="absent: it has no health check")

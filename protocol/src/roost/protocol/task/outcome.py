@@ -19,6 +19,7 @@ class Outcome:
         stderr_tail: End of the guest's standard error.
         usage: Resources that the attempt used.
         stdout_tail: End of the guest's standard output, unless that is an output of the task.
+        message_code: The `MessageCode` of the message, if it has one.
     """
 
     reason: FailureReason | None
@@ -27,6 +28,7 @@ class Outcome:
     stderr_tail: str = ""
     usage: Usage | None = None
     stdout_tail: str = ""
+    message_code: str | None = None
 
     def report(self, attempt: int, boot_id: str) -> Report:
         """Build the final report for this outcome, truncating long text to ``TEXT_CHARS``."""
@@ -36,6 +38,7 @@ class Outcome:
             status=ReportStatus.SUCCEEDED if self.reason is None else ReportStatus.FAILED,
             reason=self.reason,
             message=self.message[:TEXT_CHARS] or None,
+            message_code=self.message_code,
             exit_code=self.exit_code,
             stderr_tail=self.stderr_tail[-TEXT_CHARS:] or None,
             stdout_tail=self.stdout_tail[-TEXT_CHARS:] or None,

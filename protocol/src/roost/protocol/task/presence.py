@@ -265,6 +265,9 @@ class Telemetry(Message):
     trouble: ShortText | None = Field(
         default=None, description="what keeps it from taking tasks on, such as a full disk"
     )
+    trouble_code: ShortText | None = Field(
+        default=None, description="reason code of `trouble`, such as `disk_full`"
+    )
     ended: bool = Field(
         default=False, description="whether its proplet ended for this trouble: it is no life sign"
     )

@@ -20,6 +20,9 @@ class PropletState(Message):
     why: ShortText | None = Field(
         default=None, description="why it is away; once it is back, why it was"
     )
+    why_code: ShortText | None = Field(
+        default=None, description="while it is offline: `stopped`, `updating` or `lost`"
+    )
     away_since: ShortText | None = Field(
         default=None, description="once it is back: when it had gone"
     )

@@ -85,6 +85,9 @@ class Report(Message):
     status: ReportStatus
     reason: FailureReason | None = None
     message: ShortText | None = Field(default=None, description="what happened and what to do")
+    message_code: ShortText | None = Field(
+        default=None, description="reason code of `message`, such as `budget_exceeded`"
+    )
     exit_code: Whole | None = None
     stderr_tail: ShortText | None = None
     stdout_tail: ShortText | None = Field(

@@ -83,6 +83,9 @@ class TaskState(Message):
     )
     reason: str | None = None
     message: ShortText | None = None
+    message_code: ShortText | None = Field(
+        default=None, description="reason code of `message`, such as `proplets_busy`"
+    )
     exit_code: Whole | None = None
     stderr_tail: ShortText | None = None
     stdout_tail: ShortText | None = Field(

@@ -1,0 +1,53 @@
+"""Reason codes that accompany human-readable messages, so that no program parses the text.
+
+On the wire they are optional strings: earlier releases omit them, and later ones may add more.
+"""
+
+from enum import StrEnum
+
+
+class MessageCode(StrEnum):
+    """The meaning of a task's message (``message_code``)."""
+
+    PROPLETS_BUSY = "proplets_busy"
+    """Every proplet that can run the task lacks a free slot or free memory."""
+    AWAITING_TASKS = "awaiting_tasks"
+    """The task depends on tasks that have not finished."""
+    AWAITING_IMAGE = "awaiting_image"
+    """The manager is resolving the image or copying it to the broker."""
+    AWAITING_RETRY = "awaiting_retry"
+    """An attempt failed or was lost, and another one follows."""
+    MANAGER_CONNECTING = "manager_connecting"
+    """The manager has just connected and may not know all proplets yet."""
+    UNKNOWN_PROPLET = "unknown_proplet"
+    """The task is pinned to a proplet that has never connected."""
+    UNKNOWN_LABEL = "unknown_label"
+    """No known proplet has any of the selector's label names."""
+    UNKNOWN_PROGRAM = "unknown_program"
+    """No known proplet's owner has allowed the program."""
+    NO_MATCHING_PROPLET = "no_matching_proplet"
+    """No online proplet meets the task's requirements, for any other reason."""
+    PROPLET_OFFLINE = "proplet_offline"
+    """The task's proplet is not online."""
+    PROPLET_UNAVAILABLE = "proplet_unavailable"
+    """The task's proplet is drained, or its protocol version is incompatible."""
+    BUDGET_EXCEEDED = "budget_exceeded"
+    """The task would exceed the privacy budget of a mount."""
+
+
+class OfflineCode(StrEnum):
+    """The reason that a proplet is offline (``why_code``)."""
+
+    STOPPED = "stopped"
+    """It disconnected cleanly."""
+    UPDATING = "updating"
+    """It disconnected cleanly to start another release of Roost."""
+    LOST = "lost"
+    """Its connection ended without a clean disconnect."""
+
+
+class TroubleCode(StrEnum):
+    """The fault that keeps a proplet from taking tasks (``trouble_code``)."""
+
+    DISK_FULL = "disk_full"
+    """Its disk has no space or inodes left, or its quota is exhausted."""
