@@ -117,6 +117,7 @@ def test_the_task_that_would_make_it_3_1_reads_no_row(device: Budgeted) -> None:
         assert device.run(inputs=[{"name": "i", "text": "both runs get it"}]).reason is None
     refused = device.run("open(os.environ['HOME'] + '/ran', 'w')")
     assert refused.reason is REFUSED
+    assert refused.report(1, "b1").message_code == "budget_exceeded"
     assert "2.64 is spent, and this task would make it 3.1" in refused.message
     assert not list(device.folder.rglob("ran"))
     assert [each.payload for each in device.transport.sent] == [b"noise"] * 3

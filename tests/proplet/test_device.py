@@ -282,11 +282,13 @@ class Sampled:
         self.broker = MemoryBroker()
         self.posted: list[object] = []
         self.trouble: str | None = None
+        self.is_disk_full = False
         self.session = self.broker.session()
         self.sampler = Sampler(
             self.session, "p1", 3600.0, lambda: 2,
             Mounts(folder, RulesFile(folder / NAME)), programs.runtime(folder).files,
             lambda: self.trouble, lambda: 7.0, self.posted.append,
+            is_disk_full=lambda: self.is_disk_full,
         )  # fmt: skip
 
     def sample(self) -> Telemetry:
@@ -368,3 +370,12 @@ def test_telemetry_tells_what_is_wrong(sampled: Sampled) -> None:
     assert f"{NAME}:2: not TOML" in str(sampled.sample().trouble)
     (sampled.folder / NAME).unlink()
     assert sampled.sample().trouble is None
+
+
+def test_telemetry_has_a_code_for_a_full_disk(sampled: Sampled) -> None:
+    """Other faults have none (TASK-231)."""
+    sampled.session.start()
+    sampled.trouble = "cannot write"
+    assert sampled.sample().trouble_code is None
+    sampled.is_disk_full = True
+    assert sampled.sample().trouble_code == "disk_full"

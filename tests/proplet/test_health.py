@@ -82,7 +82,9 @@ def test_the_manager_hears_of_it_also_after_a_pause() -> None:
     board.end("s", CRASH)
     board.said.clear()
     board.handle(Connected(board.at, 2))
-    assert [each["service"] for each in board.said] == [{"restarts": 1, "health": "unhealthy"}]
+    assert [each["service"] for each in board.said] == [
+        {"restarts": 1, "pause_s": 1.0, "health": "unhealthy"}
+    ]
     assert board.said[0]["message"].startswith("started again 1 s after")
 
 

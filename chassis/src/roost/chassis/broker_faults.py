@@ -17,6 +17,7 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.client import make_client
 from roost.chassis.errors import TrustUnusable
+from roost.chassis.log_causes import LogCause
 from roost.chassis.settings import BrokerSettings
 
 _OLD: Final = 132
@@ -63,10 +64,12 @@ class Fault:
     Attributes:
         why: A one-line description of the cause.
         lasts: Whether restarting is pointless until the broker or the settings are changed.
+        cause: The reason code for the log, if there is one.
     """
 
     why: str
     lasts: bool = False
+    cause: LogCause | None = None
 
 
 class RivalWatch:
@@ -159,7 +162,8 @@ class FaultFinder:
         if value in (None, TAKEN_OVER):
             return Fault(
                 f"another process connected with this client id, '{self._client_id}': is a "
-                "second one running? Stop one of them, or give it an id of its own"
+                "second one running? Stop one of them, or give it an id of its own",
+                cause=LogCause.CLIENT_ID_TAKEN,
             )
         return Fault(f"the broker ends each connection at once: {reason}")
 

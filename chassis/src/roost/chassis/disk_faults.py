@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.chassis.effects import Publish
+from roost.chassis.log_causes import LogCause
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
 from roost.wire.service import MAX_TROUBLE, TROUBLE, ServiceTrouble
@@ -29,6 +30,7 @@ _SQLITE: Final = frozenset(
     {sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN}
 )
 _PRIMARY: Final = 0xFF
+_MIN_FREE_BYTES: Final = 1_000_000
 _FULL: Final = "database or disk is full"
 
 
@@ -40,6 +42,22 @@ def is_temporary(error: BaseException) -> bool:
         code = getattr(error, "sqlite_errorcode", None)
         return str(error) == _FULL if code is None else code & _PRIMARY in _SQLITE
     return False
+
+
+def is_full(folder: Path, error: BaseException) -> bool:
+    """Return whether a write to `folder` failed for lack of space, inodes or quota."""
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return True
+    if str(error) == _FULL:
+        return True
+    there = next(each for each in (folder, *folder.absolute().parents) if each.exists())
+    if sys.platform != "win32":
+        disk = os.statvfs(there)
+        if disk.f_flag & os.ST_RDONLY:
+            return False
+        if disk.f_files and not disk.f_favail:
+            return True
+    return shutil.disk_usage(there).free < _MIN_FREE_BYTES
 
 
 def in_words(folder: Path, error: BaseException) -> str:
@@ -62,6 +80,7 @@ class DiskHealth:
 
     Attributes:
         problem: A description of the current error, or None if the folder is writable.
+        is_full: Whether that problem is a lack of space, inodes or quota.
     """
 
     def __init__(self, folder: Path, tell: Callable[[str], None] = lambda _text: None) -> None:
@@ -73,19 +92,23 @@ class DiskHealth:
         """
         self._folder, self._tell = folder, tell
         self.problem: str | None = None
+        self.is_full = False
 
     def failed(self, error: BaseException) -> None:
         """Record a failed write. Only the first failure in a row is logged."""
         if self.problem is None:
+            self.is_full = is_full(self._folder, error)
             self.problem = in_words(self._folder, error)
-            get_logger().error("state.unwritable", why=self.problem)
+            get_logger().error(
+                "state.unwritable", why=self.problem, cause=LogCause.UNWRITABLE.value
+            )
         self._tell(self.problem)
 
     def recovered(self) -> None:
         """Record a successful write."""
         if self.problem is not None:
             get_logger().info("state.writable_again", folder=str(self._folder))
-        self.problem = None
+        self.problem, self.is_full = None, False
 
 
 class TroubleReporter:

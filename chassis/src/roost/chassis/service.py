@@ -20,6 +20,7 @@ from roost.chassis.disk_faults import TroubleReporter, in_words, is_temporary
 from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
 from roost.chassis.health import HealthServer
+from roost.chassis.log_causes import LogCause
 from roost.chassis.logs import configure, get_logger
 from roost.chassis.metrics import Metrics
 from roost.chassis.ports import SessionPort
@@ -66,6 +67,7 @@ class Context:
         leave: Changes the last will, which is also published on a clean shutdown.
         restart: Stops the process with ``EXIT_RESTART``.
         become: Replaces the process with another program, which takes over its broker session.
+        is_disk_full: Returns whether the fault that ``trouble`` reports is a full disk.
     """
 
     session: Session
@@ -81,6 +83,7 @@ class Context:
     leave: Callable[[Publish], None] = lambda _will: None
     restart: Callable[[], None] = lambda: None
     become: Callable[[Sequence[str]], None] = lambda _argv: None
+    is_disk_full: Callable[[], bool] = lambda: False
 
 
 @dataclass(frozen=True)
@@ -207,7 +210,8 @@ def _give_up(settings: ServiceSettings, error: Exception) -> int:
         get_logger().error("service.refused", why=str(error))
         return EXIT_USAGE
     if is_temporary(error):
-        get_logger().error("service.failed", why=in_words(settings.state_dir, error))
+        why = in_words(settings.state_dir, error)
+        get_logger().error("service.failed", why=why, cause=LogCause.UNWRITABLE.value)
     else:
         get_logger().error("service.failed", why=repr(error), exc_info=error)
     return EXIT_FAILED
@@ -295,6 +299,7 @@ class _Process:
             take_orders=lambda names: self._require_runner().subscribe(names, names),
             stopping=self._stopping,
             trouble=lambda: self._require_runner().trouble,
+            is_disk_full=lambda: self._require_runner().is_disk_full,
             leave=self._leave,
             restart=self._restart,
             become=self._become,
@@ -344,7 +349,9 @@ class _Process:
         self._fatal(f"the thread '{name}' ended: {failed.exc_value!r}", failed.exc_value)
 
     def _fatal(self, reason: str, error: BaseException | None = None) -> None:
-        self._log.error("service.failed", why=reason, exc_info=error)
+        fault = self._session.fault
+        cause = {"cause": fault.cause.value} if fault is not None and fault.cause else {}
+        self._log.error("service.failed", why=reason, exc_info=error, **cause)
         self._failed = True
         self._stop()
 

@@ -183,6 +183,7 @@ def build(settings: PropletSettings, online: Presence, context: Context) -> Wiri
         mounts=mounts,
         programs=programs.files,
         trouble=context.trouble,
+        is_disk_full=context.is_disk_full,
         clock=context.clock,
         post=will.post,
         rests=partial(rests, settings),

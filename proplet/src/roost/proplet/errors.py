@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import ClassVar
 
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.report import FailureReason
 from roost.wire.refusal import Refused
@@ -13,9 +14,11 @@ class PropletError(Exception):
 
     Attributes:
         reason: The failure reason reported for the task.
+        message_code: The reason code of the message, if it has one.
     """
 
     reason: ClassVar[FailureReason] = FailureReason.INTERNAL
+    message_code: ClassVar[MessageCode | None] = None
 
     def __init__(self, message: str) -> None:
         # File names may contain undecodable bytes, but a report must be valid text.
@@ -62,6 +65,12 @@ class DataRefused(PropletError):  # noqa: N818
 
 class NotCounted(DataRefused):
     """A mount's budget does not cover the task. The message reveals nothing about the data."""
+
+
+class BudgetExceeded(NotCounted):
+    """The task would take a mount over its privacy budget."""
+
+    message_code = MessageCode.BUDGET_EXCEEDED
 
 
 class NotSummed(PropletError):  # noqa: N818

@@ -138,6 +138,11 @@ class Runner:
         """The error that currently prevents writing the state, or None."""
         return self._disk.problem
 
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether a full disk keeps this service from writing its state."""
+        return self._disk.is_full
+
     def receive(self, received: Received, token: Token) -> None:
         """Queue an incoming message. Thread-safe."""
         if not self._queue.admit(Message(received, token)):

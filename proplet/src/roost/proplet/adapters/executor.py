@@ -201,7 +201,8 @@ class Executor:
         except Killed:
             raise
         except NotCounted as error:
-            outcome, redact = Outcome(error.reason, str(error)), Guard().hush
+            outcome = Outcome(error.reason, str(error), message_code=error.message_code)
+            redact = Guard().hush
         except Exception as error:  # noqa: BLE001 - as above
             outcome = self._failed(effect, error, quiet=ready.guard.quiet)
         if not effect.spec.stays_up:  # a service may start again without a network
@@ -263,7 +264,7 @@ class Executor:
         if isinstance(error, TaskStopped):
             return None
         if isinstance(error, PropletError):
-            return Outcome(error.reason, str(error))
+            return Outcome(error.reason, str(error), message_code=error.message_code)
         # The error may quote the program's output, and a failed update publishes this log's tail.
         details = {"why": type(error).__name__} if quiet else {"exc_info": error}
         get_logger().error("task.broke", task=effect.task_id, attempt=effect.attempt, **details)

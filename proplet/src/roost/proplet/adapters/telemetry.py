@@ -14,6 +14,7 @@ from roost.proplet.adapters.mounts import Mounts
 from roost.proplet.core.events import MountsFound
 from roost.proplet.runtimes.program.files import ProgramFiles
 from roost.protocol.task import topics
+from roost.protocol.task.codes import TroubleCode
 from roost.protocol.task.presence import KEPT_PERIODS
 
 RULES_S: Final = 0.5
@@ -36,6 +37,7 @@ class Sampler(Every):
         post: Callable[[Any], None],
         rests: Callable[[], bool] = bool,
         packet_loss: Callable[[], float | None] = lambda: None,
+        is_disk_full: Callable[[], bool] = bool,
     ) -> None:
         """Initialize the sampler.
 
@@ -51,6 +53,7 @@ class Sampler(Every):
             post: Delivers an event to the core.
             rests: Returns whether new tasks are paused.
             packet_loss: Samples the fraction of packets that the connection loses.
+            is_disk_full: Returns whether the fault that `trouble` reports is a full disk.
         """
         super().__init__(period_s, "sampler", self._turn)
         self._session = session
@@ -58,6 +61,7 @@ class Sampler(Every):
         self._period_s, self._running, self._mounts = period_s, running, mounts
         self._programs = programs
         self._clock, self._post, self._trouble = clock, post, trouble
+        self._is_disk_full = is_disk_full
         self._rests, self._said_rests = rests, False
         self._packet_loss = packet_loss
         self._known: object = None
@@ -100,7 +104,10 @@ class Sampler(Every):
             trouble = trouble or self._programs.now().broken
             self._said_rests = paused = self._rests()
             sample = telemetry(self._running(), trouble=trouble, rests=paused)
-            sample = sample.model_copy(update={"packet_loss": self._packet_loss()})
+            code = TroubleCode.DISK_FULL.value if self._is_disk_full() else None
+            sample = sample.model_copy(
+                update={"packet_loss": self._packet_loss(), "trouble_code": code}
+            )
             timing = {"clock": round(time.time(), 0), "period_s": self._period_s}
             payload, expiry_s = (
                 sample.model_copy(update=timing).encode(),

@@ -161,6 +161,7 @@ class Guard:
         return replace(
             outcome,
             message=message if failed else "",
+            message_code=None,
             exit_code=None if failed else outcome.exit_code,
             stderr_tail="",
             stdout_tail="",

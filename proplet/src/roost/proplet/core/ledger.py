@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 from pydantic import BaseModel, ConfigDict
 from roost.proplet.core.data_grants import Limit
-from roost.proplet.errors import NotCounted
+from roost.proplet.errors import BudgetExceeded, NotCounted
 from roost.protocol.task import accounting
 from roost.protocol.task.budgets import Budget, Cost, shown
 
@@ -134,7 +134,7 @@ def demand_room(mount: str, budget: Budget, cost: Cost) -> None:
         )
     renyi = cost.renyi()
     if not budget.allows(renyi):
-        raise NotCounted(
+        raise BudgetExceeded(
             f"mount '{mount}' has a budget of epsilon {budget.epsilon:g} (delta {budget.delta:g}); "
             f"{shown(budget.spent)} is spent, and this task would make it "
             f"{shown(budget.after(renyi))}",

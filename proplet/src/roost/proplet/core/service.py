@@ -47,7 +47,7 @@ def _rest(held: HeldTask, event: GuestEnded, me: Identity) -> Step:
         phase=Phase.QUEUED,
         tries=tries,
         resting=True,
-        service=_status(held, Health.UNHEALTHY, restarts),
+        service=_status(held, Health.UNHEALTHY, restarts, pause_s),
         said=restart_message(pause_s, reason),
     )
     return Step(
@@ -60,13 +60,15 @@ def _rest(held: HeldTask, event: GuestEnded, me: Identity) -> Step:
     )
 
 
-def _status(held: HeldTask, health: Health, restarts: int | None = None) -> ServiceStatus:
+def _status(
+    held: HeldTask, health: Health, restarts: int | None = None, pause_s: float | None = None
+) -> ServiceStatus:
     """Return a service's status. Its health is None unless it has a health check."""
     assert held.spec is not None  # the service is running or has run
     if restarts is None:
         restarts = held.service.restarts if held.service is not None else 0
     has_check = held.spec.health is not None
-    return ServiceStatus(restarts=restarts, health=health if has_check else None)
+    return ServiceStatus(restarts=restarts, pause_s=pause_s, health=health if has_check else None)
 
 
 def started(otherwise: Action) -> Action:
@@ -74,7 +76,8 @@ def started(otherwise: Action) -> Action:
 
     def begin(held: HeldTask, event: Any, me: Identity) -> Step:
         if is_service(held):
-            held = replace(held, service=_status(held, Health.STARTING))
+            pause_s = None if held.service is None else held.service.pause_s
+            held = replace(held, service=_status(held, Health.STARTING, pause_s=pause_s))
         return otherwise(held, event, me)
 
     return begin
