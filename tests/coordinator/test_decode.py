@@ -281,6 +281,24 @@ def test_a_failed_task_says_why_in_one_line(
     assert changed.task.detail == detail
 
 
+@pytest.mark.parametrize(("exit_code", "detail"), [(139, "reworded"), (2, "at work")])
+def test_a_signal_is_recognized_by_the_exit_code(bench: Bench, exit_code: int, detail: str) -> None:
+    """The last output of a program that crashed does not explain the crash (TASK-231)."""
+    state = TaskState(
+        task_id="r:a",
+        state=TaskStatus.FAILED,
+        image="program:train",
+        reason="exit_code",
+        message="reworded",
+        exit_code=exit_code,
+        stderr_tail="at work",
+        launch=Launch(topic="fl/rounds/start", sha256="0" * 64, key="r"),
+    )
+    changed = said(bench, "tasks/r:a/state", state.encode())
+    assert isinstance(changed, TaskChanged)
+    assert changed.task.detail == detail
+
+
 def test_a_task_that_waits_says_for_what(bench: Bench) -> None:
     """Else nobody would learn from the round that a board is being drained (ROUND-032)."""
     state = TaskState(

@@ -4,6 +4,7 @@ import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 
+from roost.client._legacy_messages import NO_PARTICIPANTS
 from roost.client.connection import Wire, read
 from roost.client.errors import RoostError
 from roost.client.news import News, Order
@@ -153,7 +154,7 @@ def _refuse_forgotten_rule(wire: Wire, state: ExperimentState) -> None:
         return
     if not state.state.final:
         wire.publish(rounds.EXPERIMENT_STOP.format(experiment_id=state.experiment_id), b"")
-    elif state.message != "participants is empty" or "among" not in (state.order or {}):
+    elif state.message != NO_PARTICIPANTS or "among" not in (state.order or {}):
         return
     raise RoostError(
         "the coordinator is of an earlier release, and cannot ask who is ready or go by the clock: "

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
 
+from roost.client._legacy_messages import is_disk_full, is_over_budget
 from roost.client.moments import unix_seconds
 from roost.client.words import counted
 from roost.protocol.phone.messages import PhoneLine
@@ -76,10 +77,6 @@ _LAPTOP: Final = replace(
 _ASLEEP: Final = Wait(
     Cause.ASLEEP, "is asleep", "Open Roost on it, tap Start, and keep the screen on."
 )
-_FULL: Final = ("disk is full", "No space left", "quota exceeded", "; 0 MB are free", "no inodes")
-"""How SQLite, the system and a proplet say that there is no room."""
-_OVER_BUDGET: Final = " is spent, and this task would make it "
-"""A proplet refuses that by the same name as all else that its owner forbids."""
 _HOLDS_UP: Final = frozenset(
     {Cause.OFFLINE, Cause.ASLEEP, Cause.HEAT, Cause.BATTERY, Cause.LOW_POWER} | {Cause.DISK_FULL}
 )
@@ -110,7 +107,7 @@ def of_device(
     if found := _of_version(presence):
         return found
     if telemetry is not None and telemetry.trouble:
-        return _of_trouble(telemetry.trouble, _moment(known.trouble_since))
+        return _of_trouble(telemetry, _moment(known.trouble_since))
     if presence.draining:
         return Wait(
             Cause.DRAINED,
@@ -138,7 +135,7 @@ def of_task(task: TaskState, device: Wait | None, others: int) -> Wait | None:
     """
     if task.state is TaskStatus.FAILED:
         reason, text = _FAILURES.get(task.reason, (Cause.FAILED, "failed"))
-        if reason is Cause.DATA_REFUSED and _OVER_BUDGET in (task.message or ""):
+        if reason is Cause.DATA_REFUSED and is_over_budget(task):
             reason, text = Cause.BUDGET, "has too little of its privacy budget left"
         return Wait(reason, text, task.message or task.reason or "", _moment(task.since))
     if task.state.final:
@@ -180,9 +177,9 @@ def _of_version(presence: Presence) -> Wait | None:
     return Wait(Cause.TOO_NEW, "has a version of Roost that is too new", "Update this server.")
 
 
-def _of_trouble(trouble: str, since: float | None) -> Wait:
-    cure = f"It says: {trouble}. Then it goes on by itself."
-    if any(words in trouble for words in _FULL):
+def _of_trouble(telemetry: Telemetry, since: float | None) -> Wait:
+    cure = f"It says: {telemetry.trouble}. Then it goes on by itself."
+    if is_disk_full(telemetry):
         return Wait(Cause.DISK_FULL, "has a full disk", cure, since)
     return Wait(Cause.TROUBLE, "takes no tasks", cure, since)
 

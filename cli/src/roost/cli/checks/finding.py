@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Self
 
 from roost.cli import success
 from roost.cli.success import Success
@@ -28,6 +29,16 @@ class Finding:
     what: str
     level: str
     found: str
+
+
+@dataclass(frozen=True)
+class ConnectivityFinding(Finding):
+    """A finding that explains why a device's connection to its broker fails."""
+
+    @classmethod
+    def of(cls, finding: Finding) -> Self:
+        """Mark a finding as such an explanation."""
+        return cls(finding.what, finding.level, finding.found)
 
 
 def ok(what: str, said: Success, **facts: object) -> Finding:

@@ -15,12 +15,14 @@ _NAMED = 20
 _TASKS = 5
 #: The broker notices within so long that a connection is dead.
 _AT_ONCE_S = 90.0
-_WITHOUT_GOODBYE = "without a goodbye"
 _THERE = "`roost doctor` on that board says more"
 
 
 def boards(
-    proplets: Sequence[Row], explained: Collection[str], waiting: Mapping[str, Sequence[str]]
+    proplets: Sequence[Row],
+    explained: Collection[str],
+    waiting: Mapping[str, Sequence[str]],
+    lost: Collection[str],
 ) -> Iterator[Finding]:
     """All that is known of them.
 
@@ -28,13 +30,14 @@ def boards(
         proplets: the boards.
         explained: those of which it was said why they are away.
         waiting: tasks that have not begun, by board.
+        lost: the boards whose connection ended without a clean disconnect.
     """
     online = [row for row in proplets if row["status"] == PresenceStatus.ONLINE]
     others = [row for row in proplets if row["status"] != PresenceStatus.ONLINE]
     yield there(online, others)
     gone = (row for row in others if row["status"] == PresenceStatus.OFFLINE)
     unexplained = [row for row in gone if row["proplet"] not in explained]
-    yield from together(unexplained)
+    yield from together(row for row in unexplained if row["proplet"] in lost)
     yield from away(unexplained, waiting)
     yield from (*rivals(proplets), *strangers(online), *troubled(online))
     yield from drained(online, waiting)
@@ -69,7 +72,7 @@ def away(proplets: Iterable[Row], waiting: Mapping[str, Sequence[str]]) -> Itera
 
 def together(gone: Iterable[Row]) -> Iterator[Finding]:
     """Boards that were lost at the same moment have one cause, and none of them is it."""
-    lost = [row for row in gone if row["since"] and _WITHOUT_GOODBYE in str(row["why"])]
+    lost = [row for row in gone if row["since"]]
     last = max((unix_seconds(str(row["since"])) for row in lost), default=0.0)
     rows = [row for row in lost if last - unix_seconds(str(row["since"])) < _AT_ONCE_S]
     if len(rows) > 1:

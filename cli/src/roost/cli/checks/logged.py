@@ -13,7 +13,14 @@ from typing import Final
 
 from roost.chassis.version import roost_version
 from roost.cli.checks import room, words
-from roost.cli.checks.finding import PROBLEM, WARNING, Finding, changed_at, fault
+from roost.cli.checks.finding import (
+    PROBLEM,
+    WARNING,
+    ConnectivityFinding,
+    Finding,
+    changed_at,
+    fault,
+)
 from roost.cli.checks.process import stopped_of
 from roost.cli.checks.words import Said
 from roost.cli.logs import ENDED
@@ -180,7 +187,7 @@ def going_on(
         elif noun in _LASTING:
             troubles.pop(noun, None)
     found = [them for them in troubles.values() if _goes_on(them, now)]
-    if any(each.what == what and "its broker" in each.found for each in told if each.level != OK):
+    if any(each.what == what and isinstance(each, ConnectivityFinding) for each in told):
         found = [them for them in found if _noun(them[-1].event) != "broker"]  # its cause was told
     new = (them for them in found if not _is_said(them[-1].text, told))
     for them in islice(new, _NAMED):

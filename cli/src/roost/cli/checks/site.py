@@ -5,11 +5,14 @@ from collections.abc import Collection, Iterator
 
 from roost.cli.checks import fleet, rounds, schedules, signs, tasks, waiting
 from roost.cli.checks.finding import Finding
+from roost.cli.checks.legacy_messages import offline_code
 from roost.cli.views import proplet_rows
 from roost.client.read_model import Kind, Site
+from roost.protocol.task.codes import OfflineCode
 from roost.protocol.task.presence import PresenceStatus
+from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
-from roost.protocol.task.topics import SCHEDULE_STATE
+from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE
 
 
 def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Finding]:
@@ -21,7 +24,11 @@ def all_of(site: Site, explained: Collection[str], now: float) -> Iterator[Findi
         now: the time, in Unix seconds.
     """
     boards, launched = proplet_rows(site), [site.task(name) for name in site.names(Kind.TASK)]
-    yield from fleet.boards(boards, explained, waiting.at_boards(launched))
+    states = (site.read(PROPLET_STATE, PropletState, name) for name in site.names(Kind.PROPLET))
+    lost = {
+        state.proplet_id for state in states if state and offline_code(state) == OfflineCode.LOST
+    }
+    yield from fleet.boards(boards, explained, waiting.at_boards(launched), lost)
     planned = [
         site.existing(SCHEDULE_STATE, ScheduleState, name) for name in site.names(Kind.SCHEDULE)
     ]

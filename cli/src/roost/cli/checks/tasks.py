@@ -2,12 +2,12 @@
 
 import errno
 import os
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice, takewhile
 
 from roost.cli.checks.finding import WARNING, Finding, fault
+from roost.cli.checks.legacy_messages import restart_pause_s
 from roost.cli.views import local_time
 from roost.client.moments import unix_seconds
 from roost.protocol.task.release import UPDATE
@@ -55,7 +55,6 @@ _OFTEN = 3
 _HOUR_S = 3600.0
 #: Longer than a service rests before its next start.
 _MENDED_S = 360.0
-_PAUSE = re.compile(r"started again (\d+(?:\.\d+)?) s after")
 _STEADY_S = 60.0
 _JUST_NOW_S = 900.0
 
@@ -165,8 +164,8 @@ def restarting(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
         if task.state.final or task.since is None or ends < _OFTEN:
             continue
         first, last = task.ends or (task.since, None)  # an older manager does not tell them
-        pause = _PAUSE.match(task.message or "")
-        mended_s = _MENDED_S if pause is None else float(pause[1]) + _STEADY_S
+        pause_s = restart_pause_s(task)
+        mended_s = _MENDED_S if pause_s is None else pause_s + _STEADY_S
         if last is not None and now - unix_seconds(last) > mended_s:
             continue
         if now - unix_seconds(first) < ends * _HOUR_S:

@@ -5,17 +5,21 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from roost.cli.checks.finding import WARNING, Finding, fault
+from roost.cli.checks.legacy_messages import message_code
 from roost.client.moments import unix_seconds
+from roost.protocol.task.codes import MessageCode
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.names import some
 
 #: The cause is most likely the same.
 _NAMED = 5
-#: How a reason says what somebody can do, or that time alone does not help.
-_AT_ONCE = ("`roost ", "was never seen", "none has such a label")
-#: How it says that a task waits for others: on its device, or by `--after`.
-_BUSY = "are busy"
-_AFTER = "waits for task"
+_NEEDS_ACTION = (
+    MessageCode.UNKNOWN_PROGRAM,
+    MessageCode.UNKNOWN_PROPLET,
+    MessageCode.UNKNOWN_LABEL,
+)
+"""Reasons that waiting does not resolve."""
+_BEHIND_OTHERS = (MessageCode.PROPLETS_BUSY, MessageCode.AWAITING_TASKS)
 #: Meanwhile a manager that has just connected hears which boards there are.
 _MOMENT_S = 60.0
 #: So long a task waits for others without anybody wondering.
@@ -47,10 +51,10 @@ def all_of(tasks: Iterable[TaskState], told: Collection[str], now: float) -> Ite
 def stuck(tasks: Iterable[TaskState], now: float) -> Iterator[Finding]:
     """Tasks that wait until somebody does something, such as allow a program."""
     for task in tasks:
-        why = task.message or ""
-        if task.state is not TaskStatus.QUEUED or not why or _BUSY in why or _AFTER in why:
+        why, code = task.message, message_code(task)
+        if task.state is not TaskStatus.QUEUED or not why or code in _BEHIND_OTHERS:
             continue
-        if any(words in why for words in _AT_ONCE) or _waited_s(task, now) > _MOMENT_S:
+        if code in _NEEDS_ACTION or _waited_s(task, now) > _MOMENT_S:
             yield fault(
                 f"task {task.task_id}" if task.proplet is None else f"proplet {task.proplet}",
                 "waits" if task.proplet is None else f"does not get the task {task.task_id}",
@@ -118,7 +122,7 @@ def _never_ran(task: TaskState) -> bool:
 def _lacks_room(task: TaskState) -> bool:
     """Whether a task waits at the manager, or on its board, for others there."""
     if task.state is TaskStatus.QUEUED:
-        return _BUSY in (task.message or "")
+        return message_code(task) == MessageCode.PROPLETS_BUSY
     return task.state is TaskStatus.DISPATCHED and not task.message
 
 

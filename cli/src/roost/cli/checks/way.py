@@ -20,7 +20,7 @@ from roost.chassis.visit import LoginRejected
 from roost.cli import success
 from roost.cli.checks import packet_loss
 from roost.cli.checks.board import Here
-from roost.cli.checks.finding import Finding, changed_at, fault, ok
+from roost.cli.checks.finding import ConnectivityFinding, Finding, changed_at, fault, ok
 from roost.cli.checks.signs import SET_CLOCK
 from roost.cli.checks.words import CONNECTED
 from roost.client.finding import is_open
@@ -64,15 +64,17 @@ def way(here: Here) -> Iterator[Finding]:
         loss = None
         if isinstance(place, TimeoutError) and not settings.is_looked_for:
             loss = packet_loss.probe(here.what, (settings.host, settings.port), _CONNECT_S)
-        yield loss or _unreachable(here, settings, place)
+        yield ConnectivityFinding.of(loss or _unreachable(here, settings, place))
         return
     if (loss := packet_loss.probe(here.what, place, _CONNECT_S)) is not None:
-        yield loss
+        yield ConnectivityFinding.of(loss)
     is_lossy = loss is not None  # Then a timeout is no evidence of another fault.
     found = _distrusted(here, settings, place, is_lossy=is_lossy)
     found = found or _refused(here, settings, place, is_lossy=is_lossy)
-    if found is not None or not is_lossy:
-        yield found or ok("broker", success.BOARD_BROKER, place=":".join(map(str, place)))
+    if found is not None:
+        yield ConnectivityFinding.of(found)
+    elif not is_lossy:
+        yield ok("broker", success.BOARD_BROKER, place=":".join(map(str, place)))
 
 
 def _reached(settings: BrokerSettings) -> tuple[str, int] | OSError:

@@ -11,6 +11,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
+from roost.chassis.log_causes import LogCause
+from roost.cli.checks.legacy_messages import log_cause
 from roost.cli.logs import ENDED
 
 _LINE = re.compile(r"(?P<at>\S+Z) \[(?P<level>\w+) *\] (?P<event>\S+)(?P<fields>.*)")
@@ -29,8 +31,8 @@ _BREAKS: Final = frozenset(
      "broker.silent", STARTED, STOPPED, "service.refused", "service.failed"}
 )  # fmt: skip
 """Events after which there is no connection."""
-_TWIN: Final = ("another process connected with this client id", "session taken over")
-_UNWRITABLE: Final = "cannot write to "
+_TAKEN_OVER: Final = "session taken over"
+"""The name of MQTT's reason code 142."""
 _WRITES: Final = ("state.writable_again", STARTED)
 _SHORT: Final = timedelta(seconds=2)
 _STEADY: Final = timedelta(minutes=1)
@@ -162,13 +164,18 @@ def twin(said: Sequence[Said]) -> Said | None:
 
     Brokers before MQTT 5 reasons only end the connection, again and again.
     """
-    told = next((each for each in said if any(text in each.why.lower() for text in _TWIN)), None)
+    told = next((each for each in said if _is_taken_over(each)), None)
     short = [
         each
         for before, each in pairwise(said)
         if before.event == CONNECTED and each.event == LOST and each.at - before.at < _SHORT
     ]
     return told or (short[0] if len(short) >= _MANY else None)
+
+
+def _is_taken_over(event: Said) -> bool:
+    cause = log_cause(event.fields, event.why)
+    return cause == LogCause.CLIENT_ID_TAKEN or _TAKEN_OVER in event.why.lower()
 
 
 def is_steady(said: Sequence[Said], now: datetime) -> bool:
@@ -207,7 +214,7 @@ def unwritable(said: Iterable[Said]) -> datetime | None:
     """Since when a service cannot write; None: it can, as far as it said."""
     since = None
     for each in said:
-        if _UNWRITABLE in each.why:
+        if log_cause(each.fields, each.why) == LogCause.UNWRITABLE:
             since = since or each.at
         elif each.event in _WRITES:
             since = None

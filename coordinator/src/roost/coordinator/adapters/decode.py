@@ -32,6 +32,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment_invitations import LOW, MAINS, Power
 from roost.coordinator.core.facts import Card, TaskInfo
+from roost.coordinator.core.legacy_messages import mentions_signal
 from roost.protocol.round.messages import (
     Adopt,
     EvaluationStart,
@@ -58,6 +59,7 @@ from roost.protocol.round.update import is_private, not_finite, parse_evaluation
 from roost.protocol.task.complaint import complaint
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.report import FailureReason
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
@@ -96,7 +98,8 @@ _NOT_MAINS: Final = re.compile(
 _LOAD: Final = re.compile(rb'"load"\s*:\s*([0-9]+)')
 _HOT: Final = ("serious", "critical")
 _LONGEST_DETAIL: Final = 300
-_BY_SIGNAL: Final = "it was ended by SIG"
+_SIGNAL_EXIT_CODES: Final = range(129, 160)
+"""A program's exit code is 128 plus the number of the signal that terminated it."""
 # For these failures, the guest's own output is the best explanation.
 _SAID_BY_GUEST: Final = (FailureReason.EXIT_CODE, FailureReason.TRAP)
 
@@ -345,6 +348,13 @@ def _sum_state(received: Received, at: float, sum_id: str) -> SumEnded | None:
     return SumEnded(at, sum_id, state.missing, problem, state.unextended or ())
 
 
+def _was_signalled(state: TaskState) -> bool:
+    """Return whether a signal terminated a task's program."""
+    if (state.image or "").startswith(PROGRAM_SCHEME) and state.exit_code in _SIGNAL_EXIT_CODES:
+        return True
+    return mentions_signal(state.message or "")
+
+
 def _detail(state: TaskState) -> str | None:
     """Summarize in one line why a task failed or is waiting, from its stderr or state message."""
     message = state.message or ""
@@ -354,7 +364,7 @@ def _detail(state: TaskState) -> str | None:
         parts = [message]
     elif not guest_error or state.reason != FailureReason.EXIT_CODE:
         parts.append(message)
-    elif message.startswith(_BY_SIGNAL):
+    elif _was_signalled(state):
         parts = [message]  # The signal is more informative than the earlier output.
     elif (offset := message.find(f": {guest_error} (")) >= 0:
         parts = [message[offset + 2 :]]  # The same error, plus the missing permission.

@@ -1,12 +1,12 @@
 """Tracking of participants' tasks: failures, cancellations and resend requests."""
 
-import re
 from collections.abc import Container, Iterable
 from typing import Final
 
 from roost.chassis.effects import Publish, SetTimer
 from roost.coordinator.core.events import TaskChanged
 from roost.coordinator.core.facts import TaskInfo
+from roost.coordinator.core.legacy_messages import mentions_divergence
 from roost.coordinator.core.model_versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round_context import RoundContext
@@ -26,8 +26,6 @@ UPDATE_ON_ITS_WAY_S: Final = 2.0
 _CANCEL_EXPIRY_S: Final = 60.0
 # Later failures are reported by reason code only, to bound the size of the outcome and state.
 TOLD_IN_FULL: Final = 50
-# The final error of `roost.train` scripts and the training guest, including earlier releases.
-_NOT_FINITE: Final = re.compile("holds NaN or infinity|training diverged")
 
 
 def check_timer(round_: Round) -> str:
@@ -53,9 +51,7 @@ def take_in(context: RoundContext, event: TaskChanged) -> None:
             check_by(context, event.at + UPDATE_ON_ITS_WAY_S)
     elif participant.accepted is None and task.status.final:
         fail(context, proplet_id, task.why if round_.failures < TOLD_IN_FULL else task.name)
-        context.change_participant(
-            proplet_id, failed_by_numbers=_NOT_FINITE.search(task.why) is not None
-        )
+        context.change_participant(proplet_id, failed_by_numbers=mentions_divergence(task.why))
 
 
 def fail(context: RoundContext, who: str, why: str) -> None:

@@ -1,0 +1,53 @@
+"""Reason codes for `roost doctor`, inferred from the text if the sender provided none.
+
+The phrases are those of released services and devices. Never reword them.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from roost.chassis.log_causes import LogCause
+from roost.protocol.task.codes import MessageCode, OfflineCode
+from roost.protocol.task.proplet_state import PropletState
+from roost.protocol.task.state import TaskState
+
+_TASK_PHRASES: Final = {
+    "are busy": MessageCode.PROPLETS_BUSY,
+    "waits for task": MessageCode.AWAITING_TASKS,
+    "was never seen": MessageCode.UNKNOWN_PROPLET,
+    "none has such a label": MessageCode.UNKNOWN_LABEL,
+    "`roost program allow`": MessageCode.UNKNOWN_PROGRAM,
+}
+_LOG_PHRASES: Final = {
+    "another process connected with this client id": LogCause.CLIENT_ID_TAKEN,
+    "cannot write to ": LogCause.UNWRITABLE,
+}
+_RESTART: Final = re.compile(r"started again (\d+(?:\.\d+)?) s after")
+
+
+def message_code(task: TaskState) -> str | None:
+    """Return the code of a queued task's message, or None if it has none."""
+    return task.message_code or _infer(_TASK_PHRASES, task.message)
+
+
+def offline_code(state: PropletState) -> str | None:
+    """Return the code for why an offline proplet is offline, or None if that is unknown."""
+    return state.why_code or _infer({"without a goodbye": OfflineCode.LOST}, state.why)
+
+
+def log_cause(fields: Mapping[str, str], why: str) -> str | None:
+    """Return the cause of a log event, given its fields and message, or None if it has none."""
+    return fields.get("cause") or _infer(_LOG_PHRASES, why)
+
+
+def restart_pause_s(task: TaskState) -> float | None:
+    """Return the seconds between a service's last exit and its restart, or None if unknown."""
+    if task.service is not None and task.service.pause_s is not None:
+        return task.service.pause_s
+    match = _RESTART.match(task.message or "")
+    return None if match is None else float(match[1])
+
+
+def _infer(phrases: Mapping[str, str], text: str | None) -> str | None:
+    return next((code for phrase, code in phrases.items() if phrase in (text or "")), None)

@@ -1,0 +1,20 @@
+"""Diagnoses that the coordinator infers from the text of a device's message.
+
+The phrases are those of released devices, guests and `roost.train`. Never reword them.
+"""
+
+import re
+from typing import Final
+
+_SIGNAL: Final = "it was ended by SIG"
+_DIVERGED: Final = re.compile("holds NaN or infinity|training diverged")
+
+
+def mentions_signal(message: str) -> bool:
+    """Return whether a task's message reports that a signal terminated its program."""
+    return message.startswith(_SIGNAL)
+
+
+def mentions_divergence(message: str) -> bool:
+    """Return whether a task's error reports non-finite parameters, which has no code yet."""
+    return _DIVERGED.search(message) is not None

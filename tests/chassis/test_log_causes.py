@@ -1,0 +1,59 @@
+"""`roost doctor` reads the cause of a logged fault, whatever its wording."""
+
+import errno
+import json
+import sqlite3
+from pathlib import Path
+
+import pytest
+from paho.mqtt.packettypes import PacketTypes
+from paho.mqtt.reasoncodes import ReasonCode
+from roost.chassis import broker_faults, disk_faults
+from roost.chassis.log_causes import LogCause
+from roost.cli.checks import words
+from structlog.testing import capture_logs
+
+
+def parsed(**fields: object) -> list[words.Said]:
+    """Return a log event as doctor reads it."""
+    return words.read([json.dumps({"timestamp": "2026-01-06T02:00:00Z", **fields})])
+
+
+@pytest.mark.parametrize(
+    ("error", "is_full"),
+    [
+        (OSError(errno.ENOSPC, "x"), True),
+        (OSError(errno.EDQUOT, "x"), True),
+        (sqlite3.OperationalError("database or disk is full"), True),
+        (OSError(errno.EIO, "x"), False),
+    ],
+)
+def test_unwritable_state_is_recognized(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, is_full: bool
+) -> None:
+    """The service also knows whether the disk is full, for its telemetry."""
+    monkeypatch.setattr(disk_faults, "in_words", lambda *_: "reworded")
+    disk = disk_faults.DiskHealth(tmp_path)
+    with capture_logs() as events:
+        disk.failed(error)
+    assert words.unwritable(parsed(**events[0])) is not None
+    assert disk.is_full is is_full
+    disk.recovered()
+    assert not disk.is_full
+
+
+def test_duplicate_client_id_is_recognized() -> None:
+    """The broker reports that another connection took the session over."""
+    taken_over = ReasonCode(PacketTypes.DISCONNECT, identifier=broker_faults.TAKEN_OVER)
+    fault = broker_faults.FaultFinder("roof").ended(0.0, taken_over)
+    assert fault is not None
+    assert fault.cause is LogCause.CLIENT_ID_TAKEN
+    assert words.twin(parsed(event="service.failed", why="reworded", cause=fault.cause))
+    assert not words.twin(parsed(event="service.failed", why="reworded"))
+
+
+def test_logs_of_earlier_releases_are_recognized() -> None:
+    """They have no `cause` field."""
+    assert words.unwritable(parsed(event="state.unwritable", why="cannot write to /x (full)"))
+    why = "another process connected with this client id, 'roof'"
+    assert words.twin(parsed(event="service.failed", why=why))
