@@ -14,6 +14,7 @@ from roost.cli.state import StateDir
 from roost.client_wasm import guest_digest, guest_path, released_guests
 from roost.proplet.adapters.sent_log import Sent, SentLog
 from roost.proplet.core.data_grants import Grant, read_grants
+from roost.proplet.core.data_guard import Rules
 
 from tests.conftest import Mosquitto
 
@@ -247,3 +248,26 @@ def test_an_owner_reads_what_left(roost: Roost, state: StateDir) -> None:
     found = roost(*ask, "--proplet", "p1", "--since", "2020-01-01 00:00", "--json").json
     assert [each["sum"] for each in found if "sum" in each] == ["s"]
     assert "t1" not in {each.get("task") for each in found}
+
+
+def test_a_rule_without_topics_prints_the_command_that_permits_training(
+    roost: Roost, state: StateDir, place: Path
+) -> None:
+    """The rule alone makes the device refuse every round."""
+    allow = ["data", "allow", "--proplet", "p1", "--mount", "fruit", "--state", state.root]
+    [command] = re.findall(r"`roost (.*--topic.*)`", roost(*allow).err)
+    assert roost(*shlex.split(command), "--state", state.root).code == 0
+    guard = Rules(read_grants("m", place.read_bytes())).guard(["fruit"]).admit(guest_digest())
+    guard.check(["fl/rounds/r1/updates/p1", "fl/tables/t1/p1", f"blobs/p1/{A}/0"])
+    guard.check(["fl/rounds/r1/total", "outputs/sum-server/table-1"])
+    assert "--topic" not in roost(*allow).err
+
+
+@pytest.mark.parametrize("reports", [False, True])
+def test_a_program_that_can_send_nothing_gets_a_warning(
+    roost: Roost, place: Path, reports: bool
+) -> None:
+    """A program that only prints needs no topic."""
+    allow = ["data", "allow", "--file", place, "--mount", "fruit", "--image", "program:count"]
+    result = roost(*allow, *(["--reports"] if reports else []))
+    assert ("--topic" in result.err) is not reports

@@ -220,6 +220,7 @@ def allow(  # noqa: PLR0913, PLR0917 - one for each option
             f"{', '.join(names)} can send over the network what it reads: allow it without "
             "that, by `roost program allow`"
         )
+    _warn_if_no_topics(call, proplet, place, mount, digests)
     _note_gaps(call, proplet, place, mount)
 
 
@@ -239,6 +240,34 @@ def _renew(
     )  # fmt: skip
     if warning:
         call.out.note(warning)
+
+
+def _warn_if_no_topics(
+    call: Call, proplet: str | None, place: Path, mount: str, digests: list[str]
+) -> None:
+    """Warn if the programs may read the mount, but the rules let them send no results."""
+    grants = [
+        grant
+        for grant in mount_rules.read(place)
+        if grant.mount == mount
+        and any(grant.admits(image.removeprefix("sha256:")) for image in digests)
+    ]
+    if any(grant.topics for grant in grants):
+        return
+    if digests == [f"sha256:{guest_digest()}"]:
+        owner = ("--proplet", proplet) if proplet else ("--file", str(place))
+        topics = ("fl/#", "outputs/sum-server/+", "blobs/#")
+        options = [word for topic in topics for word in ("--topic", topic)]
+        call.out.note(
+            "warning: without --topic, this device refuses to train on the data. To let it send "
+            "model updates and table summaries, run "
+            f"`{shlex.join(('roost', 'data', 'allow', *owner, '--mount', mount, *options))}`"
+        )
+    elif not any(grant.reports for grant in grants):
+        call.out.note(
+            "warning: no results may leave this device. Repeat the command with --topic for the "
+            "program's outputs, or with --reports for its printed text"
+        )
 
 
 def _note_gaps(call: Call, proplet: str | None, place: Path, mount: str) -> None:
