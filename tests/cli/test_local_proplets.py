@@ -110,3 +110,19 @@ def test_sent_fails_when_it_cannot_read_the_log(roost, device):
     result = roost("data", "sent", "--dir", state.parent)
     assert "cannot read" in result.err
     assert "nothing has left" not in result.out
+
+
+@pytest.mark.parametrize("how", ["environment", "working directory"])
+def test_program_commands_find_a_device_that_enrolled_in_another_folder(
+    roost, device, monkeypatch, tmp_path, how
+):
+    file = Path(device["ROOST_DATA_DIR"], "programs.toml")
+    programs.allow(file, "old", programs.entry_of(["true"], tmp_path))
+    monkeypatch.chdir(tmp_path if how == "environment" else file.parents[1])
+    if how == "environment":
+        for name, value in device.items():
+            monkeypatch.setenv(name, value)
+    assert [row["program"] for row in roost("program", "list", "--json").json] == ["old"]
+    assert roost("program", "forbid", "old").code == 0
+    assert "No proplet reads" not in roost("program", "allow", "new", "--", "true").err
+    assert list(programs.read(file)) == ["new"]

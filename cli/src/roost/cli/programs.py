@@ -17,6 +17,7 @@ from typing import Any
 import click
 from pydantic import ValidationError
 from roost.chassis.files import write_whole
+from roost.cli import local_proplets
 from roost.cli.editing import editing
 from roost.cli.errors import UsageProblem
 from roost.cli.output import Output
@@ -73,9 +74,15 @@ def demand_consent(out: Output, *, is_given: bool) -> None:
 def common_files(state: StateDir) -> dict[Path, str]:
     """The files that allow programs to this whole machine, and whose proplets read them.
 
-    That is the one for `roost up`, and that of a board that joined.
+    That is the one for `roost up`, that of a board that joined, and that of a device whose
+    settings are in the environment or the working directory.
     """
     joined = {state.board / "data" / NAME: "board"} if state.has_joined else {}
+    managed = {state.programs_of(name) for name in state.proplet_names()}
+    for device in local_proplets.find(state):
+        file = device.programs[0]
+        if file not in managed and file.resolve() not in map(Path.resolve, joined):
+            joined[file] = device.name
     ours = {state.programs: "all"} if state.proplet_names() or not joined else {}
     return {**ours, **joined}
 
