@@ -1,6 +1,7 @@
 """Which folder of workload bindings a command takes, and how packaged ones are kept up to date."""
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -170,3 +171,20 @@ def test_a_check_of_a_wrong_binding_fails(
     assert "a.toml:1: unknown key 'x'" in capsys.readouterr().out
     (tmp_path / "a.toml").write_text("")
     assert main(["workload", "check", str(tmp_path)]) == 0
+
+
+@pytest.mark.parametrize("name", [LEARNING, "rounds.toml"])
+def test_a_copy_of_an_earlier_round_binding_gets_a_warning(
+    folder: Path, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Earlier releases required the copy, and after an upgrade it hides the built-in file."""
+    text = (BUILT_IN / LEARNING).read_text()
+    (folder / name).write_text(text)
+    assert not any("earlier" in warning for warning in startup_warnings(find_workloads(None)))
+    (folder / name).write_text(re.sub(r"\[\[launch.reject]]\nwhen.*\nreason.*\n", "", text))
+    [warning] = [line for line in startup_warnings(find_workloads(None)) if "earlier" in line]
+    assert str(folder / name) in warning
+    monkeypatch.setattr(services, "running_workloads", lambda _: find_workloads(None))
+    assert [found.found for found in services.outdated_bindings(StateDir(folder))] == [warning]
+    (folder / name).unlink()
+    assert startup_warnings(find_workloads(None)) == []

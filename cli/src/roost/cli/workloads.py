@@ -101,7 +101,32 @@ def startup_warnings(layers: BindingLayers) -> list[str]:
     except BindingsInvalid:
         return []
     topics = [rule.topic for rule in bindings.launches]
-    return [*conflict_warnings(conflicts), *filter(None, [rounds_warning(topics)])]
+    missing = filter(None, [rounds_warning(topics)])
+    return [*conflict_warnings(conflicts), *missing, *outdated_warnings(layers)]
+
+
+def outdated_warnings(layers: BindingLayers) -> list[str]:
+    """Return a warning if rounds use a binding that was copied from an earlier release."""
+    try:
+        bindings = layers.load()
+    except BindingsInvalid:
+        return []
+    source = (_builtin_folder(None) or DEFAULT_FOLDER) / "federated-learning.toml"
+    warnings = []
+    for binding in bindings.files:
+        if any(
+            rule.topic == ROUND_START.template and not rule.rejections for rule in binding.launches
+        ):
+            file = layers.folder / binding.file
+            if layers.builtin is not None and not file.exists():
+                file = layers.builtin / binding.file
+            warnings.append(
+                f"{file} has no [[launch.reject]], like the bindings of earlier releases. With "
+                "those, secure aggregation is less precise, and a device can charge its privacy "
+                f"budget for an invalid round. Replace the file with {source}, reapply your "
+                "changes, and run `roost workload reload`"
+            )
+    return warnings
 
 
 def conflict_warnings(conflicts: dict[str, str]) -> list[str]:

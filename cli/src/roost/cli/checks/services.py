@@ -17,7 +17,7 @@ from roost.cli.errors import CliError, NoBroker, UsageProblem
 from roost.cli.options import Call
 from roost.cli.ports import Holder, holder_of
 from roost.cli.state import SERVICES, StateDir, holder
-from roost.cli.workloads import rounds_warning
+from roost.cli.workloads import outdated_warnings, rounds_warning, running_workloads
 from roost.client.connection import Wire, broker_settings, read
 from roost.client.errors import RoostError
 from roost.client.read_model import Kind
@@ -71,6 +71,8 @@ def who_answers(call: Call) -> Iterator[Finding]:
             )
     if state is not None:
         yield from _workloads(state)
+        if call.broker is None:
+            yield from outdated_bindings(call.state)
     yield from _refusals(
         {
             "manager": state.last_refusal if state else None,
@@ -159,6 +161,12 @@ def _workloads(state: WorkloadsState) -> Iterator[Finding]:
             "the manager's federated-learning.toml is of an earlier release, and participants "
             "cannot measure models: copy today's there, then `roost workload reload`",
         )
+
+
+def outdated_bindings(state: StateDir) -> Iterator[Finding]:
+    """Report the bindings of the running `roost up` that were copied from an earlier release."""
+    if (layers := running_workloads(state)) is not None:
+        yield from (Finding("workloads", WARNING, text) for text in outdated_warnings(layers))
 
 
 def _features(url: str) -> Iterator[Finding]:
