@@ -244,10 +244,12 @@ def troubles(here: Here, told: Sequence[Finding]) -> Iterator[Finding]:
 
 def last_tasks(here: Here, now: datetime) -> Iterator[Finding]:
     """Programs whose last tasks here failed lately."""
+    reported = set[str | None]()  # A task that tried several guests failed with each of them.
     for failed in words.failed_tasks(here.said):
         last = failed[-1]
-        if now - last.at < _JUST_NOW:
-            task, why = last.fields.get("task"), f"{last.fields.get('reason')}: {last.text}"
+        task, why = last.fields.get("task"), f"{last.fields.get('reason')}: {last.text}"
+        if now - last.at < _JUST_NOW and task not in reported:
+            reported.add(task)
             yield fault(
                 here.what,
                 f"has failed {counted(len(failed), 'task')} of one program",
