@@ -324,3 +324,11 @@ def test_presence_omits_a_mount_with_too_many_readers() -> None:
     """Its policy is then unknown rather than incomplete (GUEST-050)."""
     many = allow("a", *(f"program:p{n}" for n in range(MAX_READERS + 1)))
     assert Rules((many, allow("b", A))).readers == {"b": {f"sha256:{A}": 0}}
+
+
+@pytest.mark.parametrize("topic", ["in/p1", f"blobs/p1/{C}/0"])
+def test_a_refused_topic_names_the_option_that_allows_it(topic: str) -> None:
+    """Without `--topic`, `roost data allow` changes nothing for this program."""
+    guard = Rules((allow("attic", A, topics=("out",)),)).guard(["attic"])
+    with pytest.raises(DataRefused, match="repeat `roost data allow` with a `--topic`"):
+        guard.check([topic])

@@ -71,7 +71,11 @@ class Guard:
             for name, grants in self.mounts.items():
                 filters = [pattern for grant in grants for pattern in grant.topics]
                 if not any(matches(pattern, topic) for pattern in filters):
-                    raise DataRefused(_not_there(name, topic))
+                    raise DataRefused(
+                        _not_there(name, topic),
+                        "Ask the device's owner to repeat `roost data allow` with a `--topic` "
+                        "that covers it.",
+                    )
 
     @property
     def sum_of(self) -> int:
