@@ -10,8 +10,8 @@
 #include "text.h"
 
 enum { EVALUATION_BATCH = 256, REPORTS = 100 };
-/* A secure sum has room for about 50 metrics. */
-enum { MAX_CLASS_SHARES = 32 };
+/* A secure sum has room for about 50 metrics, those of training and evaluation together. */
+enum { MAX_CLASS_SHARES = 32, MAX_TRAINING_CLASS_SHARES = 16 };
 
 void add_extra(metrics *result, const char *name, double value) {
     if (result->extras == NULL) {
@@ -22,10 +22,10 @@ void add_extra(metrics *result, const char *name, double value) {
     extra->value = value;
 }
 
-void add_label_shares(metrics *result, const double *shares, size_t classes) {
+static void add_shares(metrics *result, const double *shares, size_t classes, size_t limit) {
     if (classes == 2) {
         add_extra(result, "positive_label_share", shares[1]);
-    } else if (classes <= MAX_CLASS_SHARES) {
+    } else if (classes <= limit) {
         for (size_t k = 0; k < classes; k++) {
             char name[sizeof result->extras->name];
             snprintf(name, sizeof name, "class_share_%u", (unsigned)k);
@@ -38,13 +38,18 @@ void add_label_shares(metrics *result, const double *shares, size_t classes) {
     }
 }
 
-static void count_labels(metrics *result, const model *m, const dataset *data, const samples *s) {
+void add_label_shares(metrics *result, const double *shares, size_t classes) {
+    add_shares(result, shares, classes, MAX_CLASS_SHARES);
+}
+
+static void count_labels(metrics *result, const model *m, const dataset *data, const samples *s,
+                         size_t limit) {
     if (data->targets != NULL) return;
     size_t count = classes(&m->net);
     double *shares = allocate(count, sizeof *shares, "the label shares");
     for (size_t i = 0; i < s->count; i++) shares[data->labels[s->order[i]]]++;
     for (size_t k = 0; k < count; k++) shares[k] /= (double)s->count;
-    add_label_shares(result, shares, count);
+    add_shares(result, shares, count, limit);
     free(shares);
 }
 
@@ -100,7 +105,7 @@ static metrics measure(model *m, const dataset *data, const samples *s) {
     workspace w = make_workspace(&m->net, batch_size, false);
     score total = run_all(m, &w, data, s, batch_size, NULL);
     metrics result = mean(total, data);
-    count_labels(&result, m, data, s);
+    count_labels(&result, m, data, s, MAX_CLASS_SHARES);
     if (data->targets == NULL && classes(&m->net) == 2 && isfinite(total.probability)) {
         add_extra(&result, "mean_probability", total.probability / (double)total.count);
     }
@@ -207,9 +212,11 @@ training train(model *m, const dataset *data, const hyperparams *h, uint64_t see
         report(result.last, epoch, epochs);
     }
     result.last.num_samples = learned.count; /* the update's weight, however few were taken */
-    /* With nothing held out, the training accuracy is the only one that needs a baseline. A JSON
-     * update keeps its two metrics. */
-    if (held.count == 0 && m->form == SAFETENSORS) count_labels(&result.last, m, data, &learned);
+    /* Every device reports the same names, whatever its size: a secure sum would reveal a metric
+     * that only one device has. A JSON update keeps its two metrics. */
+    if (m->form == SAFETENSORS) {
+        count_labels(&result.last, m, data, &learned, MAX_TRAINING_CLASS_SHARES);
+    }
     result.steps = h->steps;
     if (h->update_scale != 1) {
         scale_update(&m->net, h->update_scale);

@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 import safetensors.numpy
 import wasmtime
+from roost.protocol.round.baseline import BASELINE, with_baseline
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.totals import as_differences, read_total
 from roost.train.totals import Contribution
@@ -101,3 +102,20 @@ def test_the_extension_follows_the_released_guests_bytes(monkeypatch):
     compact = run(job).files["total"]
     assert extended.startswith(compact)
     assert len(extended) >= 4 * len(compact)
+
+
+@pytest.mark.parametrize("classes", [2, 3, 16, 32])
+def test_label_shares_cover_devices_with_and_without_held_out_samples(classes, tmp_path):
+    """A metric that only the small device reported would be readable in the total."""
+    model = safetensors_model(random_layers((3, classes), 1))
+    env = {**IDS, "UPDATE_TYPE": "sum", "SUM_DEVICES": "3"}
+    parts = []
+    for rows, label in ((1000, 0), (300, 0), (30, classes - 1)):
+        data = mount(np.zeros((rows, 3), "f4"), np.full(rows, label))
+        parts.append(run(Job(model, data, env=env)).files["total"])
+    total = read_total(secure_sum(tmp_path, parts))
+    assert all(set(read_total(part).metrics) == set(total.metrics) for part in parts)
+    assert {"loss", "accuracy"} <= set(total.metrics) & set(total.evaluation)
+    # With many classes, the baseline is the mean of each device's own.
+    expected = 1170 / 1200 if classes <= 16 else 1
+    assert with_baseline(total.metrics)[BASELINE] == pytest.approx(expected)

@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "c6d96ce59823b484814806b40fba1b1acc7911493a6293508c6f47d1787ce784";
+    return "b0f3c7e220e90684743e469a06bfc21682a583dc270115ddef6e3f714b63c995";
 }
