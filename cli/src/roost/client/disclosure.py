@@ -21,6 +21,10 @@ from roost.wire.names import some
 
 _SHOWN: Final = 5
 _FETCH_S: Final = 120.0
+_HELD_OUT_METRICS: Final = (
+    "only devices with 200 rows or more hold rows out, so the held-out metrics can be one device's "
+    "own; with the hyperparameter `holdout` set to 0.1, smaller devices contribute too"
+)
 _IN_MODEL: Final = {
     None: "the exact means, spreads and categories of the tables that it was built from",
     Source.SECURE_SUM: "the exact means and spreads over all devices, and the common categories",
@@ -110,6 +114,11 @@ def notices(request: Mapping[str, Any], schema: Schema | None) -> list[str]:
         if schema.source in _IN_MODEL:
             exposed.append(f"in the model, without noise or an epsilon, {_IN_MODEL[schema.source]}")
     lines = [f"the server still sees: {'; '.join(exposed)}"]
+    hyperparams = request.get("hyperparams")
+    has_holdout = isinstance(hyperparams, Mapping) and "holdout" in hyperparams
+    is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
+    if not (protection.has_noise or has_holdout or is_script):
+        lines.append(_HELD_OUT_METRICS)
     if schema is not None and schema.output.classes:
         lines.append(rare_class_notice(schema))
     return lines

@@ -1,0 +1,24 @@
+"""The notices that a private request prints before it starts."""
+
+from typing import Any
+
+import pytest
+from roost.client.disclosure import notices
+
+SUM = {"update_type": "sum"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_disclosed"),
+    [
+        (SUM, True),
+        ({"sum_of": 5, "hyperparams": {"lr": 0.1}}, True),
+        ({**SUM, "hyperparams": {"holdout": 0.1}}, False),
+        ({**SUM, "hyperparams": {"holdout": 0}}, False),
+        ({**SUM, "epsilon": 3}, False),
+        ({**SUM, "task_wasm_image": "program:mine"}, False),
+    ],
+)
+def test_held_out_metrics_may_cover_one_device(fields: dict[str, Any], is_disclosed: bool) -> None:
+    """By default, devices below 200 rows hold nothing out and add nothing to those totals."""
+    assert ("can be one device's own" in " ".join(notices(fields, None))) is is_disclosed
