@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Any, cast
 
+import pytest
 from roost.chassis.received import Received
 from roost.client.connection import Wire
 from roost.client.faults import fault_lines, still_ran, task_fault
@@ -97,3 +98,22 @@ def test_what_may_hang_is_told_with_its_last_words() -> None:
     assert said(TaskStatus.FAILED, "time_limit") is not None
     assert said(TaskStatus.FAILED, "exit_code") is None
     assert said(TaskStatus.SUCCEEDED, None) is None
+
+
+@pytest.mark.parametrize(
+    ("fields", "stderr", "has_hint"),
+    [
+        ({"update_type": "sum"}, "", True),
+        ({"hyperparams": {"dp_sgd": {}}}, "", True),
+        ({"hyperparams": {"dp_sgd": {}}}, "no data\n", False),
+        ({"update_type": "sum", "task_wasm_image": "program:mine"}, "", False),
+        ({}, "", False),
+    ],
+)
+def test_a_private_guest_failure_without_details_gets_its_usual_cause(
+    fields: dict[str, Any], stderr: str, has_hint: bool
+) -> None:
+    """A device with a data policy cannot report that its table lacks a column of the model."""
+    complete = outcome(a="exit_code: details withheld").model_copy(update={"order": fields})
+    report = lines(complete, failed("a", reason="exit_code", stderr_tail=stderr))
+    assert any("--leave-out" in line for line in report) is has_hint

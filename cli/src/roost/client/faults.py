@@ -4,11 +4,13 @@ import re
 from collections.abc import Iterable, Mapping
 
 from roost.client.connection import Wire
+from roost.client.protection import Protection
 from roost.client.reserve import task_of
 from roost.client.retained import states_of
 from roost.protocol.round.messages import RoundComplete, RoundState
 from roost.protocol.task.complaint import complaint, readable
 from roost.protocol.task.report import FailureReason
+from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import ID_PATTERN
 from roost.wire.names import some as some  # noqa: PLC0414 - programs have it from here
@@ -21,6 +23,11 @@ _NAMED = 8
 _TOO_LONG = (FailureReason.TIME_LIMIT, TaskStatus.EXPIRED, None)
 #: As `roost.train` names what a script prints.
 _PRINTED = "printed"
+_MISFIT_HINT = (
+    "  a likely cause is data that does not fit the model. For tables, compare the columns that "
+    "`roost data import` and `roost model init` printed, and give both the same options, such as "
+    "--leave-out"
+)
 
 
 def kind(verdict: str) -> str:
@@ -48,10 +55,23 @@ def fault_lines(wire: Wire, report: RoundComplete | RoundState) -> list[str]:
         line = f"{some(names, _NAMED)}: {why}"
         if more or line not in (report.message or ""):
             lines += [f"  {line}", *(f"    {text}" for text in more)]
+    if _is_private_guest_round(report) and any(map(_failed_without_details, known.values())):
+        lines.append(_MISFIT_HINT)
     if known:
         task_id = next(iter(known.values())).task_id
         lines.append(f"  `roost task show {task_id}` shows the details of such a task")
     return lines
+
+
+def _is_private_guest_round(report: RoundComplete | RoundState) -> bool:
+    """Return whether a guest ran with secure aggregation or differential privacy."""
+    request = (report.order if isinstance(report, RoundComplete) else None) or {}
+    is_script = PROGRAM_SCHEME in str(request.get("task_wasm_image"))
+    return Protection.of(request).is_private and not is_script
+
+
+def _failed_without_details(state: TaskState) -> bool:
+    return state.reason == FailureReason.EXIT_CODE and not state.stderr_tail
 
 
 def faults_of(report: RoundComplete | RoundState) -> Mapping[str, str]:
