@@ -244,6 +244,11 @@ def test_a_sum_closes_without_one_that_left() -> None:
         ({"participants": ("a",), "among": {}}, "among or participants, not both"),
         ({"participants": ("a",)}, "at_least is 2, but only 1 are named"),
         ({"update_type": "sum"}, "at_least is 2, and with update_type sum at least 3"),
+        ({"update_type": "sum", "sum_of": 4}, "raise at_least to 4"),
+        (
+            {"update_type": "sum", "at_least": 3, "participants_per_round": 2, "k_of_n": 2},
+            "raise participants_per_round to 3",
+        ),
         ({"min_updates": 3}, "min_updates is 3, more than at_least"),
         ({"strategy": "multikrum"}, "updates, the round may end with 2"),
         ({"test_on": "a", "reserve": ("a",)}, "a has the test set"),

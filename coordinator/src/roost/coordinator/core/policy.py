@@ -123,11 +123,18 @@ def _sum_problem(policy: RoundStart | ExperimentStart) -> str | None:
     if policy.update_type is not UpdateType.SUM:
         return None
     minimum = policy.sum_of or LEAST
-    for name, count in (("at_least", policy.at_least), ("k_of_n", policy.k_of_n)):
+    # The sample size comes first, because clients derive k_of_n from it.
+    sample_size = policy.participants_per_round if isinstance(policy, ExperimentStart) else None
+    counts = {
+        "participants_per_round": sample_size,
+        "at_least": policy.at_least,
+        "k_of_n": policy.k_of_n,
+    }
+    for name, count in counts.items():
         if count is not None and count < minimum:
             return (
                 f"{name} is {count}, and with update_type sum at least {minimum}: the sum of "
-                "fewer devices tells too much of each"
+                f"fewer devices reveals too much about each; raise {name} to {minimum} or more"
             )
     return None
 
