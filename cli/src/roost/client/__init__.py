@@ -1,11 +1,11 @@
-"""Roost from Python, in a script or a notebook.
+"""The Python client for Roost, for use in scripts and notebooks.
 
 from roost.client import connect
 
 roost = connect()
 roost.proplets()
 
-For asyncio `roost.client.aio` has the same.
+`roost.client.aio` provides the same API for asyncio.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ __all__ = ["NoBroker", "NotFound", "RoostError", "UsageProblem", "WaitedTooLong"
 
 
 def connect(broker: str | None = None, *, state: str | Path = DEFAULT_STATE) -> Roost:
-    """Reach a Roost.
+    """Connect to a Roost deployment and return a client for it.
 
     ROOST_USERNAME, ROOST_PASSWORD, ROOST_CA_FILE and so on apply, as for the `roost` command.
 
     Args:
-        broker: `mqtt://HOST[:PORT]`, or `auto` to look for it on the local network. Left out, it
-            is ROOST_BROKER, else the broker of the state folder, else the usual port here.
-        state: the state folder of a Roost that runs on this machine, or the folder that has it.
+        broker: `mqtt://HOST[:PORT]`, or `auto` to discover the broker on the local network.
+            Defaults to ROOST_BROKER, then the state folder's broker, then the default local port.
+        state: The state folder of a Roost running on this machine, or its parent folder.
 
     Raises:
-        NoBroker: nothing answers there.
-        UsageProblem: the address or a ROOST_… variable cannot be used.
+        NoBroker: If the broker cannot be reached.
+        UsageProblem: If the address or a ROOST_… variable is invalid.
     """
     from roost.client.site import Roost  # noqa: PLC0415 - `roost --help` needs none of it
 
@@ -45,18 +45,18 @@ def connect(broker: str | None = None, *, state: str | Path = DEFAULT_STATE) -> 
 
 
 def reach(broker: str | None, state: str | Path, make: Callable[[str], Roost]) -> Roost:
-    """What `connect` does; `make` makes a Roost of its broker's URL."""
+    """Implement `connect`, using `make` to build the client from the broker's URL."""
     folder = Path(state).expanduser()
     folder = folder / DEFAULT_STATE if (folder / DEFAULT_STATE).is_dir() else folder
     roost = make(broker_url(broker, folder))
     try:
         with roost.wire():
             return roost
-    except NoBroker as problem:
+    except NoBroker as error:
         if broker or "ROOST_BROKER" in os.environ or Instance.read(folder) is not None:
             raise
         raise NoBroker(
             f"{folder.absolute()} is no state folder of a Roost, and nothing answers at "
             f"{roost.broker}: name the folder where `roost up` was started, connect(state=FOLDER), "
             "or a broker, connect('mqtt://HOST')"
-        ) from problem
+        ) from error

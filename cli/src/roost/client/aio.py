@@ -1,12 +1,12 @@
-"""Roost from asyncio: the names of `roost.client`, with `await` and `async for`.
+"""The asyncio client: the API of `roost.client`, used with `await` and `async for`.
 
 from roost.client.aio import connect
 
 roost = await connect()
 await roost.proplets()
 
-aiomqtt runs the connections on the caller's loop. What a call does with its connection is the code
-of `roost.client`, on a thread that lasts as long as the call: so reading a model blocks no loop.
+aiomqtt runs the connections on the caller's event loop. Each call runs the synchronous code of
+`roost.client` on a dedicated thread, so slow work such as parsing a model never blocks the loop.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ _END: Any = object()
 
 
 class _Call:
-    """One call: its thread, and its connections."""
+    """The worker thread and the broker connections of one API call."""
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
         self.wires: list[_Wire] = []
         self.is_over = False
         self._jobs: queue.SimpleQueue[Callable[[], object] | None] = queue.SimpleQueue()
-        # Not an executor's: Python waits for those at its end, and a watch may last for ever.
+        # Not an executor thread: Python joins those at exit, and a watch may never finish.
         threading.Thread(target=self._serve, name="roost-client", daemon=True).start()
 
     def _serve(self) -> None:
@@ -61,20 +61,20 @@ class _Call:
             job()
 
     async def run(self, work: Callable[[], Result]) -> Result:
-        answer: Future[Result] = Future()
+        future: Future[Result] = Future()
 
         def job() -> None:
-            if answer.set_running_or_notify_cancel():
+            if future.set_running_or_notify_cancel():
                 try:
-                    answer.set_result(work())
-                except BaseException as problem:  # noqa: BLE001 - raised where it is awaited
-                    answer.set_exception(problem)
+                    future.set_result(work())
+                except BaseException as error:  # noqa: BLE001 - raised where it is awaited
+                    future.set_exception(error)
 
         self._jobs.put(job)
-        return await asyncio.wrap_future(answer)
+        return await asyncio.wrap_future(future)
 
     def close(self, last: Callable[[], object] = lambda: None) -> None:
-        """End what it waits for, and then its thread."""
+        """Interrupt any pending wait, run `last` on the thread, then stop the thread."""
         self.is_over = True
         for wire in self.wires:
             wire.wake()
@@ -83,7 +83,7 @@ class _Call:
 
 
 class _Wire(Wire):
-    """A connection of a call, which neither orders nor waits once that is cancelled."""
+    """A connection that stops publishing and waiting once its API call is cancelled."""
 
     def __init__(self, settings: BrokerSettings) -> None:
         self._call = _CALL.get()
@@ -93,7 +93,7 @@ class _Wire(Wire):
     def _session(self, connection: str) -> SessionPort:
         loop = self._call.loop
         if sys.platform == "win32" and not isinstance(loop, asyncio.SelectorEventLoop):
-            return super()._session(connection)  # aiomqtt cannot run on Windows' usual loop
+            return super()._session(connection)  # aiomqtt cannot run on Windows' default loop
         return LoopSession(self._settings, connection, loop)
 
     def wake(self) -> None:
@@ -120,7 +120,7 @@ async def _run(work: Callable[[], Result]) -> Result:
 
 
 class _Awaiting(Generic[Plain]):
-    """Something of `roost.client`, whose methods are awaited."""
+    """Base class for async wrappers around the synchronous objects of `roost.client`."""
 
     def __init__(self, plain: Plain) -> None:
         self.plain = plain
@@ -144,7 +144,7 @@ def _awaited(
 def _same(
     method: Callable[Concatenate[Plain, Arguments], Result],
 ) -> Callable[Concatenate[_Awaiting[Plain], Arguments], Coroutine[Any, Any, Result]]:
-    return _awaited(method, lambda found: found)
+    return _awaited(method, lambda result: result)
 
 
 def _each(
@@ -165,7 +165,7 @@ def _each(
 
 
 class Tasks(_Awaiting[tasks.Tasks]):
-    """The tasks of one Roost; called, it lists those whose state is still kept."""
+    """The task API. Call it to list the tasks whose state is still retained."""
 
     __call__ = _same(tasks.Tasks.__call__)
     launch = _same(tasks.Tasks.launch)  # type: ignore[arg-type] # its **request might name `self`
@@ -176,7 +176,7 @@ class Tasks(_Awaiting[tasks.Tasks]):
 
 
 class Rounds(_Awaiting[rounds.Rounds]):
-    """The rounds of one Roost; called, it lists those that the broker still knows of."""
+    """The round API. Call it to list the rounds that the broker still retains."""
 
     __call__ = _same(rounds.Rounds.__call__)
     start = _same(rounds.Rounds.start)
@@ -187,7 +187,7 @@ class Rounds(_Awaiting[rounds.Rounds]):
 
 
 class Models(_Awaiting[versions.Models]):
-    """The models of one Roost; called, it lists all versions that are kept, by name."""
+    """The model API. Call it to list the stored versions of each model."""
 
     __call__ = _same(versions.Models.__call__)
     init = _same(versions.Models.init)
@@ -199,7 +199,7 @@ class Models(_Awaiting[versions.Models]):
 
 
 class Experiment(_Awaiting[experiments.Experiment]):
-    """One experiment."""
+    """A handle for monitoring and stopping an experiment."""
 
     state = _same(experiments.Experiment.state)
     rounds = _same(experiments.Experiment.rounds)
@@ -210,17 +210,17 @@ class Experiment(_Awaiting[experiments.Experiment]):
 
     @property
     def experiment_id(self) -> str:
-        """Its id."""
+        """The experiment's ID."""
         return self.plain.experiment_id
 
     @property
     def continues(self) -> str | None:
-        """Of one that was just started, whose model it goes on from, in words."""
+        """A description of the version that a newly started experiment resumes from, or None."""
         return self.plain.continues
 
 
 class Experiments(_Awaiting[experiments.Experiments]):
-    """The experiments of one Roost; called, it lists them, or finds one by its id."""
+    """The experiment API. Call it to list experiments, or with an ID to get one."""
 
     start = _awaited(experiments.Experiments.start, Experiment)
     order = _awaited(experiments.Experiments.order, Experiment)
@@ -232,14 +232,14 @@ class Experiments(_Awaiting[experiments.Experiments]):
     async def __call__(
         self, experiment_id: str | None = None
     ) -> Experiment | list[ExperimentState]:
-        """Every experiment whose state is still kept, or the one of this id."""
+        """List the experiments whose state is retained, or return a handle for the given ID."""
         if experiment_id is not None:
             return Experiment(self.plain(experiment_id))
         return await _run(lambda: self.plain())  # noqa: PLW0108 - it names the overload
 
 
 class Roost(_Awaiting[site.Roost]):
-    """One Roost, by its broker. There is nothing to close, and any loop may use it."""
+    """An async client for one Roost deployment. It needs no closing and works on any event loop."""
 
     proplets = _same(site.Roost.proplets)
 
@@ -253,7 +253,7 @@ class Roost(_Awaiting[site.Roost]):
 
 
 async def connect(broker: str | None = None, *, state: str | Path = DEFAULT_STATE) -> Roost:
-    """Reach a Roost; arguments and errors are those of `roost.client.connect`."""
+    """Connect to a Roost deployment. See `roost.client.connect` for arguments and exceptions."""
 
     def make(url: str) -> site.Roost:
         return site.Roost(url, lambda: _Wire.connect(url))

@@ -1,8 +1,8 @@
-"""A connection to the broker for as long as one command lasts.
+"""A broker connection that lasts for one command.
 
-Commands ask and wait: publish an order, then take messages from an inbox until one says what became
-of it. What is retained below a filter is collected by asking for it and then for a message to
-oneself: a broker sends in order, so when that one is back, all others have come.
+A command publishes a request, then reads its inbox until a message reports the result. To collect
+retained messages, it subscribes to a filter and then publishes a marker to itself. The broker
+delivers in order, so all retained messages have arrived once the marker comes back.
 """
 
 from __future__ import annotations
@@ -40,37 +40,38 @@ from roost.wire.message import Message, describe
 from roost.wire.refusal import Refused
 from roost.wire.topic import Topic
 
-#: Whose blobs this command publishes.
 OPERATOR = "operator"
+"""The publisher name under which the client stores blobs."""
 
-#: An order that nobody took within a minute is not carried out later, by surprise.
 ORDER_EXPIRY_S = 60.0
+"""Requests expire after a minute, so that an undelivered one does not run unexpectedly later."""
 _CONNECT_S = 10.0
 _NOT_AUTHORIZED = "Not authorized"
 _ACK_S = 20.0
 _LOOK_S = 1.0
-#: A broker that is restarted is back sooner.
 _AWAY_S = 120.0
+"""How long to tolerate a broker outage; a restart takes less than this."""
 
 AnyMessage = TypeVar("AnyMessage", bound=Message)
 
 
 def reply_name(username: str | None, otherwise: str) -> str:
-    """Below which name replies come: the user name, as rights demand, if a topic can hold it.
+    """Return the name to use in reply topics: the username if valid in a topic, else `otherwise`.
 
-    No rights of Roost's name another one, but a broker of somebody else may know `Jörg Maier`.
+    Roost's ACLs require the username. A third-party broker may allow names that a topic cannot
+    contain, such as `Jörg Maier`.
     """
     topic = LAUNCH_REPLY.template.format(client=username or "")
     return username if username and LAUNCH_REPLY.match(topic) is not None else otherwise
 
 
 class Wire:
-    """Publishes, and receives what was subscribed to, in order.
+    """A blocking broker connection that queues subscribed messages in an ordered inbox.
 
     Attributes:
-        session: the connection, for blobs.
-        url: where it leads.
-        client: below which replies to it are, see `reply_name`.
+        session: The underlying MQTT session, used for blob transfers.
+        url: The broker's URL.
+        client: The name used in this connection's reply topics; see `reply_name`.
     """
 
     def __init__(self, settings: BrokerSettings) -> None:
@@ -94,8 +95,8 @@ class Wire:
         """Connect to a broker; ROOST_USERNAME, ROOST_CA_FILE and so on apply.
 
         Raises:
-            UsageProblem: the URL or a ROOST_… variable cannot be used.
-            NoBroker: nothing answers, or it refuses us.
+            UsageProblem: If the URL or a ROOST_… variable is invalid.
+            NoBroker: If the broker is unreachable or refuses the connection.
         """
         with cls.connect_as(broker_settings(broker=url)) as wire:
             yield wire
@@ -103,13 +104,13 @@ class Wire:
     @classmethod
     @contextmanager
     def connect_as(cls, settings: BrokerSettings) -> Iterator[Wire]:
-        """Connect with these settings.
+        """Connect to a broker with the given settings.
 
         Raises:
-            UsageProblem: a file that they name cannot be used.
-            NoBroker: nothing answers, or it refuses us.
+            UsageProblem: If a certificate or key file in the settings is unusable.
+            NoBroker: If the broker is unreachable or refuses the connection.
         """
-        if not structlog.is_configured():  # a notebook may have logs of its own
+        if not structlog.is_configured():  # A notebook may have configured logging itself.
             quiet()
         if not is_open(settings.host, settings.port, timeout_s=3):
             advice = probe_permission(settings.host, settings.port) or (
@@ -120,8 +121,8 @@ class Wire:
         try:
             distrust = why_distrusted(settings)
             wire = cls(settings)
-        except TrustUnusable as problem:
-            raise UsageProblem(str(problem)) from problem
+        except TrustUnusable as error:
+            raise UsageProblem(str(error)) from error
         if distrust is not None:
             raise NoBroker(f"no connection to {settings.broker}: {distrust}")
         wire._open()
@@ -139,11 +140,11 @@ class Wire:
         expiry_s: float | None = ORDER_EXPIRY_S,
         content_type: str | None = None,
     ) -> None:
-        """Publish and wait for the broker's acknowledgement.
+        """Publish a message and wait for the broker's acknowledgement.
 
         Raises:
-            RoostError: the broker refused it, or it is too large for the broker.
-            NoBroker: no acknowledgement came.
+            RoostError: If the broker rejects the message, or it exceeds the broker's size limit.
+            NoBroker: If no acknowledgement arrives.
         """
         payload = message.encode() if isinstance(message, Message) else message
         done: queue.SimpleQueue[str | None] = queue.SimpleQueue()
@@ -159,7 +160,7 @@ class Wire:
             raise RoostError(problem + self._rights(problem, topic))
 
     def _rights(self, problem: str, topic: str) -> str:
-        """Whose right it is, where that is what was missing."""
+        """Return a hint about permissions if `problem` is an authorization failure, else ""."""
         if _NOT_AUTHORIZED not in problem:
             return ""
         return (
@@ -169,11 +170,11 @@ class Wire:
         )
 
     def send(self, topic: str, payload: bytes) -> None:
-        """Publish an order that may be large: beyond the inline limit as a blob with a manifest.
+        """Publish a request, as a blob with a manifest if it exceeds the inline size limit.
 
         Raises:
-            RoostError: the broker refused it.
-            NoBroker: the broker went away meanwhile.
+            RoostError: If the broker rejects it.
+            NoBroker: If the connection to the broker is lost.
         """
         if len(payload) <= INLINE_LIMIT:
             self.publish(topic, payload)
@@ -185,22 +186,22 @@ class Wire:
         self.publish(topic, manifest, content_type=MANIFEST_CONTENT_TYPE)
 
     def subscribe(self, *topic_filters: str, retained: bool = True) -> None:
-        """Let what matches arrive in the inbox; first what the broker has kept, if wanted."""
+        """Deliver matching messages to the inbox, starting with retained ones if `retained`."""
         for topic_filter in topic_filters:
             self._wanted.add(topic_filter)
             self.session.subscribe(topic_filter, self._receive, retained=retained)
 
     def unsubscribe(self, *topic_filters: str) -> None:
-        """Let it arrive no longer."""
+        """Stop delivering messages that match the filters."""
         for topic_filter in topic_filters:
             self._wanted.discard(topic_filter)
             self.session.unsubscribe(topic_filter)
 
     def next(self, timeout_s: float | None) -> Received | None:
-        """The next message of the inbox, or None when the time ended first.
+        """Return the next message from the inbox, or None on timeout.
 
         Raises:
-            NoBroker: without a limit of time, the broker went away and did not come back.
+            NoBroker: If `timeout_s` is None and the broker disconnects and does not come back.
         """
         if timeout_s is None:
             return self._await_next()
@@ -225,10 +226,10 @@ class Wire:
     def await_message(
         self, wanted: Callable[[Received], bool], timeout_s: float, otherwise: str
     ) -> Received:
-        """The first message of the inbox that is wanted; others are dropped.
+        """Return the first inbox message that satisfies `wanted`, discarding earlier ones.
 
         Raises:
-            WaitedTooLong: none came in time; `otherwise` says what that means.
+            WaitedTooLong: If none arrives in time. `otherwise` is the error message.
         """
         deadline = time.monotonic() + timeout_s
         while (received := self.next(deadline - time.monotonic())) is not None:
@@ -237,41 +238,41 @@ class Wire:
         raise WaitedTooLong(f"{otherwise} (waited {timeout_s:g} s)", timeout_s=timeout_s)
 
     def collect(self, *topic_filters: str) -> list[Received]:
-        """What is retained below the filters, sorted by topic.
+        """Return the retained messages that match the filters, sorted by topic.
 
         Raises:
-            NoBroker: the broker went away meanwhile.
+            NoBroker: If the connection to the broker is lost.
         """
-        found = {each.topic: each for each in self.each_kept(*topic_filters)}
-        return [found[topic] for topic in sorted(found)]
+        by_topic = {received.topic: received for received in self.each_kept(*topic_filters)}
+        return [by_topic[topic] for topic in sorted(by_topic)]
 
     def each_kept(self, *topic_filters: str) -> Iterator[Received]:
-        """Yield what is retained below the filters as it comes, and what is published meanwhile.
+        """Yield the retained messages that match the filters, and any published in the meantime.
 
         Raises:
-            NoBroker: the broker went away meanwhile.
+            NoBroker: If the connection to the broker is lost.
         """
-        box: queue.SimpleQueue[Received] = queue.SimpleQueue()
+        inbox: queue.SimpleQueue[Received] = queue.SimpleQueue()
 
         def take(received: Received, token: Token) -> None:
             self.session.ack(token)
-            box.put(received)
+            inbox.put(received)
 
         marker = LAUNCH_REPLY.format(client=self.client)
-        mine = secrets.token_bytes(8)  # another command of this user may be at it as well
+        nonce = secrets.token_bytes(8)  # The same user may be running another command.
         for topic_filter in topic_filters:
-            # The embedded broker hands out what is retained only for a subscription that is new.
+            # The embedded broker sends retained messages only for a new subscription.
             self.session.unsubscribe(topic_filter)
             self.session.subscribe(topic_filter, take)
         self.session.subscribe(marker, take)
-        self.publish(marker, mine)
+        self.publish(marker, nonce)
         while True:
-            try:  # for each: thousands may take minutes on a slow line
-                received = box.get(timeout=_ACK_S)
+            try:  # The timeout is per message: thousands may take minutes on a slow link.
+                received = inbox.get(timeout=_ACK_S)
             except queue.Empty:
                 raise NoBroker(f"the broker at {self.url} stopped answering") from None
             if received.topic == marker:
-                if received.payload == mine:
+                if received.payload == nonce:
                     break
             elif received.payload:
                 yield received
@@ -281,34 +282,34 @@ class Wire:
                 self.session.subscribe(topic_filter, self._receive)
 
     def catch_up(self) -> None:
-        """Wait until all has come that the broker keeps of what was subscribed to.
+        """Wait until the retained messages of all current subscriptions have arrived.
 
         Raises:
-            NoBroker: the broker went away meanwhile.
+            NoBroker: If the connection to the broker is lost.
         """
         self.collect()
 
     def retained(self, topic: str) -> Received | None:
-        """What is retained on exactly this topic, or None."""
+        """Return the message retained on exactly this topic, or None."""
         return next(iter(self.collect(topic)), None)
 
     def fetch(self, topic: str, timeout_s: float) -> bytes:
-        """What a retained topic holds, followed to its blob if it is a manifest.
+        """Return a topic's retained payload, downloading the blob if the payload is a manifest.
 
         Raises:
-            WaitedTooLong: the topic or a chunk is not there.
-            RoostError: what came is damaged.
+            WaitedTooLong: If the message or a chunk does not arrive in time.
+            RoostError: If the data is corrupt.
         """
         return self._taken(
             topic, lambda f: Fetcher(self.session).fetch_payload(topic, timeout_s, f)
         )
 
     def content(self, received: Received, timeout_s: float) -> bytes:
-        """What a received message holds, followed to its blob if it is a manifest.
+        """Return a received message's payload, downloading the blob if the payload is a manifest.
 
         Raises:
-            WaitedTooLong: a chunk is not there.
-            RoostError: what came is damaged.
+            WaitedTooLong: If a chunk does not arrive in time.
+            RoostError: If the data is corrupt.
         """
         if received.content_type != MANIFEST_CONTENT_TYPE:
             return received.payload
@@ -320,31 +321,31 @@ class Wire:
         return self._taken(received.topic, fetch)
 
     def _taken(self, topic: str, fetch: Callable[[Path], object]) -> bytes:
-        """What is fetched into a file, with this command's words for what goes wrong."""
+        """Run `fetch` on a temporary file and return its bytes, converting transfer errors."""
         with tempfile.TemporaryDirectory(prefix="roost-") as folder:
             file = Path(folder, "payload")
             try:
                 fetch(file)
-            except FetchTimeout as problem:
-                raise WaitedTooLong(str(problem)) from problem
-            except (BlobCorrupt, Refused) as problem:
-                raise RoostError(f"{topic}: {problem}") from problem
+            except FetchTimeout as error:
+                raise WaitedTooLong(str(error)) from error
+            except (BlobCorrupt, Refused) as error:
+                raise RoostError(f"{topic}: {error}") from error
             return file.read_bytes()
 
     def offer(self, file: Path, *, content_type: str | None = None) -> Manifest:
-        """Publish a file as a blob of the operator's; harmless where it is already offered.
+        """Publish a file as an operator blob and return its manifest. Safe to repeat.
 
         Raises:
-            RoostError: the broker refused it.
-            NoBroker: the broker went away meanwhile.
+            RoostError: If the broker rejects it.
+            NoBroker: If the connection to the broker is lost.
         """
         manifest = manifest_of(OPERATOR, file, content_type)
         try:
             send_all(self.session, offer(manifest, file), _ACK_S)
-        except BrokerRefused as problem:
-            raise RoostError(f"{file.name}: {problem}") from problem
-        except FetchTimeout as problem:
-            raise NoBroker(f"{self.url}: {problem}") from problem
+        except BrokerRefused as error:
+            raise RoostError(f"{file.name}: {error}") from error
+        except FetchTimeout as error:
+            raise NoBroker(f"{self.url}: {error}") from error
         return manifest
 
     def _open(self) -> None:
@@ -353,9 +354,9 @@ class Wire:
             return
         self.session.stop()
         fault = None if self._fatal else find_old_broker(self._settings, self.client)
-        known = [fault.why] if fault is not None else self._fatal
-        why = known[0] if known else why_silent(self._settings)
-        raise no_broker(self.url, f"no connection to {self.url}: {why}")
+        reasons = [fault.why] if fault is not None else self._fatal
+        reason = reasons[0] if reasons else why_silent(self._settings)
+        raise no_broker(self.url, f"no connection to {self.url}: {reason}")
 
     def _receive(self, received: Received, token: Token) -> None:
         self.session.ack(token)
@@ -367,36 +368,36 @@ class Wire:
 
 
 def quiet() -> None:
-    """Let connections log errors only: what they log is nobody's output."""
+    """Log only errors, so that connection logs do not mix with a command's output."""
     logs.configure("roost", "error", "console")
 
 
 def broker_settings(**said: str) -> BrokerSettings:
-    """What the environment says of brokers, and what was said instead.
+    """Load the broker settings from the environment, with keyword arguments as overrides.
 
     Raises:
-        UsageProblem: one of it cannot be used.
+        UsageProblem: If a setting is invalid.
     """
     try:
         return BrokerSettings(**said)  # type: ignore[arg-type] # pydantic reads texts
-    except ValidationError as problem:
-        raise UsageProblem(f"broker settings (ROOST_…): {describe(problem)}") from problem
+    except ValidationError as error:
+        raise UsageProblem(f"broker settings (ROOST_…): {describe(error)}") from error
 
 
 def image_reference(sha256: str) -> str:
-    """How a task names an image that was offered as a blob of the operator's."""
+    """Return the image reference for an operator blob with the given digest."""
     return f"blob:{OPERATOR}/{sha256}"
 
 
 def kept(wire: Wire, topic: Topic, kind: type[AnyMessage], **ids: str) -> AnyMessage | None:
-    """What the broker keeps on the topic with these ids, read as `read` does."""
+    """Return the message retained on the topic with these IDs, decoded as by `read`, or None."""
     return read(topic, wire.retained(topic.format(**ids)), kind)
 
 
 def all_kept(wire: Wire, topic: Topic, kind: type[AnyMessage]) -> list[AnyMessage]:
-    """What the broker keeps on all topics of a row."""
-    found = (read(topic, received, kind) for received in wire.collect(topic.filter))
-    return [each for each in found if each is not None]
+    """Return the decodable retained messages on all topics that match a topic template."""
+    messages = (read(topic, received, kind) for received in wire.collect(topic.filter))
+    return [message for message in messages if message is not None]
 
 
 def await_state(
@@ -407,15 +408,15 @@ def await_state(
     timeout_s: float,
     otherwise: str,
 ) -> AnyMessage:
-    """The first message of a subscribed topic that is wanted.
+    """Return the first message on a subscribed topic that satisfies `wanted`.
 
     Raises:
-        WaitedTooLong: none came in time; `otherwise` says what that means.
+        WaitedTooLong: If none arrives in time. `otherwise` is the error message.
     """
 
     def is_it(received: Received) -> bool:
-        found = read(topic, received, kind)
-        return found is not None and wanted(found)
+        message = read(topic, received, kind)
+        return message is not None and wanted(message)
 
     state = read(topic, wire.await_message(is_it, timeout_s, otherwise), kind)
     assert state is not None
@@ -423,12 +424,16 @@ def await_state(
 
 
 def read(topic: Topic, received: Received | None, kind: type[AnyMessage]) -> AnyMessage | None:
-    """`received` as a message of `kind`; None if there is none, or another version wrote it.
+    """Decode a received message.
 
     Args:
-        topic: the row of the topic table it should be of.
-        received: what arrived.
-        kind: the row's message.
+        topic: The topic template that the message must match.
+        received: The raw message, if any.
+        kind: The message class for that topic.
+
+    Returns:
+        The message, or None if it is missing, empty, on another topic, or cannot be decoded (for
+        example because another version wrote it).
     """
     if received is None or not received.payload or topic.match(received.topic) is None:
         return None

@@ -1,23 +1,23 @@
-"""What can go wrong when one talks to a Roost, and the exit code for a program that ends with it.
+"""The client's exceptions and their exit codes.
 
-    RoostError              1  the thing asked for failed
-    ├── NotFound            1  there is nothing of that name
-    ├── UsageProblem        2  what was said, or a file it names, cannot be used
+    RoostError              1  the operation failed
+    ├── NotFound            1  nothing has that name
+    ├── UsageProblem        2  an argument, or a file it names, is invalid
     ├── NoBroker            3  no broker could be reached or started
-    └── WaitedTooLong       4  an answer did not come in the time allowed
+    └── WaitedTooLong       4  no response arrived before the timeout
 
-Every message says what happened, to what, and what to do next.
+Every message states what failed, which object it concerns, and what to do next.
 """
 
 from typing import ClassVar
 
 
 class RoostError(Exception):
-    """What was asked for was done, and the outcome is a failure.
+    """The base class of client errors, raised directly when an operation fails.
 
     Attributes:
-        exit_code: what a program exits with that ends because of it.
-        details: machine-readable extras.
+        exit_code: The exit code for a program that terminates with this error.
+        details: Additional machine-readable information.
     """
 
     exit_code: ClassVar[int] = 1
@@ -28,22 +28,22 @@ class RoostError(Exception):
 
 
 class NotFound(RoostError):  # noqa: N818 - names what happened
-    """There is no task, round, experiment or model of that name, or no such version."""
+    """The requested task, round, experiment, model or model version does not exist."""
 
 
-class UsageProblem(RoostError):  # noqa: N818 - names what the user can mend
-    """What was said, or a file it names, cannot be used as it is."""
+class UsageProblem(RoostError):  # noqa: N818 - names what the user can fix
+    """An argument, or a file it names, is invalid."""
 
     exit_code = 2
 
 
 class NoBroker(RoostError):  # noqa: N818 - names a state
-    """No broker answers, or none could be started."""
+    """The broker cannot be reached, or none could be started."""
 
     exit_code = 3
 
 
 class WaitedTooLong(RoostError):  # noqa: N818 - names what happened
-    """The answer did not come in time; what was asked for may still happen."""
+    """No response arrived before the timeout. The operation may still complete."""
 
     exit_code = 4

@@ -1,4 +1,4 @@
-"""Experiments: many rounds in a row, and the curve that they make."""
+"""Experiments: sequences of training rounds, and their learning curves."""
 
 from __future__ import annotations
 
@@ -42,30 +42,30 @@ from roost.wire.ids import DERIVED_SEPARATOR, derive
 if TYPE_CHECKING:
     from pandas import DataFrame
 
-#: A round of an experiment's curve, by column.
 Row: TypeAlias = dict[str, str | int | float | None]
-#: What each row has, beside what was measured.
+"""One round of an experiment's learning curve, keyed by column name."""
 COLUMNS = ["round", "outcome", "model", "updates", "samples", "seconds", "bytes"]
+"""The columns that every row has in addition to its metrics."""
 _COLUMNS: Mapping[str, Callable[[ExperimentState], object]] = {
-    "experiment_id": lambda each: each.experiment_id,
-    "state": lambda each: each.state.value,
-    "rounds": lambda each: f"{each.rounds_completed} of {each.rounds}",
-    "model": lambda each: each.model_topic,
-    "message": lambda each: each.message,
+    "experiment_id": lambda state: state.experiment_id,
+    "state": lambda state: state.state.value,
+    "rounds": lambda state: f"{state.rounds_completed} of {state.rounds}",
+    "model": lambda state: state.model_topic,
+    "message": lambda state: state.message,
 }
-#: As many as a coordinator remembers, unless it is told otherwise.
 _ROUNDS_KEPT = 200
-#: What ends the name of a round that measured a version on the test set (EXP-009).
+"""The number of rounds that a coordinator retains by default."""
 _TEST = ".test"
+"""The ID suffix of a round that evaluated a version on the test set (EXP-009)."""
 _ROUNDS = 10
 
 
 def stop_experiment(wire: Wire, name: str, reason: str, timeout_s: float) -> ExperimentState:
-    """End an experiment after the round that is running, and return its state.
+    """Stop an experiment after its current round and return its state.
 
     Raises:
-        NotFound: nothing is known of it.
-        WaitedTooLong: the coordinator did not confirm it.
+        NotFound: If the experiment is unknown.
+        WaitedTooLong: If the coordinator does not confirm in time.
     """
     topic = EXPERIMENT_STATE.format(experiment_id=require_id("experiment", name))
     if wire.retained(topic) is None:
@@ -78,14 +78,14 @@ def stop_experiment(wire: Wire, name: str, reason: str, timeout_s: float) -> Exp
         wire,
         EXPERIMENT_STATE,
         ExperimentState,
-        lambda each: each.state is not ExperimentStatus.RUNNING,
+        lambda state: state.state is not ExperimentStatus.RUNNING,
         timeout_s,
         f"experiment {name} has not confirmed that it stops",
     )
 
 
 def continued(state: ExperimentState) -> str | None:
-    """Say whose model an experiment goes on from; None: it began with the model's first version."""
+    """Describe the version an experiment resumed from; None if it began with the first version."""
     if state.continues is None:
         return None
     base = str((state.order or {}).get("model_uri") or "a version").rpartition("/")[2]
@@ -93,7 +93,7 @@ def continued(state: ExperimentState) -> str | None:
 
 
 def made_by(publish_id: str) -> str:
-    """Say what made a version, such as `which experiment e made`."""
+    """Describe the origin of a version, such as `which experiment e made`."""
     if is_of_rollback(publish_id):
         return "which a rollback made"
     experiment, separator, _ = publish_id.rpartition(DERIVED_SEPARATOR)
@@ -101,7 +101,7 @@ def made_by(publish_id: str) -> str:
 
 
 def _gone(state: ExperimentState, rows: Sequence[Row]) -> str | None:
-    """Say which rounds are forgotten; None: none is."""
+    """Return a warning about rounds that are no longer retained, or None if there are none."""
     name, done = state.experiment_id, state.rounds_completed
     if rows:
         first = rows[0]["round"]
@@ -133,18 +133,18 @@ def _row(point: CurvePoint, quality: Mapping[str, float], test: Mapping[str, flo
 
 
 def _named(prefix: str, numbers: Mapping[str, float]) -> Row:
-    """Numbers as columns of their own."""
+    """Return the metrics, except the sample count, as columns with a name prefix."""
     return {f"{prefix} {name}": n for name, n in numbers.items() if name != NUM_SAMPLES}
 
 
 @dataclass(frozen=True)
 class Experiment:
-    """One experiment.
+    """A handle for monitoring and stopping an experiment.
 
     Attributes:
-        experiment_id: its id.
-        continues: of one that was just started, whose model it goes on from, in words; None if it
-            begins with its model's first version.
+        experiment_id: The experiment's ID.
+        continues: For a newly started experiment, a description of the version that it resumes
+            from; None if it starts from the model's first version.
     """
 
     experiment_id: str
@@ -152,10 +152,10 @@ class Experiment:
     continues: str | None = None
 
     def state(self) -> ExperimentState:
-        """How far it is.
+        """Return the experiment's current state and progress.
 
         Raises:
-            NotFound: nothing is known of it.
+            NotFound: If the experiment is unknown.
         """
         with self._connect() as wire:
             state = kept(wire, EXPERIMENT_STATE, ExperimentState, experiment_id=self.experiment_id)
@@ -167,111 +167,116 @@ class Experiment:
         return state
 
     def rounds(self) -> list[RoundComplete]:
-        """How its rounds ended, in order, as far as they are remembered: usually the last 200.
+        """Return the outcomes of the retained rounds (by default the last 200), in order.
 
         Raises:
-            NotFound: nothing is known of the experiment.
+            NotFound: If the experiment is unknown.
         """
         return self._outcomes(self.state())
 
     def _outcomes(self, state: ExperimentState, ending: str = "") -> list[RoundComplete]:
-        """Read how its rounds ended, or those whose names have this ending."""
-        last = state.rounds_ended + 1  # the one after may have failed
+        """Read the outcomes of the rounds whose IDs have the suffix `ending`."""
+        last = state.rounds_ended + 1  # The next round may have failed.
         names = [
             derive(self.experiment_id, f"{number:04d}{ending}")
             for number in range(max(1, last - _ROUNDS_KEPT), last + 1)
         ]
         topics = [ROUND_COMPLETE.format(round_id=name) for name in names]
         with self._connect() as wire:
-            kept = collect_each(wire, topics)
-        found = (read(ROUND_COMPLETE, received, RoundComplete) for received in kept)
-        by_name = {each.round_id: each for each in found if each is not None}
+            retained = collect_each(wire, topics)
+        outcomes = (read(ROUND_COMPLETE, received, RoundComplete) for received in retained)
+        by_name = {outcome.round_id: outcome for outcome in outcomes if outcome is not None}
         return [by_name[name] for name in names if name in by_name]
 
     def _points(self, state: ExperimentState) -> list[CurvePoint]:
-        """Read the numbers of its rounds, in order.
+        """Read the points of the learning curve, in round order.
 
-        A coordinator of an earlier version told them with the outcomes of the rounds alone.
+        Older coordinators publish no curve, so missing points are rebuilt from round outcomes.
         """
         last = state.rounds_ended + 1
         with self._connect() as wire:
-            kept = collect_each(wire, curve_parts(self.experiment_id, last))
-        parts = (read(EXPERIMENT_CURVE, received, ExperimentCurve) for received in kept)
-        points = {each.round: each for part in parts if part for each in part.points}
-        begin = max(1, last - _ROUNDS_KEPT)
-        if any(number not in points for number in range(begin, last)):
-            tests = {each.round_id: each for each in self._outcomes(state, _TEST)}
-            for each in self._outcomes(state):
-                number = int(each.round_id.rpartition(DERIVED_SEPARATOR)[2])
-                test = tests.get(f"{each.round_id}{_TEST}")
-                told = {"test": test.base_evaluation} if test else {}
-                point = CurvePoint.of(number, each).model_copy(update=told)
+            retained = collect_each(wire, curve_parts(self.experiment_id, last))
+        parts = (read(EXPERIMENT_CURVE, received, ExperimentCurve) for received in retained)
+        points = {point.round: point for part in parts if part for point in part.points}
+        first = max(1, last - _ROUNDS_KEPT)
+        if any(number not in points for number in range(first, last)):
+            tests = {outcome.round_id: outcome for outcome in self._outcomes(state, _TEST)}
+            for outcome in self._outcomes(state):
+                number = int(outcome.round_id.rpartition(DERIVED_SEPARATOR)[2])
+                test = tests.get(f"{outcome.round_id}{_TEST}")
+                test_metrics = {"test": test.base_evaluation} if test else {}
+                point = CurvePoint.of(number, outcome).model_copy(update=test_metrics)
                 points.setdefault(number, point)
         return [points[number] for number in sorted(points)]
 
     def stop(self, reason: str = "stopped") -> ExperimentState:
-        """End it after the round that is running.
+        """Stop the experiment after its current round and return its state.
 
         Raises:
-            NotFound: nothing is known of it.
-            WaitedTooLong: the coordinator did not confirm it.
+            NotFound: If the experiment is unknown.
+            WaitedTooLong: If the coordinator does not confirm in time.
         """
         with self._connect() as wire:
             return stop_experiment(wire, self.experiment_id, reason, ANSWER_S)
 
     def rows(self) -> list[Row]:
-        """Its curve: for each round its number, how it ended, and what was measured.
+        """Return the learning curve: one row per round, with its number, outcome and metrics.
 
-        `accuracy`, `loss` and whatever else was measured tell how good the round's model is on
-        samples that nobody trains on. The next round measures that, so the newest row lacks it
-        while the experiment runs. `test accuracy` and so on are those of `test_on`.
-        `training accuracy` and so on are averages over the participants while they trained.
-        `epsilon` is what was spent so far, where rounds have noise.
-        A warning says if the first rounds are forgotten, or all.
+        `accuracy`, `loss` and other unprefixed metrics evaluate the round's model on held-out
+        samples. The following round computes them, so the newest row lacks them while the
+        experiment is running. `test accuracy` and so on come from the `test_on` device.
+        `training accuracy` and so on are averages over the participants during training.
+        With differential privacy, `epsilon` is the privacy budget spent so far.
+        Issues a warning if the first rounds, or all rounds, are no longer retained.
 
         Raises:
-            NotFound: nothing is known of the experiment.
+            NotFound: If the experiment is unknown.
         """
         state = self.state()
         points = self._points(state)
         with self._connect() as wire:
             index = model_index(wire)
-        bases = [(each.base_model, each.base_evaluation) for each in points]
-        made = [(each.model_topic, each.evaluation) for each in points]
-        measured = evaluations([*bases, *made], index)
-        lines = index.models.values() if index else ()
-        tests = {each.model_topic: each.test for each in points}
-        tests |= {each.topic: each.test for line in lines for each in line.versions if each.test}
+        bases = [(point.base_model, point.base_evaluation) for point in points]
+        results = [(point.model_topic, point.evaluation) for point in points]
+        metrics = evaluations([*bases, *results], index)
+        lineages = index.models.values() if index else ()
+        tests = {point.model_topic: point.test for point in points}
+        tests |= {
+            version.topic: version.test
+            for lineage in lineages
+            for version in lineage.versions
+            if version.test
+        }
         rows = [
-            _row(each, measured.get(each.model_topic, {}), tests.get(each.model_topic, {}))
-            for each in points
+            _row(point, metrics.get(point.model_topic, {}), tests.get(point.model_topic, {}))
+            for point in points
         ]
-        if gone := _gone(state, rows):
-            warnings.warn(gone, stacklevel=2)
+        if warning := _gone(state, rows):
+            warnings.warn(warning, stacklevel=2)
         return rows
 
     def frame(self) -> DataFrame:
-        """Its `rows` as a pandas DataFrame, by number of the round.
+        """Return `rows()` as a pandas DataFrame indexed by round number.
 
         Raises:
-            UsageProblem: pandas is not installed.
-            NotFound: nothing is known of the experiment.
+            UsageProblem: If pandas is not installed.
+            NotFound: If the experiment is unknown.
         """
         try:
             import pandas as pd  # noqa: PLC0415 - an extra
-        except ImportError as problem:
-            raise UsageProblem("frame() needs pandas: pip install pandas") from problem
+        except ImportError as error:
+            raise UsageProblem("frame() needs pandas: pip install pandas") from error
         rows = self.rows()
         return pd.DataFrame(rows, columns=None if rows else COLUMNS).set_index("round")
 
     def watch(self) -> Iterator[ExperimentState | RoundComplete]:
-        """Yield each change of it and the outcome of each of its rounds, as they come.
+        """Yield the experiment's state changes and round outcomes as they arrive.
 
-        The last one is its final state.
+        The last item is the experiment's final state.
 
         Raises:
-            NotFound: nothing is known of it.
-            NoBroker: the broker went away and did not come back.
+            NotFound: If the experiment is unknown.
+            NoBroker: If the broker disconnects and does not come back.
         """
         with self._connect() as wire:
             subscribe_experiment(wire, self.experiment_id)
@@ -281,7 +286,7 @@ class Experiment:
 
 @dataclass(frozen=True)
 class Experiments:
-    """The experiments of one Roost; called, it lists them, or finds one by its id."""
+    """The experiment API. Call it to list experiments, or with an ID to get one."""
 
     _connect: Connect = field(repr=False)
 
@@ -290,7 +295,7 @@ class Experiments:
     @overload
     def __call__(self, experiment_id: str) -> Experiment: ...
     def __call__(self, experiment_id: str | None = None) -> Experiment | list[ExperimentState]:
-        """Every experiment whose state is still kept, or the one of this id."""
+        """List the experiments whose state is retained, or return a handle for the given ID."""
         if experiment_id is not None:
             return Experiment(require_id("experiment", experiment_id), self._connect)
         with self._connect() as wire:
@@ -315,40 +320,42 @@ class Experiments:
         within_s: float | None = None,
         **policy: Unpack[Policy],
     ) -> Experiment:
-        """Start an experiment; return it once the coordinator has taken the order.
+        """Start an experiment and return it once the coordinator has accepted the request.
 
-        It goes on from the newest version of its model, whoever made that; `continues` tells.
+        Training resumes from the model's newest version, whatever created it; see `continues`.
 
         Args:
-            experiment_id: an id that was never used; left out, a new one.
-            rounds: how many rounds to run.
-            per_round: invite this many participants to each round, or below 1 this share of them.
-            choose: how; `random` unless `fair` is said: who was invited least comes first, among
-                equals who is on the charger, then who has little load; and nobody who is too hot or
-                has less than 20 % in its battery.
-            late: let updates count up to so many rounds after their own, the less the later, and
-                let nobody's training be cut off when a round closes with its `k` updates (FedBuff).
-            until: end earlier, with the first of these that is reached: `accuracy`, `loss`,
-                `patience` (so many rounds without a better version), `seconds` or `megabytes` (of
-                models and updates that travelled).
-            evaluate_every: after so many rounds, and after the last one, let all participants
-                measure the new version on samples that they do not train on.
-            test_on: as often, let this device measure it on all its data: a test set.
-            fresh: begin anew at the model's first version, to compare curves that begin alike.
-            idle: invite to each round only who has nothing else to do then.
-            on_power: invite nobody who runs on a battery then.
-            at: begin one round each day at this time, such as `"02:00"`, or at the times of a cron
-                expression. These three let devices come and go, as `at_least` does.
-            zone: of that time, such as `"Europe/Berlin"`; left out, this machine's.
-            within_s: how long after its time a round may still begin; left out, an hour.
-            **policy: how each round is to go; see `roost.client.rounds.Policy`.
+            experiment_id: An unused ID. Generated by default.
+            rounds: The number of rounds to run.
+            per_round: Client sampling: the number of participants to invite to each round or, if
+                below 1, the fraction.
+            choose: The sampling method, `random` (the default) or `fair`. `fair` prefers the least
+                often invited devices, breaking ties by external power and then by low load. It
+                skips devices that are too hot or have less than 20% battery.
+            late: Asynchronous aggregation (FedBuff): accept updates up to this many rounds stale,
+                down-weighted by staleness. Stragglers keep training when a round closes with its
+                `k` updates.
+            until: Early stopping: end at the first of these criteria to be met: `accuracy`, `loss`,
+                `patience` (rounds without a better version), `seconds`, or `megabytes` (of models
+                and updates transferred).
+            evaluate_every: Federated evaluation: after this many rounds, and after the last one,
+                all participants evaluate the new version on held-out samples.
+            test_on: A device that evaluates those versions on all its data, as a test set.
+            fresh: Restart from the model's first version, so that learning curves are comparable.
+            idle: Invite only devices that are idle when the round starts.
+            on_power: Skip devices that are on battery power when the round starts.
+            at: Start one round each day at this time, such as `"02:00"`, or on a cron schedule.
+                Like `at_least`, each of `idle`, `on_power` and `at` lets devices join and leave.
+            zone: The time zone of `at`, such as `"Europe/Berlin"`. Defaults to this machine's.
+            within_s: How long after its scheduled time a round may start. Defaults to an hour.
+            **policy: The options for each round; see `roost.client.rounds.Policy`.
 
         Raises:
-            UsageProblem: the order cannot be carried out as it is.
-            RoostError: the coordinator refused it, or the id was used before.
-            WaitedTooLong: no coordinator answered.
+            UsageProblem: If the request is invalid.
+            RoostError: If the coordinator rejects the request, or the ID is already used.
+            WaitedTooLong: If no coordinator responds.
         """
-        said = {
+        options = {
             "experiment_id": experiment_id,
             "participants_per_round": per_round,
             "choose": choose,
@@ -363,24 +370,24 @@ class Experiments:
             "zone": zone or (at and zone_here()),
             "within_s": within_s,
         }
-        given = {name: value for name, value in said.items() if value is not None}
+        given = {name: value for name, value in options.items() if value is not None}
         return self.order({**policy_fields(policy), "rounds": rounds, **given})
 
     def order(self, fields: Fields, tell: Tell | None = None) -> Experiment:
-        """Start an experiment by the fields of its message, `fl/experiments/start`.
+        """Start an experiment from the raw fields of an `fl/experiments/start` message.
 
-        What is left out is chosen as `start` does, which raises the same. `tell` gets what an
-        `epsilon` means and costs.
+        Defaults and exceptions are the same as for `start`. The `tell` callback receives an
+        explanation of what the requested `epsilon` means and costs.
         """
         name = require_id("experiment", fields.get("experiment_id", fresh_id("e")))
         fields = {"rounds": _ROUNDS, **naming_program(fields), "experiment_id": name}
         with self._connect() as wire:
-            order = decode_order(ExperimentStart, complete(wire, fields, tell=tell))
+            request = decode_order(ExperimentStart, complete(wire, fields, tell=tell))
             if wire.retained(EXPERIMENT_STATE.format(experiment_id=name)) is not None:
                 raise RoostError(f"experiment {name} was started before: choose another id")
             subscribe_experiment(wire, name)
             changes = experiment_changes(
-                wire, name, ANSWER_S, order=lambda: wire.publish(EXPERIMENT_START.template, order)
+                wire, name, ANSWER_S, order=lambda: wire.publish(EXPERIMENT_START.template, request)
             )
             first = next(changes)
         if isinstance(first, ExperimentState) and first.state is ExperimentStatus.FAILED:

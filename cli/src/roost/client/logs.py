@@ -1,4 +1,4 @@
-"""What programs on devices printed earlier, as far as the devices keep it."""
+"""Reading past task output from the logs that devices retain."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from roost.protocol.task.topics import LOG, LOGGED
 
 @dataclass(frozen=True, order=True)
 class Printed:
-    """A line that a program printed.
+    """A line of task output.
 
     Attributes:
-        at: when, by this machine's clock.
-        proplet: on which device.
-        task_id: which task printed it; None: a gap in the device's log.
+        at: The time it was printed, by this machine's clock.
+        proplet: The device that ran the task.
+        task_id: The task that printed it; None marks a gap in the device's log.
         source: `stdout` or `stderr`.
-        text: the line, or why there is a gap.
+        text: The line, or the reason for the gap.
     """
 
     at: float
@@ -41,31 +41,31 @@ def printed_earlier(
     since_s: float | None = None,
     task_id: str | None = None,
 ) -> Iterator[Printed]:
-    """Yield the lines of several devices in the order in which they were printed.
+    """Yield the log lines of several devices in chronological order.
 
     Args:
-        wire: to the broker.
-        proplets: the devices, which are online.
-        timeout_s: how long to wait for each answer.
-        since_s: how long ago the first line may have been printed; None: as far as there are any.
-        task_id: which task, or group of tasks; None: all.
+        wire: The broker connection.
+        proplets: The devices to query, which must be online.
+        timeout_s: The timeout for each response.
+        since_s: The maximum age of a line; None includes all retained lines.
+        task_id: The task or task group to include; None includes all.
 
     Raises:
-        WaitedTooLong: a device did not answer.
+        WaitedTooLong: If a device does not respond.
     """
-    found = [_of_one(wire, each, timeout_s, since_s, task_id) for each in proplets]
-    return heapq.merge(*found, key=lambda each: each.at)
+    streams = [_of_one(wire, proplet, timeout_s, since_s, task_id) for proplet in proplets]
+    return heapq.merge(*streams, key=lambda line: line.at)
 
 
 def _of_one(
     wire: Wire, proplet: str, timeout_s: float, since_s: float | None, task_id: str | None
 ) -> Iterator[Printed]:
-    answers, after = LOGGED.format(proplet_id=proplet), None
-    wire.subscribe(answers, retained=False)
+    reply_topic, after = LOGGED.format(proplet_id=proplet), None
+    wire.subscribe(reply_topic, retained=False)
     while True:
-        wish = ReadLog(request_id=fresh_id("l"), since_s=since_s, task_id=task_id, after=after)
-        wire.publish(LOG.format(proplet_id=proplet), wish)
-        page = _page(wire, answers, wish.request_id, proplet, timeout_s)
+        request = ReadLog(request_id=fresh_id("l"), since_s=since_s, task_id=task_id, after=after)
+        wire.publish(LOG.format(proplet_id=proplet), request)
+        page = _page(wire, reply_topic, request.request_id, proplet, timeout_s)
         now = time.time()
         for line in page.lines:
             source = line.source.value if line.task_id else Source.STDERR.value
@@ -76,12 +76,12 @@ def _of_one(
 
 
 def _page(wire: Wire, topic: str, request_id: str, proplet: str, timeout_s: float) -> LogPage:
-    found: list[LogPage] = []
+    latest: list[LogPage] = []
 
     def is_answer(received: Received) -> bool:
         if received.topic == topic:
-            found[:] = [LogPage.decode(received.payload)]
-        return bool(found) and found[0].request_id == request_id
+            latest[:] = [LogPage.decode(received.payload)]
+        return bool(latest) and latest[0].request_id == request_id
 
     wire.await_message(is_answer, timeout_s, f"{proplet} does not tell what its programs printed")
-    return found[0]
+    return latest[0]

@@ -1,4 +1,4 @@
-"""A connection that aiomqtt runs on an event loop, for the client's threads to use."""
+"""An MQTT session that aiomqtt runs on an event loop, for use from the client's threads."""
 
 import asyncio
 import socket
@@ -21,18 +21,18 @@ from roost.chassis.tls import tls_context
 
 _AGAIN_S: Final = 0.5
 _ACKED: Final = Token(0, 0, 0)
-#: The broker is unavailable, or busy (MQTT 5.0, section 3.2.2.2).
 _PASSING: Final = (0x88, 0x89)
+"""Transient reason codes: server unavailable and server busy (MQTT 5.0, section 3.2.2.2)."""
 
 _Job = Callable[[aiomqtt.Client], Awaitable[object]]
 
 
 class _Refused(Exception):  # noqa: N818 - the broker's answer
-    """The broker did not take a message."""
+    """The broker rejected a message."""
 
 
 class _Client(aiomqtt.Client):
-    """Keeps what aiomqtt drops: the broker's limit, and that it refused a message."""
+    """An aiomqtt client that also records the broker's packet size limit and rejected publishes."""
 
     max_packet_bytes: int | None = None
 
@@ -60,7 +60,7 @@ class _Client(aiomqtt.Client):
 
 
 class LoopSession(SessionBase):
-    """A `SessionPort` without a session at the broker. For any thread but that of its loop."""
+    """A `SessionPort` with a clean session, usable from any thread except its event loop's."""
 
     def __init__(
         self, settings: BrokerSettings, client_id: str, loop: asyncio.AbstractEventLoop
@@ -68,7 +68,7 @@ class LoopSession(SessionBase):
         """Prepare the connection; `start` opens it.
 
         Raises:
-            TrustUnusable: a certificate or key file cannot be used.
+            TrustUnusable: If a certificate or key file is unusable.
         """
         super().__init__(self._subscribe, self._unsubscribe)
         self._settings, self._client_id, self._loop = settings, client_id, loop
@@ -89,41 +89,41 @@ class LoopSession(SessionBase):
         self._cancel = asyncio.run_coroutine_threadsafe(self._keep_up(), self._loop).cancel
 
     def stop(self) -> None:
-        """Close it."""
+        """Close the connection."""
         with suppress(RuntimeError):  # the loop has ended, and the connection with it
             self._cancel()
 
     def publish(self, message: Publish, done: Done | None = None) -> None:
-        """Publish with QoS 1, again after a reconnect; `done` hears the broker's answer."""
+        """Publish with QoS 1, retrying after a reconnect, and pass the result to `done`."""
         if (problem := self.too_large(message)) is None:
             self._loop.call_soon_threadsafe(self._take_on, next(self._numbers), message, done)
         elif done is not None:
             done(problem)
 
     def too_large(self, message: Publish) -> str | None:
-        """Say by how much a message is larger than the broker takes; None: it is not."""
+        """Return an error message if `message` exceeds the broker's size limit, otherwise None."""
         return too_large(self._prefix, message, self.max_packet_bytes)
 
     def ack(self, token: Token) -> None:
-        """Do nothing: aiomqtt has acknowledged each message."""
+        """Do nothing, because aiomqtt acknowledges every message itself."""
 
     def _subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> None:
-        told = [(self._prefix + name, options) for name, options in filters]
-        self._loop.call_soon_threadsafe(self._do, lambda client: client.subscribe(told))
+        prefixed = [(self._prefix + name, options) for name, options in filters]
+        self._loop.call_soon_threadsafe(self._do, lambda client: client.subscribe(prefixed))
 
     def _unsubscribe(self, filters: list[str]) -> None:
-        told = [self._prefix + name for name in filters]
+        prefixed = [self._prefix + name for name in filters]
         with suppress(RuntimeError):  # as in `stop`
-            self._loop.call_soon_threadsafe(self._do, lambda client: client.unsubscribe(told))
+            self._loop.call_soon_threadsafe(self._do, lambda client: client.unsubscribe(prefixed))
 
-    # --- on the loop, which begins what it is given in that order -------------------------------
+    # --- The methods below run on the event loop, which starts jobs in submission order. ---
 
     def _take_on(self, number: int, message: Publish, done: Done | None) -> None:
         self._unanswered[number] = message, done
         self._do(lambda client: self._send(client, number))
 
     def _do(self, job: _Job) -> None:
-        """Begin something; without a connection the next one begins with it."""
+        """Start a job if connected. Otherwise the next connection resubscribes and resends."""
 
         async def do(client: _Client) -> None:
             with suppress(aiomqtt.MqttError):  # as above
@@ -155,8 +155,8 @@ class LoopSession(SessionBase):
                     self.on_fatal(f"the broker refused the connection: {refused.rc}")
                     return
             except aiomqtt.MqttError:
-                pass  # whoever waits says so, once it takes too long
-            finally:  # no sooner: aiomqtt logs an error for each answer that nobody awaits
+                pass  # The waiting caller reports the failure when it times out.
+            finally:  # Not earlier: aiomqtt logs an error for each response that nobody awaits.
                 for job in self._jobs:
                     job.cancel()
             await asyncio.sleep(_AGAIN_S)
@@ -178,13 +178,13 @@ class LoopSession(SessionBase):
         )
 
     async def _serve(self, client: _Client) -> None:
-        """Hand messages over until the connection ends."""
+        """Resubscribe, resend pending messages, then dispatch messages until disconnected."""
         self._client, self.max_packet_bytes = client, client.max_packet_bytes
-        client.timeout = float("inf")  # each who waits has a limit of its own
+        client.timeout = float("inf")  # Each caller applies its own timeout.
         self.generation += 1
         try:
             self._subscriptions.opened()
-            for number in list(self._unanswered):  # after the subscriptions that hear the answers
+            for number in list(self._unanswered):  # After subscribing, so that no reply is missed.
                 self._loop.call_soon(self._do, lambda client, n=number: self._send(client, n))
             self._connected.set()
             self.on_connected(self.generation)

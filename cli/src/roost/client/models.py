@@ -1,4 +1,4 @@
-"""Model versions: making, finding and awaiting them."""
+"""Creating, publishing, finding and rolling back model versions."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -34,19 +34,19 @@ _SHOWN = 5
 
 
 def fresh_model(arch: str, layers: Sequence[int], seed: int, kind: str = "F32") -> Model:
-    """A model before any learning, in the form that suits its architecture.
+    """Create an untrained model in the file format that suits its architecture.
 
     Args:
         arch: `linear` or `mlp`.
-        layers: sizes from input to output.
-        seed: of an mlp's weights.
-        kind: type of an mlp's numbers, `F32` or `F16`.
+        layers: The layer sizes, from input to output.
+        seed: The seed for an MLP's random weights.
+        kind: The data type of an MLP's parameters, `F32` or `F16`.
     """
     if arch == "linear":
         return Model(ModelForm.JSON, fresh_linear(*layers))
     tensors: Mapping[str, Array] = fresh_mlp(layers, seed)
     if kind == "F16":
-        tensors = {name: each.astype(np.float16) for name, each in tensors.items()}
+        tensors = {name: tensor.astype(np.float16) for name, tensor in tensors.items()}
     return Model(ModelForm.SAFETENSORS, tensors, {"architecture": arch})
 
 
@@ -54,46 +54,48 @@ def publish_first(wire: Wire, name: str, model: Model, timeout_s: float) -> Mode
     """Publish a model as version 0 and wait until the index lists it.
 
     Raises:
-        RoostError: the model server refused it, for example because there is another version 0.
-        WaitedTooLong: no model server answered.
+        RoostError: If the model server rejects it, or a different version 0 already exists.
+        WaitedTooLong: If no model server responds.
     """
-    wanted = digest(model.tensors)
+    model_digest = digest(model.tensors)
     index = model_index(wire)
     first = next((v for v in line_of(index, name) if v.version == 0), None) if index else None
     if first is not None:
-        if first.digest == wanted:
+        if first.digest == model_digest:
             return first
         raise RoostError(
             f"{first.topic} already exists with other weights, and versions are never "
             "overwritten: choose another --name, or a new --state"
         )
-    order_id = fresh_id("init")
-    label = ModelLabel(name=name, publish_id=order_id, digest=wanted, dp_spent=_spent(model))
-    order = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
+    publish_id = fresh_id("init")
+    label = ModelLabel(
+        name=name, publish_id=publish_id, digest=model_digest, dp_spent=_spent(model)
+    )
+    labelled = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
     wire.subscribe(MODEL_INDEX.template)
-    wire.send(MODEL_PUBLISH.template, encode_model(order))
+    wire.send(MODEL_PUBLISH.template, encode_model(labelled))
     return await_version(
         wire,
         lambda index: next(
-            (v for v in line_of(index, name) if v.version == 0 and v.digest == wanted), None
+            (v for v in line_of(index, name) if v.version == 0 and v.digest == model_digest), None
         ),
         timeout_s,
-        publish_id=order_id,
+        publish_id=publish_id,
     )
 
 
 def _spent(model: Model) -> Spent | None:
-    """What a file says that its learning spent: under a new name it has learned that no less."""
-    said = {name: value for name, value in model.metadata.items() if name == "dp_spent"}
-    return read_label(model.form, said).dp_spent
+    """Return the privacy budget spent according to the metadata, which a new name must keep."""
+    metadata = {name: value for name, value in model.metadata.items() if name == "dp_spent"}
+    return read_label(model.form, metadata).dp_spent
 
 
 def publish_new(wire: Wire, name: str, model: Model, timeout_s: float) -> ModelVersion:
     """Publish a model as version 0 under a name that is not in use.
 
     Raises:
-        RoostError: the name is taken, or the model server refused the model.
-        WaitedTooLong: no model server answered.
+        RoostError: If the name is taken, or the model server rejects the model.
+        WaitedTooLong: If no model server responds.
     """
     require_unused_name(wire, name)
     return publish_first(wire, name, model, timeout_s)
@@ -106,10 +108,10 @@ def require_unused_name(wire: Wire, name: str) -> None:
         RoostError: If one does.
     """
     index = model_index(wire)
-    there = line_of(index, name) if index else ()
-    if there:
+    versions = line_of(index, name) if index else ()
+    if versions:
         raise RoostError(
-            f"the model {name!r} already exists, its newest version is {there[-1].topic}: "
+            f"the model {name!r} already exists, its newest version is {versions[-1].topic}: "
             "choose another --name"
         )
 
@@ -117,76 +119,79 @@ def require_unused_name(wire: Wire, name: str) -> None:
 def publish_next(
     wire: Wire, name: str, model: Model, publish_id: str, timeout_s: float
 ) -> ModelVersion:
-    """Publish a model that was made elsewhere as the next version of `name`, and return it.
+    """Publish an externally created model as the next version of `name`, and return that version.
 
-    The same again changes nothing. If a round takes the number first, this one takes the next.
+    The call is idempotent. If a round claims the version number first, the next number is used.
 
     Args:
-        wire: to the broker.
-        name: which model; if it does not exist, this is its version 0.
-        model: its tensors, and what its file says beside them.
-        publish_id: what tells this version from all others.
-        timeout_s: how long to wait for the model server, each time.
+        wire: The broker connection.
+        name: The model's name. If there is no such model, this becomes its version 0.
+        model: The tensors and metadata to publish.
+        publish_id: A unique ID for this version.
+        timeout_s: The timeout for each response from the model server.
 
     Raises:
-        RoostError: the model server refused it.
-        WaitedTooLong: no model server answered.
+        RoostError: If the model server rejects the model.
+        WaitedTooLong: If no model server responds.
     """
-    wanted = digest(model.tensors)
+    model_digest = digest(model.tensors)
     wire.subscribe(MODEL_INDEX.template)
     while True:
         index = model_index(wire)
-        line = line_of(index, name) if index else ()
-        latest = line[-1].version if line else None
+        versions = line_of(index, name) if index else ()
+        latest = versions[-1].version if versions else None
         label = ModelLabel(
             name=name,
             version=0 if latest is None else latest + 1,
             parent=latest,
             publish_id=publish_id,
-            digest=wanted,
+            digest=model_digest,
         )
-        judged = _publish_as(wire, label, model, timeout_s)
-        if isinstance(judged, ModelVersion):
-            return judged
-        if judged.code != VERSION_TAKEN.code:
-            raise RoostError(judged.reason, code=judged.code)
+        result = _publish_as(wire, label, model, timeout_s)
+        if isinstance(result, ModelVersion):
+            return result
+        if result.code != VERSION_TAKEN.code:
+            raise RoostError(result.reason, code=result.code)
 
 
 def _publish_as(
     wire: Wire, label: ModelLabel, model: Model, timeout_s: float
 ) -> ModelVersion | RefusedPublish:
-    """Send a model, and return what a subscribed index says of it."""
-    order = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
-    wire.send(MODEL_PUBLISH.template, encode_model(order))
+    """Send a model and return the version or refusal that appears in the subscribed index."""
+    labelled = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
+    wire.send(MODEL_PUBLISH.template, encode_model(labelled))
     received = wire.await_message(
         lambda received: _judged(label, received) is not None,
         timeout_s,
         "the model server has not listed the version; is it running?",
     )
-    judged = _judged(label, received)
-    assert judged is not None
-    return judged
+    result = _judged(label, received)
+    assert result is not None
+    return result
 
 
 def _judged(label: ModelLabel, received: Received) -> ModelVersion | RefusedPublish | None:
-    """What an index says of a version that was sent: where it is, or why it was refused."""
+    """Return the version or refusal that an index message lists for `label`, or None."""
     index = read(MODEL_INDEX, received, ModelIndex)
     if index is None:
         return None
-    listed = (each for each in line_of(index, label.name) if each.publish_id == label.publish_id)
+    listed = (
+        version for version in line_of(index, label.name) if version.publish_id == label.publish_id
+    )
     refused = (
-        each
-        for each in index.refusals
-        if (each.publish_id, each.version) == (label.publish_id, label.version)
+        refusal
+        for refusal in index.refusals
+        if (refusal.publish_id, refusal.version) == (label.publish_id, label.version)
     )
     return next(listed, None) or next(refused, None)
 
 
 def find_version(wire: Wire, name: str, which: str) -> ModelVersion:
-    """A version that the index lists, by number, by topic, or the `latest` or `best` of `name`.
+    """Look up a version of `name` in the index by number, topic, `latest` or `best`.
 
     Raises:
-        NotFound: there is no such version; the message lists the newest ones.
+        NotFound: If there is no such version. The message lists the newest ones.
+        RoostError: If `best` is requested and no version has been evaluated yet.
     """
     index = model_index(wire)
     if index is None or not index.models:
@@ -222,11 +227,11 @@ def await_version(
     *,
     publish_id: str | None = None,
 ) -> ModelVersion:
-    """The version that a subscribed index lists, once it does.
+    """Wait until `wanted` finds a version in the subscribed index, and return that version.
 
     Raises:
-        RoostError: the index refuses `publish_id`.
-        WaitedTooLong: neither happened.
+        RoostError: If the index lists a refusal for `publish_id`.
+        WaitedTooLong: If neither happens in time.
     """
 
     def answered(index: ModelIndex) -> bool:
@@ -235,32 +240,34 @@ def await_version(
                 raise RoostError(refused.reason, code=refused.code)
         return wanted(index) is not None
 
-    late = "the model server has not listed the version; is it running?"
-    version = wanted(await_state(wire, MODEL_INDEX, ModelIndex, answered, timeout_s, late))
+    timeout_message = "the model server has not listed the version; is it running?"
+    version = wanted(
+        await_state(wire, MODEL_INDEX, ModelIndex, answered, timeout_s, timeout_message)
+    )
     assert version is not None
     return version
 
 
 def adopt_latest(wire: Wire, newest: ModelVersion, name: str, timeout_s: float) -> bool:
-    """Let the coordinator number this model's versions from now on.
+    """Ask the coordinator to assign this model's version numbers from now on.
 
     Returns:
-        True if the coordinator did not number them before.
+        True if the coordinator had not adopted the model before.
 
     Raises:
-        RoostError: the coordinator refused.
-        WaitedTooLong: no coordinator answered.
+        RoostError: If the coordinator rejects the request.
+        WaitedTooLong: If no coordinator responds.
     """
     before = kept(wire, COORDINATOR_STATE, CoordinatorState)
     if before is not None and name not in before.unadopted:
         return False
 
     def answered(received: Received) -> bool:
-        told = read(COORDINATOR_STATE, received, CoordinatorState)
-        if told is None:
+        state = read(COORDINATOR_STATE, received, CoordinatorState)
+        if state is None:
             return False
-        _raise_if_refused(name, told, before)
-        return name not in told.unadopted
+        _raise_if_refused(name, state, before)
+        return name not in state.unadopted
 
     wire.subscribe(COORDINATOR_STATE.template)
     wire.publish(MODEL_ADOPT.template, Adopt(name=name, version=newest.version))
@@ -269,54 +276,54 @@ def adopt_latest(wire: Wire, newest: ModelVersion, name: str, timeout_s: float) 
 
 
 def roll_back(wire: Wire, old: ModelVersion, name: str, timeout_s: float) -> ModelVersion:
-    """Have a new version made with the content of an old one, and return it.
+    """Request a new version with the content of an old one, and return the new version.
 
-    A round may make a version meanwhile; ours is found by its publish id.
+    A round may publish a version concurrently, so ours is identified by its publish ID.
 
     Raises:
-        RoostError: the coordinator refused.
-        WaitedTooLong: no coordinator or no model server answered.
+        RoostError: If the coordinator rejects the request.
+        WaitedTooLong: If the coordinator or the model server does not respond.
     """
     rollback_id = fresh_id("back")
     publish_id = rollback_publish_id(rollback_id)
     before = kept(wire, COORDINATOR_STATE, CoordinatorState)
-    made: list[ModelVersion] = []
+    created: list[ModelVersion] = []
 
     def answered(received: Received) -> bool:
-        if told := read(COORDINATOR_STATE, received, CoordinatorState):
-            _raise_if_refused(name, told, before)
+        if state := read(COORDINATOR_STATE, received, CoordinatorState):
+            _raise_if_refused(name, state, before)
         elif index := read(MODEL_INDEX, received, ModelIndex):
-            made.extend(v for v in line_of(index, name) if v.publish_id == publish_id)
-        return bool(made)
+            created.extend(v for v in line_of(index, name) if v.publish_id == publish_id)
+        return bool(created)
 
     wire.subscribe(MODEL_INDEX.template, COORDINATOR_STATE.template)
-    order = Rollback(name=name, version=old.version, rollback_id=rollback_id)
-    wire.publish(MODEL_ROLLBACK.template, order)
+    request = Rollback(name=name, version=old.version, rollback_id=rollback_id)
+    wire.publish(MODEL_ROLLBACK.template, request)
     wire.await_message(
         answered,
         timeout_s,
         "no new version was published; are coordinator and model server running?",
     )
-    return made[0]
+    return created[0]
 
 
 def _raise_if_refused(name: str, told: CoordinatorState, before: CoordinatorState | None) -> None:
-    """End the waiting if an order about this model was refused since.
+    """Raise if the coordinator has rejected a request about this model since `before`.
 
-    The last refusal stays on the state, and comes again with each change of it: only one that is
-    counted beyond those before is news.
+    The last refusal remains in the coordinator's state and is repeated with every state change,
+    so a refusal is new only if its counter has increased.
 
     Raises:
-        RoostError: with the coordinator's words.
+        RoostError: If there is a new refusal. Carries the coordinator's message.
     """
-    known = {} if before is None else before.refusals
-    said = told.last_refusal or ""
+    earlier_counts = {} if before is None else before.refusals
+    message = told.last_refusal or ""
     for refusal in (UNKNOWN_VERSION, UNKNOWN_LINEAGE):
-        is_new = told.refusals.get(refusal.name, 0) > known.get(refusal.name, 0)
-        if is_new and said.startswith(f"{refusal.name} ") and name in said:
-            raise RoostError(said, code=refusal.code)
+        is_new = told.refusals.get(refusal.name, 0) > earlier_counts.get(refusal.name, 0)
+        if is_new and message.startswith(f"{refusal.name} ") and name in message:
+            raise RoostError(message, code=refusal.code)
 
 
 def line_of(index: ModelIndex, name: str) -> tuple[ModelVersion, ...]:
-    """All kept versions of `name`, oldest first; none if there is no such model."""
+    """Return the stored versions of `name`, oldest first; empty if there is no such model."""
     return index.models[name].versions if name in index.models else ()

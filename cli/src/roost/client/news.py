@@ -1,4 +1,4 @@
-"""Waiting for news of one thing that was ordered or is watched."""
+"""Waiting for status updates on a submitted or watched task, round or experiment."""
 
 import re
 import time
@@ -10,29 +10,30 @@ from roost.client.errors import RoostError, WaitedTooLong
 from roost.client.troubles import Tell, Troubles, quietly
 
 _AGAIN_S = 3.0
-#: A refusal begins with its name and number; these are about updates (roost.protocol.round).
 _CODE = re.compile(r"\((\d+)\)")
+"""Matches the code in a refusal, which starts with its name and code."""
 _UPDATE_CODES = range(320, 340)
+"""The codes of refusals that concern updates (see `roost.protocol.round`)."""
 
-#: Publishes an order.
 Order = Callable[[], None]
+"""A callback that publishes a request."""
 
 
 class News:
-    """The inbox of a connection while one thing is waited for.
+    """A reader of a connection's inbox that waits for updates on one object, with timeouts.
 
     Args:
-        wire: the connection.
-        about: what is waited for, for people.
-        answer_s: how long to wait for its first state.
-        needs: the services without which it does not go on.
-        order: makes it; repeated until its state arrives.
-        quiet_s: how long to wait for each further state.
-        tell: gets what keeps one of these services from writing.
+        wire: The broker connection.
+        about: A description of the object, for error messages.
+        answer_s: The timeout for the first state.
+        needs: The services that the object depends on.
+        order: Publishes the request that creates the object; retried until a state arrives.
+        quiet_s: The timeout for each later state; None waits indefinitely.
+        tell: Receives reports of faults that prevent those services from writing.
 
     Attributes:
-        answered: whether its state has arrived at least once.
-        troubles: what keeps services from answering.
+        answered: Whether at least one state has arrived.
+        troubles: The faults that prevent services from responding.
     """
 
     def __init__(
@@ -58,18 +59,18 @@ class News:
             order()
 
     def next(self) -> Received:
-        """The next message that is not about trouble.
+        """Return the next message that is not a service fault report.
 
         Raises:
-            WaitedTooLong: there was none for too long.
+            WaitedTooLong: If none arrives before the timeout.
         """
         if self.answered:
             received = self._next(self._quiet_s)
             if received is None:
                 raise self._too_long(f"no more news about {self._about}", self._quiet_s)
             return received
-        while (left := self._deadline - time.monotonic()) > 0:
-            received = self._next(min(left, _AGAIN_S))
+        while (remaining_s := self._deadline - time.monotonic()) > 0:
+            received = self._next(min(remaining_s, _AGAIN_S))
             if received is not None:
                 return received
             if self._order is not None:
@@ -79,33 +80,33 @@ class News:
     def _next(self, timeout_s: float | None) -> Received | None:
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         while True:
-            left = None if deadline is None else deadline - time.monotonic()
-            received = self._wire.next(left)
+            remaining_s = None if deadline is None else deadline - time.monotonic()
+            received = self._wire.next(remaining_s)
             if received is None or not self.troubles.hear(received):
                 return received
 
     def hear_refusal(self, id_: str, refusal: str | None, *, was_there: bool) -> None:
-        """Raise if a new refusal concerns our order.
+        """Raise if a new refusal concerns our request.
 
-        Refusals of updates name a round, too, but do not end it. A refused order of another command
-        does not end what runs either.
+        Refusals of updates also name a round, but do not end it. Nor does the refusal of another
+        command's request end something that is already running.
 
         Raises:
-            RoostError: our order was refused.
+            RoostError: If our request was rejected.
         """
         if not (was_there or (self.answered and self._order is None)):
             hear_refusal(id_, refusal)
 
     def _too_long(self, said: str, waited_s: float | None) -> WaitedTooLong:
-        why = str(self.troubles) or "`roost doctor` shows which service is down"
-        return WaitedTooLong(f"{said} for {waited_s:g} s; {why}", waited_s=waited_s)
+        hint = str(self.troubles) or "`roost doctor` shows which service is down"
+        return WaitedTooLong(f"{said} for {waited_s:g} s; {hint}", waited_s=waited_s)
 
 
 def hear_refusal(id_: str, refusal: str | None) -> None:
-    """Raise if a refusal concerns an order about this id.
+    """Check a refusal message for a rejected request about the given ID.
 
     Raises:
-        RoostError: it does.
+        RoostError: If the refusal names the ID and does not concern an update.
     """
     if refusal is None:
         return

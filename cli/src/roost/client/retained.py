@@ -1,4 +1,4 @@
-"""What a broker keeps about proplets, tasks, rounds, experiments and models, as typed values."""
+"""Typed access to the retained state of proplets, tasks, rounds, experiments and models."""
 
 import time
 from collections.abc import Iterable, Mapping
@@ -19,7 +19,7 @@ _AT_ONCE = 50
 
 
 def look(wire: Wire, *kinds: Kind) -> Site:
-    """What the broker keeps of all things of these kinds."""
+    """Load a snapshot of the retained state of all objects of the given kinds."""
     site = Site(keeps_read=True)
     filters = [topic.filter for topic, kind in SOURCES if kind in kinds]
     for received in wire.collect(*filters):
@@ -28,7 +28,7 @@ def look(wire: Wire, *kinds: Kind) -> Site:
 
 
 def proplets(wire: Wire) -> list[Proplet]:
-    """Every proplet that the broker has heard of, by name."""
+    """Return every proplet known to the broker, sorted by name."""
     site = look(wire, Kind.PROPLET)
     return [
         Proplet(**site.proplet(name), budgets=budgets_of(site.presence(name)))
@@ -43,68 +43,70 @@ def online_proplets(
     image: str | None = None,
     labels: Mapping[str, str] = MappingProxyType({}),
 ) -> list[str]:
-    """Ids of the proplets whose presence says online.
+    """Return the IDs of the proplets that are online.
 
     Args:
-        wire: to the broker.
-        draining: whether those count that take no new tasks.
-        image: only those that can run it, or one of several.
-        labels: only those that have all of these.
+        wire: The broker connection.
+        draining: Whether to include proplets that accept no new tasks.
+        image: Include only proplets that can run this image, or one of a space-separated list.
+        labels: Include only proplets that have all these labels.
     """
     return [
-        p.proplet_id
-        for p in all_kept(wire, tasks.PRESENCE, Presence)
-        if p.status is PresenceStatus.ONLINE
-        and (draining or not p.draining)
-        and (image is None or takes(p, image))
-        and p.has_labels(labels)
+        presence.proplet_id
+        for presence in all_kept(wire, tasks.PRESENCE, Presence)
+        if presence.status is PresenceStatus.ONLINE
+        and (draining or not presence.draining)
+        and (image is None or takes(presence, image))
+        and presence.has_labels(labels)
     ]
 
 
 def takes(presence: Presence | None, image: str) -> bool:
-    """Whether a proplet can run this image, or one of several."""
+    """Return whether a proplet can run an image, or one of a space-separated list of images."""
     return presence is not None and any(
-        can_run(each, presence.runtimes, presence.programs) for each in image.split(" ")
+        can_run(candidate, presence.runtimes, presence.programs) for candidate in image.split(" ")
     )
 
 
 def model_index(wire: Wire) -> ModelIndex | None:
-    """The model server's index, or None if it never wrote one."""
+    """Return the model server's index, or None if it has never published one."""
     return kept(wire, rounds.MODEL_INDEX, ModelIndex)
 
 
 def collect_each(wire: Wire, topics: Iterable[str]) -> list[Received]:
-    """What is retained on many topics, some at a time.
+    """Return the messages retained on many topics, subscribing in batches.
 
-    The embedded broker hands out 100 retained messages at once and drops others.
+    The embedded broker delivers at most 100 retained messages at a time and drops the rest.
     """
     names = list(topics)
-    parts = (names[begin : begin + _AT_ONCE] for begin in range(0, len(names), _AT_ONCE))
-    return [received for part in parts for received in wire.collect(*part)]
+    batches = (names[start : start + _AT_ONCE] for start in range(0, len(names), _AT_ONCE))
+    return [received for batch in batches for received in wire.collect(*batch)]
 
 
 def states_of(wire: Wire, task_ids: Mapping[str, str]) -> dict[str, TaskState]:
-    """How tasks stand that the broker still knows, by the names that they are given here."""
-    whose = {tasks.STATE.format(task_id=task_id): name for name, task_id in task_ids.items()}
-    found = {
-        whose[received.topic]: read(tasks.STATE, received, TaskState)
-        for received in collect_each(wire, whose)
+    """Return each task's retained state under its key in `task_ids`, omitting unknown tasks."""
+    name_by_topic = {
+        tasks.STATE.format(task_id=task_id): name for name, task_id in task_ids.items()
     }
-    return {name: state for name in task_ids if (state := found.get(name)) is not None}
+    states = {
+        name_by_topic[received.topic]: read(tasks.STATE, received, TaskState)
+        for received in collect_each(wire, name_by_topic)
+    }
+    return {name: state for name in task_ids if (state := states.get(name)) is not None}
 
 
 def all_rounds(wire: Wire) -> list[Round]:
-    """Every round that the broker still knows of, by id."""
+    """Return every round that the broker still retains, sorted by ID."""
     site = look(wire, Kind.ROUND)
     return [site.round(name) for name in site.names(Kind.ROUND)]
 
 
 def experiment_states(wire: Wire) -> list[ExperimentState]:
-    """Every experiment whose state the broker still keeps."""
+    """Return every experiment state that the broker still retains."""
     return all_kept(wire, rounds.EXPERIMENT_STATE, ExperimentState)
 
 
 def task_states(wire: Wire) -> list[TaskState]:
-    """Every task whose state the broker still keeps."""
+    """Return every task state that the broker still retains."""
     site = look(wire, Kind.TASK)
     return [site.task(name) for name in site.names(Kind.TASK)]

@@ -1,4 +1,4 @@
-"""Rounds of learning: list, start and watch them."""
+"""Listing, starting and watching training rounds."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -24,58 +24,60 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_EVALUATE, ROUND_START, ROUND_STATE
 
 _COLUMNS: Mapping[str, Callable[[Round], object]] = {
-    "round_id": lambda each: each.round_id,
-    "status": lambda each: each.status.value,
-    "updates": lambda each: each.updates,
-    "model": lambda each: each.outcome and each.outcome.model_topic,
-    "message": lambda each: each.outcome and each.outcome.message,
+    "round_id": lambda round_: round_.round_id,
+    "status": lambda round_: round_.status.value,
+    "updates": lambda round_: round_.updates,
+    "model": lambda round_: round_.outcome and round_.outcome.model_topic,
+    "message": lambda round_: round_.outcome and round_.outcome.message,
 }
 
-#: Opens a connection.
 Connect: TypeAlias = Callable[[], AbstractContextManager[Wire]]
+"""A factory that opens a broker connection."""
 Change = TypeVar("Change")
 
-#: How long to wait until a service has taken an order.
 ANSWER_S = 30.0
-#: What exists shows its state at once.
+"""The timeout for a service to accept a request."""
 KNOWN_WITHIN_S = 5.0
+"""The timeout for an existing object's state, which is retained and so arrives immediately."""
 
 
 class Policy(TypedDict, total=False):
-    """How a round is to go; what is left out is chosen as `roost round start` does.
+    """The options of a round. Omitted options have the same defaults as in `roost round start`.
 
     Attributes:
-        model: the base model: a name, for its newest version, or the topic of one version.
-        image: the guest that trains the model: `blob:…`, `oci://…` or `file:…`.
-        program: the name of a program that devices' owners allowed, which trains instead. If there
-            is no such model yet, it makes the first version.
-        participants: names of the proplets to invite; left out, all that are online.
-        labels: instead, invite those that are online and have all these labels.
-        hyperparams: settings for the guest, such as `{"lr": 0.05}`.
-        k: close the round after this many updates; left out, all participants.
-        timeout_s: end the round after this many seconds.
-        work_s: give each device the steps that take it about so many seconds, in the place of
-            epochs.
-        guest_s: end a guest after this many seconds.
-        on_timeout: what to do if too few updates arrive in time.
-        min_updates: with `on_timeout="aggregate"`: fail with fewer updates than this.
-        on_worse: what to do if the model becomes much worse.
-        strategy: how to average, such as `"fedadam"` or `"median"`; left out, FedAvg.
-        update_type: `"F16"`, `"I8"` or `"topk:0.05"`: let updates travel in half, a quarter or a
-            fortieth of the bytes.
-            With `"sum"` the server receives masked updates and unmasks their sum.
-        sum_of: with that: fail with fewer devices in the sum; left out, 3.
-        model_type: `"I8"`: let the model travel to the devices in a quarter of the bytes; it wants
-            an `update_type`.
-        strategy_settings: numbers for that, such as `{"lr": 0.02}`.
-        epsilon: train with noise, so that the model tells at most so much of any one row; it
-            counts all rounds since the model's first version. A warning says if rows are too few.
-        at_least: let devices come and go: one that has left is not waited for, and so many updates
-            suffice when no more can come. An experiment asks before each round who is ready, and
-            waits until so many are.
-        reserve: names of proplets that take part only if fewer than `k` or `at_least` are there,
-            or have answered after `reserve_after_s`. A round's outcome says when they did.
-        reserve_after_s: left out, half of `timeout_s`.
+        model: The base model: a name (for its newest version) or the topic of a version.
+        image: The guest that trains the model: `blob:…`, `oci://…` or `file:…`.
+        program: The name of an owner-approved program to train with instead of a guest. If the
+            model does not exist yet, the program creates its first version.
+        participants: The names of the proplets to invite. Defaults to all that are online.
+        labels: Instead of `participants`, invite the online proplets that have all these labels.
+        hyperparams: The hyperparameters for the guest, such as `{"lr": 0.05}`.
+        k: Close the round after this many updates. Defaults to the number of participants.
+        timeout_s: End the round after this many seconds.
+        work_s: Instead of a number of epochs, give each device as many steps as it can run in
+            about this many seconds.
+        guest_s: Stop a guest after this many seconds.
+        on_timeout: The action to take if too few updates arrive in time.
+        min_updates: With `on_timeout="aggregate"`, the minimum number of updates to succeed.
+        on_worse: The action to take if the model becomes much worse.
+        strategy: The aggregation strategy, such as `"fedadam"` or `"median"`. Defaults to FedAvg.
+        update_type: Update compression: `"F16"`, `"I8"` or `"topk:0.05"` sends 1/2, 1/4 or 1/40
+            of the bytes. `"sum"` selects secure aggregation: the server receives masked updates
+            and unmasks their sum.
+        sum_of: The minimum number of devices for secure aggregation. Defaults to 3.
+        model_type: `"I8"` sends devices a quantized model, in 1/4 of the bytes. Requires an
+            `update_type`.
+        strategy_settings: The parameters of the aggregation strategy, such as `{"lr": 0.02}`.
+        epsilon: Train with differential privacy, limiting what the model reveals about any one
+            row. The budget covers all rounds since the model's first version. Issues a warning
+            if there are too few rows.
+        at_least: Tolerate devices that join and leave. The round does not wait for a device that
+            has left, and this many updates suffice once no more can arrive. Before each round, an
+            experiment checks which devices are ready and waits until this many are.
+        reserve: The names of standby proplets. They take part only if fewer than `k` or
+            `at_least` devices are available, or have responded after `reserve_after_s`. The
+            round's outcome records when they were used.
+        reserve_after_s: The delay before inviting the reserve. Defaults to half of `timeout_s`.
     """
 
     model: str
@@ -106,10 +108,10 @@ _IN_ORDERS = {"model": "model_uri", "image": "task_wasm_image", "k": "k_of_n"}
 
 
 def policy_fields(policy: Policy) -> Fields:
-    """The fields of an order that a policy gives.
+    """Convert round options to the fields of a request.
 
     Raises:
-        UsageProblem: one of its names is none, which must not pass for "left out".
+        UsageProblem: If an option is unknown, so that a typo is not silently ignored.
     """
     known = Policy.__annotations__
     for name in policy:
@@ -122,68 +124,66 @@ def policy_fields(policy: Policy) -> Fields:
 
 
 def to_known(wire: Wire, kind: str, id_: str, changes: Iterator[Change]) -> Iterator[Change]:
-    """Yield the changes of something that exists, and was subscribed to.
+    """Yield the changes of an existing round, task or experiment that is already subscribed to.
 
     Raises:
-        RoostError: nothing was heard of it.
+        NotFound: If no state arrives at all.
     """
-    wire.catch_up()  # however far away the broker is
-    heard = False
+    wire.catch_up()  # Keeps the broker's latency out of the timeout.
+    received_any = False
     try:
         for change in changes:
-            heard = True
+            received_any = True
             yield change
-    except WaitedTooLong as problem:
-        if heard:
+    except WaitedTooLong as error:
+        if received_any:
             raise
-        raise NotFound(
-            f"nothing is known of {kind} {id_!r}; {kind}s() lists the others"
-        ) from problem
+        raise NotFound(f"nothing is known of {kind} {id_!r}; {kind}s() lists the others") from error
 
 
 @dataclass(frozen=True)
 class Rounds:
-    """The rounds of one Roost; called, it lists those that the broker still knows of."""
+    """The round API. Call it to list the rounds that the broker still retains."""
 
     _connect: Connect = field(repr=False)
 
     def __call__(self) -> list[Round]:
-        """Every round that the broker still knows of, by id."""
+        """List the rounds that the broker still retains, sorted by ID."""
         with self._connect() as wire:
             return Listed(all_rounds(wire), _COLUMNS)
 
     def start(self, round_id: str | None = None, **policy: Unpack[Policy]) -> str:
-        """Start a round; return its id once the coordinator has taken the order.
+        """Start a round and return its ID once the coordinator has accepted the request.
 
         Args:
-            round_id: an id that was never used; left out, a new one.
-            **policy: how it is to go; see `Policy`.
+            round_id: An unused ID. Generated by default.
+            **policy: The round's options; see `Policy`.
 
         Raises:
-            UsageProblem: the order cannot be carried out as it is.
-            RoostError: the coordinator refused it, or the id was used before.
-            WaitedTooLong: no coordinator answered.
+            UsageProblem: If the request is invalid.
+            RoostError: If the coordinator rejects the request, or the ID is already used.
+            WaitedTooLong: If no coordinator responds.
         """
         given = {} if round_id is None else {"round_id": round_id}
         return self.order({**policy_fields(policy), **given})
 
     def order(self, fields: Fields) -> str:
-        """Start a round by the fields of its message, `fl/rounds/start`; return its id.
+        """Start a round from the raw fields of an `fl/rounds/start` message, and return its ID.
 
-        With the field `measure_on` it measures a model and trains nothing (`fl/rounds/evaluate`).
-        What is left out is chosen as `start` does, which raises the same.
+        With the field `measure_on`, the round evaluates a model instead of training it
+        (`fl/rounds/evaluate`). Defaults and exceptions are the same as for `start`.
         """
         trains = "measure_on" not in fields
         kind, topic = (RoundStart, ROUND_START) if trains else (EvaluationStart, ROUND_EVALUATE)
         name = require_id("round", fields.get("round_id", fresh_id("r")))
         fields = {**naming_program(fields), "round_id": name}
         with self._connect() as wire:
-            order = decode_order(kind, complete(wire, fields))
+            request = decode_order(kind, complete(wire, fields))
             topics = (ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
             if wire.collect(*topics):
                 raise RoostError(f"round {name} was started before: choose another id")
             subscribe_round(wire, name)
-            publish = lambda: wire.publish(topic.template, order)  # noqa: E731
+            publish = lambda: wire.publish(topic.template, request)  # noqa: E731
             first = next(round_changes(wire, name, ANSWER_S, order=publish))
         status = first.outcome if isinstance(first, RoundComplete) else first.state
         if status is RoundStatus.FAILED:
@@ -191,11 +191,11 @@ class Rounds:
         return name
 
     def watch(self, round_id: str) -> Iterator[RoundState | RoundComplete]:
-        """Yield each change of a round as it comes; the last one is its outcome.
+        """Yield a round's state changes as they arrive, ending with its outcome.
 
         Raises:
-            NotFound: nothing is known of it.
-            NoBroker: the broker went away and did not come back.
+            NotFound: If the round is unknown.
+            NoBroker: If the broker disconnects and does not come back.
         """
         with self._connect() as wire:
             subscribe_round(wire, require_id("round", round_id))
@@ -203,19 +203,19 @@ class Rounds:
             yield from to_known(wire, "round", round_id, changes)
 
     def outcome(self, round_id: str) -> RoundComplete | None:
-        """How a round ended; None if it runs or nothing is known of it."""
+        """Return a round's outcome, or None if the round is still running or unknown."""
         with self._connect() as wire:
             name = require_id("round", round_id)
             return kept(wire, ROUND_COMPLETE, RoundComplete, round_id=name)
 
     def devices(self, round_id: str) -> dict[str, Numbers]:
-        """What each device measured whose update counted: numbers such as `accuracy`, by name.
+        """Return the metrics, such as `accuracy`, of each device whose update was accepted.
 
-        Of a round that trained they are of its training. In an experiment with `evaluate_every`
-        the round `ID:0004.evaluation` measured the version that `ID:0004` made.
+        For a training round, these are training metrics. In an experiment with `evaluate_every`,
+        the round `ID:0004.evaluation` evaluates the version that round `ID:0004` produced.
 
         Raises:
-            NotFound: nothing is known of the round, or it has not ended.
+            NotFound: If the round is unknown or has not ended.
         """
         complete = self.outcome(round_id)
         if complete is None:

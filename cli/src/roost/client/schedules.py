@@ -1,4 +1,4 @@
-"""Schedules: set, pause and remove them, and see how they stand."""
+"""Setting, pausing, removing and inspecting schedules."""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -21,15 +21,15 @@ from roost.wire.message import Message
 
 
 def schedule_states(wire: Wire) -> list[ScheduleState]:
-    """Every schedule, by name."""
+    """Return the state of every schedule, sorted by name."""
     return all_kept(wire, SCHEDULE_STATE, ScheduleState)
 
 
 def schedule_state(wire: Wire, name: str) -> ScheduleState:
-    """How a schedule stands.
+    """Return a schedule's state.
 
     Raises:
-        NotFound: there is none of that name.
+        NotFound: If there is no such schedule.
     """
     state = kept(wire, SCHEDULE_STATE, ScheduleState, schedule_id=require_id("schedule", name))
     if state is None:
@@ -38,11 +38,11 @@ def schedule_state(wire: Wire, name: str) -> ScheduleState:
 
 
 def set_schedule(wire: Wire, name: str, order: SetSchedule, timeout_s: float) -> ScheduleState:
-    """Make or change a schedule, and return its state.
+    """Create or update a schedule, and return its state.
 
     Raises:
-        RoostError: the manager refused it; the message says what is wrong.
-        WaitedTooLong: no manager answered.
+        RoostError: If the manager rejects the request. The message gives the reason.
+        WaitedTooLong: If no manager responds.
     """
     digest = sha256(order.encode()).hexdigest()
     topic = SCHEDULE_SET.format(schedule_id=require_id("schedule", name))
@@ -50,23 +50,23 @@ def set_schedule(wire: Wire, name: str, order: SetSchedule, timeout_s: float) ->
 
 
 def pause_schedule(wire: Wire, name: str, timeout_s: float, *, pause: bool) -> ScheduleState:
-    """Let a schedule launch nothing, or let it go on.
+    """Pause or resume a schedule, and return its state.
 
     Raises:
-        NotFound: there is none of that name.
-        WaitedTooLong: no manager answered.
+        NotFound: If there is no such schedule.
+        WaitedTooLong: If no manager responds.
     """
     schedule_state(wire, name)
-    topic, order = SCHEDULE_PAUSE.format(schedule_id=name), PauseSchedule(pause=pause)
-    return _order(wire, name, topic, order, lambda s: s.paused == pause, timeout_s)
+    topic, request = SCHEDULE_PAUSE.format(schedule_id=name), PauseSchedule(pause=pause)
+    return _order(wire, name, topic, request, lambda s: s.paused == pause, timeout_s)
 
 
 def remove_schedule(wire: Wire, name: str, timeout_s: float) -> None:
-    """End a schedule; a run that has begun goes on.
+    """Remove a schedule. A run that has already started continues.
 
     Raises:
-        NotFound: there is none of that name.
-        WaitedTooLong: no manager answered.
+        NotFound: If there is no such schedule.
+        WaitedTooLong: If no manager responds.
     """
     schedule_state(wire, name)
     topic = SCHEDULE_STATE.format(schedule_id=name)
@@ -83,13 +83,13 @@ def _order(
     done: Callable[[ScheduleState], bool],
     timeout_s: float,
 ) -> ScheduleState:
-    """Give an order, and return the state that shows that it was obeyed."""
+    """Publish a request and return the first new schedule state that satisfies `done`."""
 
     def has_come(received: Received) -> bool:
         if received.retain:
-            return False  # from before the order
-        if refused := read(WORKLOADS_STATE, received, WorkloadsState):
-            hear_refusal(name, refused.last_refusal)
+            return False  # A retained message predates the request.
+        if workloads := read(WORKLOADS_STATE, received, WorkloadsState):
+            hear_refusal(name, workloads.last_refusal)
         state = read(SCHEDULE_STATE, received, ScheduleState)
         return state is not None and done(state)
 

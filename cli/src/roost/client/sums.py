@@ -1,4 +1,4 @@
-"""What devices let out of their data only inside private sums."""
+"""Applying device owners' requirements for secure aggregation to requests."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -8,49 +8,50 @@ from roost.protocol.round.messages import UpdateType
 from roost.protocol.task.presence import Presence
 
 _DATASET = "train"
-"""What rounds read where their order names no other data."""
+"""The dataset that a round reads if its request names none."""
 
 
 def sum_needed(cards: Iterable[Presence], mounts: Iterable[str]) -> int | None:
-    """Of how many devices a private sum must be at least that reads these mounts there.
+    """Return the minimum number of devices that owners require in a secure sum over these mounts.
 
     Args:
-        cards: the presences of the devices.
-        mounts: names, with or without the `?` of those that may be missing.
+        cards: The devices' presence messages.
+        mounts: The mount names, with or without the `?` suffix that marks a mount as optional.
 
     Returns:
-        None: their owners let something else out, too.
+        The largest required minimum, or None if no owner requires a secure sum.
     """
     names = {mount.removesuffix("?") for mount in mounts}
-    found = (card.sums_of.get(name, 0) for card in cards for name in names)
-    return max(found, default=0) or None
+    minimums = (presence.sums_of.get(name, 0) for presence in cards for name in names)
+    return max(minimums, default=0) or None
 
 
 def round_as_owners_want(cards: Iterable[Presence], order: dict[str, Any]) -> dict[str, Any]:
-    """Return an order for rounds that asks for sums where devices let out nothing else.
+    """Return the round request with secure aggregation enabled if it or a device owner needs it.
 
-    What cannot become a sum stays as it is: validation rejects it, or warns.
+    A request that cannot use secure aggregation is returned unchanged; validation then rejects it
+    or warns.
 
     Args:
-        cards: the presences of all devices.
-        order: its fields, with the participants.
+        cards: The presence messages of all devices.
+        order: The request's fields, including the participants.
 
     Raises:
-        UsageProblem: it asks for a sum, and for updates of another form.
+        UsageProblem: If the request combines `sum_of` with another update type.
     """
-    kind, asked = order.get("update_type"), order.get("sum_of")
-    if kind not in (None, UpdateType.SUM):
-        if asked is not None:
+    update_type, sum_of = order.get("update_type"), order.get("sum_of")
+    if update_type not in (None, UpdateType.SUM):
+        if sum_of is not None:
             raise UsageProblem(
-                f"sum_of asks for a private sum, and update_type is {kind}: leave that out"
+                f"sum_of asks for a private sum, and update_type is {update_type}: leave that out"
             )
         return order
-    settings = order.get("hyperparams") or {}
-    if order.get("max_staleness") or not isinstance(settings, dict):
+    hyperparams = order.get("hyperparams") or {}
+    if order.get("max_staleness") or not isinstance(hyperparams, dict):
         return order
-    invited = {each for each in order["participants"] if isinstance(each, str)}
-    mount = str(settings.get("dataset", _DATASET))
-    needed = sum_needed((card for card in cards if card.proplet_id in invited), [mount])
-    if needed is not None and (asked is None or (isinstance(asked, int) and asked < needed)):
-        asked = needed
-    return order if asked is None else {**order, "update_type": "sum", "sum_of": asked}
+    invited = {name for name in order["participants"] if isinstance(name, str)}
+    mount = str(hyperparams.get("dataset", _DATASET))
+    needed = sum_needed((presence for presence in cards if presence.proplet_id in invited), [mount])
+    if needed is not None and (sum_of is None or (isinstance(sum_of, int) and sum_of < needed)):
+        sum_of = needed
+    return order if sum_of is None else {**order, "update_type": "sum", "sum_of": sum_of}

@@ -1,4 +1,4 @@
-"""Tasks: list, launch, watch and cancel them."""
+"""Listing, launching, watching and cancelling tasks."""
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -28,50 +28,52 @@ from roost.protocol.task.workloads import WorkloadsState
 from roost.wire.topic import topic_problem
 
 _COLUMNS: Mapping[str, Callable[[TaskState], object]] = {
-    "task_id": lambda each: each.task_id,
-    "state": lambda each: each.state.value,
-    "proplet": lambda each: each.proplet,
-    "seconds": lambda each: each.durations.running_s,
-    "message": lambda each: each.message,
+    "task_id": lambda task: task.task_id,
+    "state": lambda task: task.state.value,
+    "proplet": lambda task: task.proplet,
+    "seconds": lambda task: task.durations.running_s,
+    "message": lambda task: task.message,
 }
 
 
 def cancel_task(wire: Wire, task_id: str, reason: str, timeout_s: float) -> TaskState:
-    """End a task, and return its last state.
+    """Cancel a task and return its final state.
 
     Raises:
-        NotFound: nothing is known of it.
-        WaitedTooLong: it has not ended in time.
+        NotFound: If the task is unknown.
+        WaitedTooLong: If the task does not end in time.
     """
     _known(wire, task_id)
     topic = STATE.format(task_id=task_id)
     wire.subscribe(topic)
     wire.publish(CANCEL.format(task_id=task_id), CancelTask(reason=reason))
-    late = f"task {task_id} has not ended yet"
-    return await_state(wire, STATE, TaskState, lambda each: each.state.final, timeout_s, late)
+    timeout_message = f"task {task_id} has not ended yet"
+    return await_state(
+        wire, STATE, TaskState, lambda state: state.state.final, timeout_s, timeout_message
+    )
 
 
 def kept_state(wire: Wire, task_id: str) -> TaskState | None:
-    """How a task stands; None: nothing is known of it."""
+    """Return a task's retained state, or None if the task is unknown."""
     return kept(wire, STATE, TaskState, task_id=task_id)
 
 
 def starts_again(request: TaskRequest, earlier: TaskState) -> bool:
-    """Tell whether a launch can have the id of an earlier one: that of a service that has ended."""
+    """Return whether a long-running task may reuse an earlier task's ID, because it has ended."""
     return request.stays_up and earlier.state.final
 
 
 def _can_start_again(order: TaskRequest | RerunTask, earlier: TaskState) -> bool:
     if isinstance(order, TaskRequest):
         return starts_again(order, earlier)
-    return earlier.state.final  # whether it was a service the manager knows
+    return earlier.state.final  # The manager checks whether it was a long-running task.
 
 
 def _known(wire: Wire, task_id: str) -> TaskState:
-    """How a task stands.
+    """Return a task's retained state.
 
     Raises:
-        NotFound: nothing is known of it.
+        NotFound: If the task is unknown.
     """
     state = kept_state(wire, require_id("task", task_id))
     if state is None:
@@ -80,25 +82,25 @@ def _known(wire: Wire, task_id: str) -> TaskState:
 
 
 def rerun_task(wire: Wire, task_id: str, new_id: str | None, timeout_s: float) -> TaskState:
-    """Run a task once more, whoever launched it, and return the new task's first state.
+    """Rerun a task, regardless of who launched it, and return the new task's first state.
 
     Raises:
-        NotFound: nothing is known of it.
-        RoostError: the manager no longer has what it was, or the new id was used before.
-        WaitedTooLong: no manager answered.
+        NotFound: If the task is unknown.
+        RoostError: If the manager no longer has the original request, or the new ID is taken.
+        WaitedTooLong: If no manager responds.
     """
     name = require_id("task", new_id or fresh_id("t"))
-    order = decode_order(RerunTask, {"task_id": name})
+    request = decode_order(RerunTask, {"task_id": name})
     _known(wire, task_id)
-    return _launch(wire, name, RERUN.format(task_id=task_id), order, timeout_s)
+    return _launch(wire, name, RERUN.format(task_id=task_id), request, timeout_s)
 
 
 def run_schedule(wire: Wire, schedule_id: str, timeout_s: float) -> TaskState:
-    """Launch a schedule's task now, beside its planned runs, and return the task's first state.
+    """Launch a schedule's task now, in addition to its planned runs, and return its first state.
 
     Raises:
-        RoostError: the manager refused it.
-        WaitedTooLong: no manager answered.
+        RoostError: If the manager rejects the request.
+        WaitedTooLong: If no manager responds.
     """
     name = fresh_id("t")
     topic = SCHEDULE_RUN.format(schedule_id=schedule_id)
@@ -106,38 +108,38 @@ def run_schedule(wire: Wire, schedule_id: str, timeout_s: float) -> TaskState:
 
 
 def output_of_task(wire: Wire, task_id: str, topic: str | None, timeout_s: float) -> bytes:
-    """What a task that has succeeded published; its device sends it again.
+    """Ask a device to resend the output of a successful task, and return that output.
 
     Args:
-        wire: to the broker.
-        task_id: which task.
-        topic: where it published that; None: it has one output.
-        timeout_s: how long to wait for it.
+        wire: The broker connection.
+        task_id: The task's ID.
+        topic: The output's topic; may be None if the task has a single output.
+        timeout_s: How long to wait for the output.
 
     Raises:
-        UsageProblem: it has several outputs, or that is no topic.
-        RoostError: there is no such task, it has not succeeded, it has no outputs, or its deadline
-            is over: until then devices keep outputs.
-        WaitedTooLong: nothing came: its device is away.
+        UsageProblem: If `topic` is invalid, or is None although there are several outputs.
+        RoostError: If the task is unknown, did not succeed, has no outputs, or is past its
+            deadline, after which devices discard outputs.
+        WaitedTooLong: If nothing arrives, for example because the device is offline.
     """
     state = _known(wire, task_id)
     if state.state is not TaskStatus.SUCCEEDED:
         raise RoostError(f"task {task_id} is {state.state}: only one that succeeded has outputs")
-    wanted = _topic_of_output(state, topic)
+    output_topic = _topic_of_output(state, topic)
 
     def has_come(received: Received) -> bool:
         if received.retain:
             return False
-        if refused := read(WORKLOADS_STATE, received, WorkloadsState):
-            hear_refusal(task_id, refused.last_refusal)
-        return received.topic == wanted
+        if workloads := read(WORKLOADS_STATE, received, WorkloadsState):
+            hear_refusal(task_id, workloads.last_refusal)
+        return received.topic == output_topic
 
-    wire.subscribe(wanted, WORKLOADS_STATE.template)
+    wire.subscribe(output_topic, WORKLOADS_STATE.template)
     wire.publish(RESEND.format(task_id=task_id), b"")
     received = wire.await_message(
         has_come,
         timeout_s,
-        f"nothing came on {wanted}: {state.proplet} sends outputs again while it is online",
+        f"nothing came on {output_topic}: {state.proplet} sends outputs again while it is online",
     )
     return wire.content(received, timeout_s)
 
@@ -145,10 +147,10 @@ def output_of_task(wire: Wire, task_id: str, topic: str | None, timeout_s: float
 def _launch(
     wire: Wire, name: str, topic: str, order: TaskRequest | RerunTask, timeout_s: float
 ) -> TaskState:
-    """Give an order that makes a new task, and return the first state of that."""
+    """Publish a request that creates a task, and return the task's first state."""
     earlier = kept_state(wire, name)
-    again = earlier is not None and _can_start_again(order, earlier)
-    if earlier is not None and not again:
+    can_reuse_id = earlier is not None and _can_start_again(order, earlier)
+    if earlier is not None and not can_reuse_id:
         raise RoostError(f"task {name} was launched before: choose another id")
     subscribe_task(wire, name, retained=False)
     wire.publish(topic, order)
@@ -156,21 +158,21 @@ def _launch(
 
 
 def update_changes(wire: Wire, order: TaskRequest, timeout_s: float) -> Iterator[TaskState]:
-    """Replace a service that runs, and yield its states from the update's beginning on.
+    """Update a long-running task and yield its states from the start of the update.
 
     Args:
-        wire: to the broker.
-        order: the new version; its `update` has an id.
-        timeout_s: how long to wait for a first state.
+        wire: The broker connection.
+        order: The request for the new version. Its `update` must have an ID.
+        timeout_s: The timeout for the first state.
 
     Raises:
-        RoostError: the manager refused it.
-        WaitedTooLong: no manager answered.
+        RoostError: If the manager rejects the request.
+        WaitedTooLong: If no manager responds.
     """
-    wanted = order.update and order.update.id
+    update_id = order.update and order.update.id
 
     def ours(state: TaskState) -> bool:
-        return state.update is not None and state.update.id == wanted  # else an earlier one's end
+        return state.update is not None and state.update.id == update_id  # Skip earlier updates.
 
     subscribe_task(wire, order.task_id)
     wire.publish(LAUNCH.template, order)
@@ -178,8 +180,8 @@ def update_changes(wire: Wire, order: TaskRequest, timeout_s: float) -> Iterator
 
 
 def _topic_of_output(state: TaskState, wanted: str | None) -> str:
-    """Where a task published what is wanted."""
-    topics = [each.topic for each in state.outputs or ()]
+    """Validate the requested output topic, or return the task's only one if `wanted` is None."""
+    topics = [output.topic for output in state.outputs or ()]
     if wanted is None:
         if len(topics) == 1:
             return topics[0]
@@ -188,7 +190,7 @@ def _topic_of_output(state: TaskState, wanted: str | None) -> str:
         raise UsageProblem(f"task {state.task_id} has several outputs: {', '.join(topics)}")
     if "+" in wanted or "#" in wanted or topic_problem(wanted):
         raise UsageProblem(f"{wanted!r} cannot be the topic of an output")
-    if topics and wanted not in topics:  # earlier managers tell none
+    if topics and wanted not in topics:  # Older managers do not report outputs.
         raise UsageProblem(
             f"task {state.task_id} published on {', '.join(topics)}, not on {wanted}"
         )
@@ -197,12 +199,12 @@ def _topic_of_output(state: TaskState, wanted: str | None) -> str:
 
 @dataclass(frozen=True)
 class Tasks:
-    """The tasks of one Roost; called, it lists those whose state is still kept."""
+    """The task API. Call it to list the tasks whose state is still retained."""
 
     _connect: Connect = field(repr=False)
 
     def __call__(self) -> list[TaskState]:
-        """Every task whose state is still kept."""
+        """List the tasks whose state is still retained."""
         with self._connect() as wire:
             return Listed(task_states(wire), _COLUMNS)
 
@@ -210,76 +212,76 @@ class Tasks:
         """Run a program on a proplet, and return the task's first state.
 
         Args:
-            image: what to run: `blob:…`, `oci://…`, `file:…` or `program:…`.
-            task_id: an id that was never used, or that of a service that has ended; left out, a
-                new one.
-            **request: other fields of a task request, such as `proplet`, `args` and `env`. With
-                `update={}` it replaces the service that runs under this id.
+            image: The program to run: `blob:…`, `oci://…`, `file:…` or `program:…`.
+            task_id: An unused ID, or the ID of a long-running task that has ended. Generated by
+                default.
+            **request: Other fields of the task request, such as `proplet`, `args` and `env`. Pass
+                `update={}` to replace the long-running task that has this ID.
 
         Raises:
-            UsageProblem: the request cannot be carried out as it is.
-            RoostError: the manager refused it, or the id was used before.
-            WaitedTooLong: no manager answered.
+            UsageProblem: If the request is invalid.
+            RoostError: If the manager rejects the request, or the ID is already used.
+            WaitedTooLong: If no manager responds.
         """
         fields: Fields = {**request, "image": image, "task_id": task_id or fresh_id("t")}
         if isinstance(policy := fields.get("update"), Mapping):
             fields = {**fields, "update": {"id": fresh_id("u"), **policy}}
         name = require_id("task", fields["task_id"])
         refuse_local_file(image)
-        order = decode_order(TaskRequest, fields)
+        task_request = decode_order(TaskRequest, fields)
         with self._connect() as wire:
-            earlier = None if order.update is None else kept_state(wire, name)
+            earlier = None if task_request.update is None else kept_state(wire, name)
             if earlier is not None and not earlier.state.final:
-                return next(update_changes(wire, order, ANSWER_S))
-            return _launch(wire, name, LAUNCH.template, order, ANSWER_S)
+                return next(update_changes(wire, task_request, ANSWER_S))
+            return _launch(wire, name, LAUNCH.template, task_request, ANSWER_S)
 
     def rerun(self, task_id: str, new_id: str | None = None) -> TaskState:
-        """Run a task once more, whoever launched it, and return the new task's first state.
+        """Rerun a task, regardless of who launched it, and return the new task's first state.
 
         Args:
-            task_id: the earlier task.
-            new_id: an id that was never used; left out, a new one.
+            task_id: The ID of the task to rerun.
+            new_id: An unused ID for the new task. Generated by default.
 
         Raises:
-            RoostError: the manager no longer has what the task was, or the new id was used before.
-            WaitedTooLong: no manager answered.
+            RoostError: If the manager no longer has the original request, or the new ID is taken.
+            WaitedTooLong: If no manager responds.
         """
         with self._connect() as wire:
             return rerun_task(wire, task_id, new_id, ANSWER_S)
 
     def watch(self, task_id: str) -> Iterator[TaskState]:
-        """Yield each change of a task as it comes; the last one is its end.
+        """Yield a task's state changes as they arrive, ending with its final state.
 
         Raises:
-            NotFound: nothing is known of it.
-            NoBroker: the broker went away and did not come back.
+            NotFound: If the task is unknown.
+            NoBroker: If the broker disconnects and does not come back.
         """
         with self._connect() as wire:
             subscribe_task(wire, require_id("task", task_id))
             yield from to_known(wire, "task", task_id, task_changes(wire, task_id, KNOWN_WITHIN_S))
 
     def output(self, task_id: str, topic: str | None = None) -> bytes:
-        """What a task that has succeeded published; its device sends it again.
+        """Return the output of a successful task, which its device resends on request.
 
         Args:
-            task_id: which task.
-            topic: where it published that; may be left out for a task with one output.
+            task_id: The task's ID.
+            topic: The output's topic. Optional if the task has a single output.
 
         Raises:
-            UsageProblem: it has several outputs, or that is no topic.
-            RoostError: there is no such task, it has not succeeded, it has no outputs, or its
-                deadline is over: until then devices keep outputs.
-            WaitedTooLong: nothing came: its device is away.
+            UsageProblem: If `topic` is invalid, or is omitted although there are several outputs.
+            RoostError: If the task is unknown, did not succeed, has no outputs, or is past its
+                deadline, after which devices discard outputs.
+            WaitedTooLong: If nothing arrives, for example because the device is offline.
         """
         with self._connect() as wire:
             return output_of_task(wire, task_id, topic, ANSWER_S)
 
     def cancel(self, task_id: str, reason: str = "cancelled") -> TaskState:
-        """End a task, and return its last state.
+        """Cancel a task and return its final state.
 
         Raises:
-            NotFound: nothing is known of it.
-            WaitedTooLong: it has not ended in time.
+            NotFound: If the task is unknown.
+            WaitedTooLong: If the task does not end in time.
         """
         with self._connect() as wire:
             return cancel_task(wire, task_id, reason, ANSWER_S)

@@ -1,4 +1,4 @@
-"""Devices and rounds as typed values, put together from all that is retained about each."""
+"""Typed views of devices and rounds, assembled from their retained messages."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -19,39 +19,39 @@ _KNOWN: Final = ("since", "why", "away_since")
 
 @dataclass(frozen=True)
 class Proplet:
-    """A device that has connected at least once, online or not.
+    """A device that has connected at least once, whether or not it is online now.
 
     Attributes:
-        name: its id.
+        name: The device's ID.
         status: `online`, `offline` or `asleep`.
-        drain: `draining` or `drained` if it takes no new tasks, else None.
-        protocol: the version of the task protocol that it speaks.
-        mounts: its data folders, by name.
-        guarded: those of them that only chosen programs may read.
-        runtimes: the kinds of programs that it runs.
-        programs: the commands of its own that tasks may run.
-        running: how many tasks run on it.
-        load: one-minute load average; None while it is offline, as all that it feels.
-        memory_free_mb: free memory.
-        trouble: what keeps it from working, in words, or None.
-        cpus: number of processor cores.
-        arch: processor architecture.
-        labels: what its owner says about it.
-        release: the version of Roost that it runs; None before 0.2.
-        tasks: the ids of the tasks that run on it.
-        memory_mb: all its memory.
-        battery: percent.
-        on_power: whether it charges.
-        thermal: how warm it is.
-        readiness: how willing it is.
-        since: when `status` began, such as 2026-01-06T02:00:00+00:00; None: nobody knows.
-        why: why it is away; once it is back, why it was.
-        away_since: once it is back: when it had gone.
-        last_trouble: the last trouble that it told of, also while it is away, until it is well.
-        trouble_since: when it told of that first.
-        drained_since: since when it takes no new tasks; None: it takes them, or nobody knows.
-        rivals_at: when two devices were last seen to use this name, if that was within an hour.
-        budgets: the privacy budgets of its mounts, with what is spent; none while it is away.
+        drain: `draining` or `drained` if the device accepts no new tasks, otherwise None.
+        protocol: The version of the task protocol that the device uses.
+        mounts: The names of its data folders.
+        guarded: The mounts that only approved programs may read.
+        runtimes: The runtimes that it supports.
+        programs: The local commands that tasks may run.
+        running: The number of running tasks.
+        load: The one-minute load average. Like all telemetry, None unless the device is online.
+        memory_free_mb: The free memory.
+        trouble: A description of the fault that prevents the device from working, or None.
+        cpus: The number of processor cores.
+        arch: The processor architecture.
+        labels: The labels set by the device owner.
+        release: The Roost version that it runs; None before 0.2.
+        tasks: The IDs of the running tasks.
+        memory_mb: The total memory.
+        battery: The battery charge in percent.
+        on_power: Whether the device is on external power.
+        thermal: The thermal state.
+        readiness: The device's self-reported readiness for work.
+        since: When `status` last changed, such as 2026-01-06T02:00:00+00:00; None if unknown.
+        why: The reason the device is offline or, after it reconnects, why it was.
+        away_since: When the device went offline; set after it reconnects.
+        last_trouble: The last reported fault, retained until it clears, even while offline.
+        trouble_since: When that fault was first reported.
+        drained_since: When it stopped accepting tasks; None if it accepts them, or if unknown.
+        rivals_at: When two devices were last seen using this name, if within the past hour.
+        budgets: Each mount's privacy budget and the amount spent; empty while offline.
     """
 
     name: str
@@ -87,20 +87,21 @@ class Proplet:
 
     @property
     def online(self) -> bool:
-        """Whether it is connected now."""
+        """Whether the device is currently connected."""
         return self.status is PresenceStatus.ONLINE
 
 
 def proplet_fields(
     presence: Presence, telemetry: Telemetry | None, state: PropletState | None = None
 ) -> dict[str, Any]:
-    """Put together what a proplet says of itself, and its manager of it.
+    """Merge a proplet's presence and telemetry with the manager's record of it.
 
-    Old telemetry says nothing of now, nor does a manager that has not heard of a change.
+    Stale data is ignored: telemetry unless the device is online, and the manager's status details
+    if the manager has not yet seen the latest status change.
     """
-    known = state if state is not None and state.status is presence.status else None
-    now = telemetry if presence.status is PresenceStatus.ONLINE else None
-    has = presence.resources
+    current_state = state if state is not None and state.status is presence.status else None
+    current_telemetry = telemetry if presence.status is PresenceStatus.ONLINE else None
+    resources = presence.resources
     return {
         "name": presence.proplet_id,
         "status": presence.status,
@@ -111,12 +112,12 @@ def proplet_fields(
         "runtimes": presence.runtimes,
         "programs": presence.programs,
         "running": len(presence.running),
-        **{name: getattr(now, name, None) for name in _FEELS},
-        **{name: getattr(has, name, None) for name in _HAS},
+        **{name: getattr(current_telemetry, name, None) for name in _FEELS},
+        **{name: getattr(resources, name, None) for name in _HAS},
         "labels": presence.labels,
         "release": presence.release,
-        "tasks": tuple(each.task_id for each in presence.running),
-        **{name: getattr(known, name, None) for name in _KNOWN},
+        "tasks": tuple(task.task_id for task in presence.running),
+        **{name: getattr(current_state, name, None) for name in _KNOWN},
         "last_trouble": None if state is None else state.trouble,
         "trouble_since": None if state is None else state.trouble_since,
         "drained_since": None if state is None else state.drained_since,
@@ -125,18 +126,18 @@ def proplet_fields(
 
 
 def budgets_of(presence: Presence | None) -> Mapping[str, Budget]:
-    """Return the privacy budgets of a device's mounts, by their names."""
+    """Return a device's privacy budgets by mount name."""
     return {} if presence is None else presence.budgets
 
 
 @dataclass(frozen=True)
 class Round:
-    """A round that the broker still knows of: its last state, its outcome, or both.
+    """A round that the broker still retains: its last state, its outcome, or both.
 
     Attributes:
-        round_id: its id.
-        state: the last state, or None if only the outcome is kept.
-        outcome: how it ended; None while it runs.
+        round_id: The round's ID.
+        state: The last state, or None if only the outcome is retained.
+        outcome: The outcome, or None while the round is running.
     """
 
     round_id: str
@@ -145,7 +146,7 @@ class Round:
 
     @property
     def status(self) -> RoundStatus:
-        """Where it stands; the outcome is the last word."""
+        """The round's status. The outcome takes precedence over the last state."""
         if self.outcome is not None:
             return self.outcome.outcome
         assert self.state is not None
@@ -153,14 +154,14 @@ class Round:
 
     @property
     def updates(self) -> int:
-        """How many updates count."""
-        said = self.outcome or self.state
-        assert said is not None
-        return said.updates
+        """The number of accepted updates."""
+        latest = self.outcome or self.state
+        assert latest is not None
+        return latest.updates
 
     @property
     def fields(self) -> dict[str, Any]:
-        """All that is known of it, named as on the wire: the outcome is the last word."""
+        """The fields of state and outcome under their protocol names; the outcome's values win."""
         state = {} if self.state is None else vars(self.state)
         end = {} if self.outcome is None else {**vars(self.outcome), "time_left_s": None}
         base = end.get("base_model") or state.get("model_uri") or None

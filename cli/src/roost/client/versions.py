@@ -1,4 +1,4 @@
-"""The versions of models: list them, fetch one as arrays, and ask it about a table."""
+"""The model API: create models, list and download their versions, and run inference on tables."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ if TYPE_CHECKING:
     from pandas import DataFrame
 
 _COLUMNS: Mapping[str, Callable[[ModelVersion], object]] = {
-    "topic": lambda each: each.topic,
-    "accuracy": lambda each: each.evaluation.get("accuracy"),
-    "loss": lambda each: each.evaluation.get("loss"),
-    "made by": lambda each: each.publish_id,
-    "bytes": lambda each: each.size,
+    "topic": lambda version: version.topic,
+    "accuracy": lambda version: version.evaluation.get("accuracy"),
+    "loss": lambda version: version.evaluation.get("loss"),
+    "made by": lambda version: version.publish_id,
+    "bytes": lambda version: version.size,
 }
 
 
 @dataclass(frozen=True, eq=False)
 class PulledModel(Mapping[str, Array]):
-    """One version of a model: NumPy arrays by name.
+    """A downloaded model version, usable as a mapping from tensor names to NumPy arrays.
 
     Attributes:
-        version: what the model server says of it: topic, number, parent, how good it is.
-        model: what its file says.
+        version: The model server's index entry: topic, number, parent and evaluation metrics.
+        model: The parsed model file.
     """
 
     version: ModelVersion
@@ -53,7 +53,7 @@ class PulledModel(Mapping[str, Array]):
 
     @property
     def metadata(self) -> Mapping[str, Any]:
-        """What the file says beside its arrays, such as `architecture`."""
+        """The model file's metadata, such as `architecture`."""
         return self.model.metadata
 
     @property
@@ -77,24 +77,26 @@ class PulledModel(Mapping[str, Array]):
 
 
 class Lines(dict[str, tuple[ModelVersion, ...]]):
-    """The versions of models by their names, shown as a table."""
+    """Model versions by model name, displayed as a table."""
 
     def __repr__(self) -> str:
-        return repr(Listed((each for line in self.values() for each in line), _COLUMNS))
+        return repr(
+            Listed((version for versions in self.values() for version in versions), _COLUMNS)
+        )
 
 
 @dataclass(frozen=True)
 class Models:
-    """The models of one Roost; called, it lists all versions that are kept, by name."""
+    """The model API. Call it to list the stored versions of each model."""
 
     _connect: Connect = field(repr=False)
 
     def __call__(self) -> dict[str, tuple[ModelVersion, ...]]:
-        """The versions that are kept, oldest first, by the name of their model."""
+        """Return the stored versions of each model by name, oldest first."""
         with self._connect() as wire:
             index = model_index(wire)
-        lines = index.models if index else {}
-        return Lines((name, line.versions) for name, line in lines.items())
+        lineages = index.models if index else {}
+        return Lines((name, lineage.versions) for name, lineage in lineages.items())
 
     def init(
         self,
@@ -182,14 +184,14 @@ class Models:
         return version
 
     def pull(self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME) -> PulledModel:
-        """Fetch a version.
+        """Download and parse a model version.
 
         Args:
-            which: `latest`, `best`, a number, or a version's topic.
-            name: which model.
+            which: `latest`, `best`, a version number, or a version's topic.
+            name: The model's name.
 
         Raises:
-            NotFound: there is no such version; the message lists the newest ones.
+            NotFound: If there is no such version. The message lists the newest ones.
         """
         version, content = self.fetch(which, name)
         return PulledModel(version, parse_model(content))
@@ -197,19 +199,19 @@ class Models:
     def fetch(
         self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME
     ) -> tuple[ModelVersion, bytes]:
-        """Fetch a version as the file that it is; arguments and errors are those of `pull`."""
+        """Download a version and return its index entry and raw file. See `pull` for arguments."""
         with self._connect() as wire:
             version = find_version(wire, name, str(which))
             return version, wire.fetch(version.topic, ANSWER_S)
 
     def roll_back(self, version: int, name: str = DEFAULT_MODEL_NAME) -> ModelVersion:
-        """Make a new version with the content of an old one, and return it.
+        """Create a new version with the content of an old one, and return it.
 
-        If the newest version already has that content, nothing changes, and it is returned.
+        If the newest version already has that content, return it without changing anything.
 
         Raises:
-            RoostError: there is no such version, or the coordinator refused.
-            WaitedTooLong: no coordinator or no model server answered.
+            RoostError: If there is no such version, or the coordinator rejects the request.
+            WaitedTooLong: If the coordinator or the model server does not respond.
         """
         with self._connect() as wire:
             old, newest = (find_version(wire, name, which) for which in (str(version), "latest"))
@@ -222,18 +224,17 @@ class Models:
         name: str = DEFAULT_MODEL_NAME,
         answers: Answers | None = None,
     ) -> list[Prediction]:
-        """What a model that was made for tables says about each row of one.
+        """Run inference with a tabular model and return a prediction for each row.
 
         Args:
-            table: a file (CSV, and Excel or Parquet where what reads them is installed), or a
-                pandas DataFrame.
-            which: the version, as for `pull`.
-            name: which model.
-            answers: how the file is to be read, where that is not clear from itself.
+            table: A pandas DataFrame or a file: CSV, or Excel or Parquet if a reader is installed.
+            which: The version, as for `pull`.
+            name: The model's name.
+            answers: Options for reading the file, where they cannot be detected.
 
         Raises:
-            UsageProblem: the model was not made for tables.
-            TableProblem: the file lacks a column that the model takes, or is no table.
+            UsageProblem: If the model is not a tabular model.
+            TableProblem: If the file is not a table, or lacks one of the model's input columns.
         """
         model = self.pull(which, name).model
         with _as_file(table, answers) as (file, reading):
