@@ -1,4 +1,4 @@
-"""Answers row by row, always with a model's newest version."""
+"""Streaming inference: predicting one row at a time with a model's newest version."""
 
 from roost.client.connection import Wire, read
 from roost.client.models import find_version
@@ -11,14 +11,14 @@ from roost.wire.json import NotJson, read_json
 
 
 class Newest:
-    """The newest version of a model that was made for tables."""
+    """A predictor that follows the newest version of a tabular model."""
 
     def __init__(self, wire: Wire, name: str, timeout_s: float) -> None:
-        """Fetch it, and hear of new ones.
+        """Download the newest version and subscribe to the model index.
 
         Raises:
-            NotFound: there is no such model.
-            UsageProblem: it was not made for tables.
+            NotFound: If there is no such model.
+            UsageProblem: If it is not a tabular model.
         """
         self._wire, self._timeout_s = wire, timeout_s
         self._name = name
@@ -31,7 +31,7 @@ class Newest:
         schema_of(self._model)
 
     def answer(self, line: str) -> dict[str, object]:
-        """Return a row, a JSON object, with the model's answer or an `error` beside its values."""
+        """Parse a JSON line as a row and return it with the prediction or an `error` field."""
         while (received := self._wire.next(0.0)) is not None:
             index = read(MODEL_INDEX, received, ModelIndex)
             if index is not None and self._name in index.models:
@@ -40,11 +40,11 @@ class Newest:
                     self._fetch()
         try:
             row = read_json(line.encode())
-        except NotJson as problem:
-            return {"error": f"no JSON: {problem}", "line": line.strip()[:200]}
+        except NotJson as error:
+            return {"error": f"no JSON: {error}", "line": line.strip()[:200]}
         if not isinstance(row, dict):
             return {"error": "no JSON object with a value for each column", "line": line[:200]}
         try:
             return {**predict_record(self._model, row), "model": self._version.topic}
-        except TableProblem as problem:
-            return {**row, "error": str(problem)}
+        except TableProblem as error:
+            return {**row, "error": str(error)}

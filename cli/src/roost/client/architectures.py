@@ -1,4 +1,4 @@
-"""Models as arrays: fresh ones, and what a model says about samples.
+"""Initialization and inference for linear models and MLPs stored as NumPy arrays.
 
 Weights follow PyTorch's convention, `weight` (outputs, inputs) and `y = x @ weight.T + bias`, with
 ReLU between the layers of an MLP. The linear form is `w` and `b`: (outputs, inputs) and (outputs,),
@@ -12,21 +12,21 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-#: Neurons of one layer that a command makes at most.
 MAX_WIDTH = 100_000
+"""The maximum number of neurons per layer in a model that a command creates."""
 
 Floats = NDArray[np.floating[Any]]
 
 
 def fresh_mlp(layers: Sequence[int], seed: int) -> dict[str, NDArray[np.float32]]:
-    """A dense network with Glorot-uniform weights and zero biases (Glorot and Bengio 2010).
+    """Create an MLP with Glorot-uniform weights and zero biases (Glorot and Bengio 2010).
 
     Args:
-        layers: sizes from input to output, at least two.
-        seed: of the weights; the same arguments make the same bytes.
+        layers: At least two layer sizes, from input to output.
+        seed: The seed for the weights. The same arguments produce identical bytes.
 
     Returns:
-        `layers.N.weight` float32 (out, in) and `layers.N.bias` float32 (out,), N from 0.
+        `layers.N.weight` float32 (out, in) and `layers.N.bias` float32 (out,), with N from 0.
     """
     rng = np.random.default_rng(seed)
     tensors: dict[str, NDArray[np.float32]] = {}
@@ -39,7 +39,7 @@ def fresh_mlp(layers: Sequence[int], seed: int) -> dict[str, NDArray[np.float32]
 
 
 def fresh_linear(inputs: int, outputs: int) -> dict[str, NDArray[np.float64]]:
-    """Softmax or logistic regression before any learning: zeros, the convex problem's usual start.
+    """Create a softmax or logistic regression model, zero-initialized as the problem is convex.
 
     Returns:
         `w` (outputs, inputs) and `b` (outputs,); for one output `w` (inputs,) and `b` ().
@@ -49,17 +49,17 @@ def fresh_linear(inputs: int, outputs: int) -> dict[str, NDArray[np.float64]]:
 
 
 def scores_of(tensors: Mapping[str, Floats], x: NDArray[np.float32]) -> Floats:
-    """What a model's last layer gives for each row of `x`.
+    """Return the output of a model's last layer for each row of `x`.
 
     Args:
-        tensors: an MLP's `layers.N.weight` and `.bias`, or a linear model's `w` and `b`.
-        x: (n, inputs).
+        tensors: An MLP's `layers.N.weight` and `.bias`, or a linear model's `w` and `b`.
+        x: The features, of shape (n, inputs).
 
     Returns:
-        (n, outputs).
+        The scores, of shape (n, outputs).
 
     Raises:
-        KeyError: the tensors are of neither form.
+        KeyError: If the tensors belong to neither architecture.
     """
     if "w" in tensors:
         return x @ np.atleast_2d(tensors["w"]).T + tensors["b"]
@@ -73,25 +73,25 @@ def scores_of(tensors: Mapping[str, Floats], x: NDArray[np.float32]) -> Floats:
 
 
 def classify(tensors: Mapping[str, Floats], x: NDArray[np.float32]) -> NDArray[np.int64]:
-    """The class that a model gives each row of `x`.
+    """Return the predicted class for each row of `x`.
 
     Args:
-        tensors: an MLP's `layers.N.weight` and `.bias`, or a linear model's `w` and `b`.
-        x: (n, inputs).
+        tensors: An MLP's `layers.N.weight` and `.bias`, or a linear model's `w` and `b`.
+        x: The features, of shape (n, inputs).
 
     Returns:
-        (n,): the largest output's index; for a single output whether it is positive.
+        The index of the largest output, of shape (n,). For a single output, 1 if it is positive.
 
     Raises:
-        KeyError: the tensors are of neither form.
+        KeyError: If the tensors belong to neither architecture.
     """
     scores = scores_of(tensors, x)
     if scores.shape[1] == 1:
         return (scores[:, 0] > 0).astype(np.int64)
-    found: NDArray[np.int64] = scores.argmax(axis=1)
-    return found
+    classes: NDArray[np.int64] = scores.argmax(axis=1)
+    return classes
 
 
 def accuracy(tensors: Mapping[str, Floats], x: NDArray[np.float32], y: NDArray[np.int64]) -> float:
-    """The share of rows of `x` that a model classifies as `y` says, in 0..1."""
+    """Return the fraction of rows in `x` whose predicted class equals `y`."""
     return float((classify(tensors, x) == y).mean())

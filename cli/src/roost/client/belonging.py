@@ -1,4 +1,4 @@
-"""What belongs to what: tasks of a device or a round, rounds of an experiment, and their cost."""
+"""Indexes of tasks by device or round, and rounds by experiment, with their CPU time."""
 
 from collections import Counter
 from collections.abc import Collection
@@ -13,17 +13,17 @@ _NOTHING: Final[frozenset[str]] = frozenset()
 
 
 class Belonging:
-    """Finds the lines of one kind by what they belong to, without going through all of them."""
+    """An index that finds summaries of one kind by parent or device without a full scan."""
 
     def __init__(self) -> None:
-        """Begin with none."""
+        """Create an empty index."""
         self._parts: dict[str, set[str]] = {}
         self._at: dict[str, Lines] = {}
         self._ran: Counter[str] = Counter()
         self._cpu_ms: Counter[str] = Counter()
 
     def parts(self, whole: str) -> Collection[str]:
-        """Return the ids that are derived from this one."""
+        """Return the IDs that are derived from the parent ID `whole`."""
         return self._parts.get(whole, _NOTHING)
 
     def at(self, proplet: str) -> Lines:
@@ -31,11 +31,11 @@ class Belonging:
         return self._at.get(proplet) or Lines()
 
     def spent(self, first: str) -> tuple[int, float]:
-        """Return how many ended tasks have an id that begins so, and their processor seconds."""
+        """Return the number and total CPU seconds of ended tasks whose root ID is `first`."""
         return self._ran[first], self._cpu_ms[first] / 1000
 
     def replace(self, before: Line | None, line: Line | None) -> None:
-        """Take a line in for the one before; None: there was none, or there is none any more."""
+        """Replace `before` with `line`. Pass None for `before` to add, or for `line` to remove."""
         if before is not None:
             self._remove(before)
         if line is not None:
@@ -48,7 +48,7 @@ class Belonging:
         self._count(line, 1)
 
     def _remove(self, line: Line) -> None:
-        """Drop whatever that leaves empty, too."""
+        """Remove a summary, and any index entries that become empty."""
         self._parts[_whole(line)].remove(line.id)
         if not self._parts[_whole(line)]:
             del self._parts[_whole(line)]
@@ -61,11 +61,11 @@ class Belonging:
     def _count(self, line: Line, sign: int) -> None:
         if line.cpu_s is None:
             return
-        first = round_of_launch(line.id.partition(DERIVED_SEPARATOR)[0])
-        self._ran[first] += sign
-        self._cpu_ms[first] += sign * round(line.cpu_s * 1000)  # whole numbers do not drift
-        if not self._ran[first]:
-            del self._ran[first], self._cpu_ms[first]
+        root_id = round_of_launch(line.id.partition(DERIVED_SEPARATOR)[0])
+        self._ran[root_id] += sign
+        self._cpu_ms[root_id] += sign * round(line.cpu_s * 1000)  # Integers do not drift.
+        if not self._ran[root_id]:
+            del self._ran[root_id], self._cpu_ms[root_id]
 
 
 def _whole(line: Line) -> str:

@@ -1,4 +1,4 @@
-"""What a broker keeps on which topics, and how it forgets them."""
+"""Listing and clearing a broker's retained messages."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -13,27 +13,32 @@ _QUIET_S: Final = 20.0
 
 
 def retained_sizes(wire: Wire, filters: Iterable[str]) -> dict[str, int]:
-    """Return the topics below these filters that the broker keeps, and how many bytes each has.
+    """Return the payload size in bytes of each retained topic that matches the filters.
 
-    Payloads are not kept here: there may be gigabytes of models, or of what a hostile board left.
+    Payloads are discarded as they arrive, since models or a hostile device's messages can take
+    gigabytes.
 
     Raises:
-        NoBroker: the broker went away meanwhile.
+        NoBroker: If the connection to the broker is lost.
     """
-    return {each.topic: len(each.payload) for each in wire.each_kept(*filters) if each.retain}
+    return {
+        message.topic: len(message.payload)
+        for message in wire.each_kept(*filters)
+        if message.retain
+    }
 
 
 def clear(wire: Wire, topics: Iterable[str]) -> None:
-    """Let the broker forget topics.
+    """Delete the retained messages on the given topics.
 
     Raises:
-        RoostError: it refuses.
-        NoBroker: it went away meanwhile.
+        RoostError: If the broker rejects a deletion.
+        NoBroker: If the connection to the broker is lost.
     """
-    empty = (Publish(each, b"", retain=True) for each in topics)
+    deletions = (Publish(topic, b"", retain=True) for topic in topics)
     try:
-        send_all(wire.session, empty, _QUIET_S)
-    except BrokerRefused as problem:
-        raise RoostError(str(problem)) from problem
-    except (BrokerAway, FetchTimeout) as problem:
-        raise NoBroker(f"{wire.url}: {problem}") from problem
+        send_all(wire.session, deletions, _QUIET_S)
+    except BrokerRefused as error:
+        raise RoostError(str(error)) from error
+    except (BrokerAway, FetchTimeout) as error:
+        raise NoBroker(f"{wire.url}: {error}") from error

@@ -1,4 +1,4 @@
-"""What a column of a table holds, in a line for people."""
+"""One-line summaries of the values in a table column."""
 
 import datetime as dt
 from collections.abc import Mapping
@@ -11,7 +11,7 @@ _HALF_A_SECOND = 1 / 120
 
 
 def values_text(column: Column) -> str:
-    """Return its words with their counts, or its range."""
+    """Summarize a column as its categories with their counts, or as its range."""
     if column.kind == "words":
         return counts_text(column.words)
     if column.kind == "yes/no":
@@ -20,7 +20,7 @@ def values_text(column: Column) -> str:
 
 
 def value_text(kind: str, value: float) -> str:
-    """Return a number of a column of some kind as people write it."""
+    """Format a column's numeric value as a date, a time or a number, depending on `kind`."""
     if kind == "date":
         return str(dt.date(1970, 1, 1) + dt.timedelta(value))
     if kind == "time":
@@ -29,8 +29,8 @@ def value_text(kind: str, value: float) -> str:
 
 
 def counts_text(words: Mapping[str, int]) -> str:
-    """Return the first words, each with how often it is there."""
-    # A word that another one stands for has no rows of its own.
-    told = [f"{word} ({count})" for word, count in words.items() if count]
-    more = f", … {len(told) - _SHOWN} more" if len(told) > _SHOWN else ""
-    return ", ".join(told[:_SHOWN]) + more
+    """Format the first few categories with their counts."""
+    # A category that is an alias of another one has a count of zero.
+    entries = [f"{word} ({count})" for word, count in words.items() if count]
+    more = f", … {len(entries) - _SHOWN} more" if len(entries) > _SHOWN else ""
+    return ", ".join(entries[:_SHOWN]) + more

@@ -1,6 +1,6 @@
-"""One imported table, dealt among several devices.
+"""Partitioning one imported table among several devices.
 
-The file is read once and its samples are dealt, so all parts agree on what each column holds.
+The file is parsed once before it is split, so all partitions share the same column schema.
 """
 
 import json
@@ -19,49 +19,49 @@ _LABELS: Final = ("y.npy", "label.npy")
 
 
 def deal_table(whole: Path, folders: Sequence[Path], seed: int = 0) -> list[int]:
-    """Write the samples of an imported table into new folders, at random and equally many each.
+    """Split an imported table at random into equally sized partitions, one per new folder.
 
     Returns:
-        How many each got.
+        The number of rows in each partition.
 
     Raises:
-        UsageProblem: there are fewer samples than folders.
+        UsageProblem: If there are fewer rows than folders.
     """
-    told = json.loads((whole / _DESCRIPTION).read_text(encoding="utf-8"))
-    if told["rows"] < len(folders):
+    summary = json.loads((whole / _DESCRIPTION).read_text(encoding="utf-8"))
+    if summary["rows"] < len(folders):
         raise UsageProblem(
-            f"{len(folders)} devices cannot each get one of {told['rows']} rows: choose fewer"
+            f"{len(folders)} devices cannot each get one of {summary['rows']} rows: choose fewer"
         )
     files = [whole / name for name in (*_FEATURES, *_LABELS) if (whole / name).exists()]
     features, labels = (np.load(file, mmap_mode="r") for file in files)
-    order = np.random.default_rng(seed).permutation(told["rows"])
+    permutation = np.random.default_rng(seed).permutation(summary["rows"])
     counts = []
-    for at, folder in enumerate(folders):
-        rows = np.sort(order[at :: len(folders)])
+    for index, folder in enumerate(folders):
+        rows = np.sort(permutation[index :: len(folders)])
         x, y = features[rows], labels[rows]
         folder.mkdir(parents=True)
-        for file, part in zip(files, (x, y), strict=True):
-            np.save(folder / file.name, part)
-        text = json.dumps(_described(told, x, y), ensure_ascii=False, indent=1, allow_nan=False)
+        for file, array in zip(files, (x, y), strict=True):
+            np.save(folder / file.name, array)
+        text = json.dumps(_described(summary, x, y), ensure_ascii=False, indent=1, allow_nan=False)
         (folder / _DESCRIPTION).write_text(text, encoding="utf-8")
         counts.append(len(rows))
     return counts
 
 
 def _described(told: Mapping[str, Any], x: NDArray[Any], y: NDArray[Any]) -> dict[str, Any]:
-    """Return the description of a part: the whole's names and words, with its own sums."""
-    inputs = [_counted(each, x[:, at]) for at, each in enumerate(told["inputs"])]
+    """Return a partition's description: the full table's schema with the partition's statistics."""
+    inputs = [_counted(column, x[:, index]) for index, column in enumerate(told["inputs"])]
     return {**told, "rows": len(y), "inputs": inputs, "output": _counted(told["output"], y)}
 
 
 def _counted(column: Mapping[str, Any], values: NDArray[Any]) -> dict[str, Any]:
-    there = values[~np.isnan(values)].astype(np.float64)
-    total = math.fsum(there)
-    own = {
-        "count": len(there),
-        "missing": len(values) - len(there),
+    present = values[~np.isnan(values)].astype(np.float64)
+    total = math.fsum(present)
+    statistics = {
+        "count": len(present),
+        "missing": len(values) - len(present),
         "sum": total,
-        "squares": float(there @ there),
-        "spread": float(np.square(there - total / (len(there) or 1)).sum()),
+        "squares": float(present @ present),
+        "spread": float(np.square(present - total / (len(present) or 1)).sum()),
     }
-    return {name: own.get(name, value) for name, value in column.items()}
+    return {name: statistics.get(name, value) for name, value in column.items()}

@@ -1,14 +1,14 @@
-"""How the demo's digits are learned, by `roost demo` and from the page alike."""
+"""Training settings for the digits demo, shared by `roost demo` and the dashboard."""
 
 from collections.abc import Mapping
 from typing import Final
 
-#: Guests see a proplet's own part as /data/train.
 MOUNT: Final = "train"
-#: Folder below the state folder's data/ with the samples that no proplet sees.
+"""The mount name: guests see a proplet's partition as /data/train."""
 TEST_SPLIT: Final = "digits-test"
-#: Dirichlet concentration of the split: smaller is more non-IID.
+"""The folder, under the state folder's data/, with the test samples that no proplet sees."""
 ALPHA: Final = 0.5
+"""The Dirichlet concentration of the split: smaller is more non-IID."""
 LAYERS: Final = (64, 32, 10)
 SEED: Final = 0
 HYPERPARAMS: Final[Mapping[str, object]] = {

@@ -1,4 +1,4 @@
-"""What happened to a device while somebody looked: the broker keeps only how it is now."""
+"""A device's recent history, recorded locally because the broker retains only its current state."""
 
 from collections import deque
 from typing import Final
@@ -11,20 +11,20 @@ _LOAD_EVERY_S: Final = 60.0
 
 
 class DeviceHistory:
-    """The last changes of one device, and its load in the last hour; oldest first.
+    """A device's recent state changes and its load over the last hour, oldest first.
 
     Attributes:
-        events: When, in Unix seconds, and what, in words that follow its name.
-        load: When, and its one-minute load average.
+        events: Pairs of a Unix time and a description written to follow the device's name.
+        load: Pairs of a Unix time and the one-minute load average.
     """
 
     def __init__(self) -> None:
-        """Begin empty."""
+        """Create an empty history."""
         self.events: deque[tuple[float, str]] = deque(maxlen=EVENTS)
         self.load: deque[tuple[float, float]] = deque(maxlen=LOADS)
 
     def note(self, line: Line, at: float, load: float | None) -> None:
-        """Write down how the device is now, as far as that is news."""
+        """Record the device's state if it changed, and its load at most once a minute."""
         text = "is ready for work" if line.waits is None else line.waits.text
         if not self.events or self.events[-1][1] != text:
             began = line.since if line.waits is None else line.waits.since

@@ -1,4 +1,4 @@
-"""What each device of a round measured, from the last progress of its task."""
+"""Per-device metrics of a round, read from the last progress report of each task."""
 
 from collections.abc import Mapping
 
@@ -17,30 +17,38 @@ _ABOUT_PROGRESS = ("epoch", "epochs")
 
 
 def device_numbers(wire: Wire, complete: RoundComplete) -> dict[str, Numbers]:
-    """Numbers by name, such as `accuracy`, for each device whose update counted.
+    """Return the metrics, such as `accuracy`, of each device whose update was accepted.
 
-    Devices that reported none or had no samples are left out, and so are those whose tasks the
-    broker no longer knows.
+    Omits devices that reported no metrics or had no samples, and devices whose task state the
+    broker no longer retains.
 
     Args:
-        wire: to the broker that keeps the states of tasks.
-        complete: how the round ended.
+        wire: The connection to the broker that retains the task states.
+        complete: The round's outcome.
     """
-    accepted = [who for who, said in complete.verdicts.items() if kind(said) == "accepted"]
-    found: dict[str, Numbers] = {}
-    for who, state in states_of(wire, {who: _task_of(complete, who) for who in accepted}).items():
-        numbers = {
+    accepted = [
+        device for device, verdict in complete.verdicts.items() if kind(verdict) == "accepted"
+    ]
+    by_device: dict[str, Numbers] = {}
+    for device, state in states_of(
+        wire, {device: _task_of(complete, device) for device in accepted}
+    ).items():
+        metrics = {
             name: value
             for name, value in (state.progress or {}).items()
             if type(value) in (int, float) and name not in _ABOUT_PROGRESS
         }
-        if numbers.get(NUM_SAMPLES) != 0 and numbers:
-            found[who] = with_baseline(numbers)
-    return found
+        if metrics.get(NUM_SAMPLES) != 0 and metrics:
+            by_device[device] = with_baseline(metrics)
+    return by_device
 
 
 def _task_of(complete: RoundComplete, who: str) -> str:
-    """The id of a device's task: that of an earlier round if its update was late."""
+    """Return a device's task ID, which belongs to an earlier round if its update was stale."""
     experiment, _, number = complete.round_id.rpartition(":")
-    late = complete.staleness.get(who, 0)
-    return derive(f"{experiment}:{int(number) - late:04d}", who) if late else task_of(complete, who)
+    staleness = complete.staleness.get(who, 0)
+    return (
+        derive(f"{experiment}:{int(number) - staleness:04d}", who)
+        if staleness
+        else task_of(complete, who)
+    )

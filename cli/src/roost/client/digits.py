@@ -1,6 +1,6 @@
-"""The demo's handwritten digits, dealt to proplets as private data.
+"""The demo's handwritten digits dataset, partitioned among proplets as private data.
 
-`digits.csv.gz` holds 1,797 images of 8 by 8 pixels from 0 to 16, each with the digit that it shows:
+`digits.csv.gz` holds 1,797 labelled images of 8 by 8 pixels, with values from 0 to 16:
 "Optical Recognition of Handwritten Digits", E. Alpaydin and C. Kaynak, UC Irvine repository,
 https://doi.org/10.24432/C50P49, CC BY 4.0, in the form in which scikit-learn ships it.
 """
@@ -26,7 +26,7 @@ _TEST_SHARE = 0.2
 
 @dataclass(frozen=True)
 class Split:
-    """Images and what they show.
+    """A set of images and their labels.
 
     Attributes:
         x: float32, (n, 64), pixels in 0..1.
@@ -40,48 +40,48 @@ class Split:
         return len(self.y)
 
     def take(self, rows: NDArray[np.int64]) -> Split:
-        """The samples at `rows`, in that order."""
+        """Return the samples at the indices `rows`, in that order."""
         return Split(self.x[rows], self.y[rows])
 
 
 def load_digits() -> Split:
-    """All 1,797 samples in the file's order."""
+    """Load all 1,797 samples in file order."""
     table = np.loadtxt(_FILE, delimiter=",", dtype=np.int64)
     return Split((table[:, :-1] / _PIXEL_MAX).astype(np.float32), table[:, -1])
 
 
 def split_off_test(samples: Split, seed: int) -> tuple[Split, Split]:
-    """(train, test): a random fifth becomes the test split."""
+    """Return (train, test), with a random fifth of the samples as the test split."""
     order = np.random.default_rng([seed, 0]).permutation(len(samples))
     cut = round(len(samples) * _TEST_SHARE)
     return samples.take(np.sort(order[cut:])), samples.take(np.sort(order[:cut]))
 
 
 def demo_parts(shares: int, seed: int, alpha: float = ALPHA) -> tuple[list[Split], Split]:
-    """A part for each of so many proplets, and the test split.
+    """Return one training partition for each of `shares` proplets, and the test split.
 
     Raises:
-        UsageProblem: there are too many proplets.
+        UsageProblem: If there are too many proplets.
     """
     train, test = split_off_test(load_digits(), seed)
     return deal(train, shares, seed, alpha=alpha, at_least=_AT_LEAST), test
 
 
 def deal(samples: Split, shares: int, seed: int, *, alpha: float, at_least: int) -> list[Split]:
-    """Deal all samples to `shares` parts, each with its own mix of classes.
+    """Split the samples into non-IID partitions, each with its own class distribution.
 
-    Of every class the parts get shares drawn from a symmetric Dirichlet distribution (Hsu et al.
-    2019, arXiv:1909.06335); drawn again as a whole until each part has `at_least` samples.
+    Each class is divided in proportions drawn from a symmetric Dirichlet distribution (Hsu et al.
+    2019, arXiv:1909.06335). The whole draw is repeated until every partition is large enough.
 
     Args:
-        samples: what to deal; each sample ends in exactly one part.
-        shares: how many parts.
-        seed: the same seed deals the same parts.
-        alpha: concentration; the smaller, the more different the parts.
-        at_least: samples a part must have.
+        samples: The samples to split. Each goes to exactly one partition.
+        shares: The number of partitions.
+        seed: The random seed. The same seed produces the same partitions.
+        alpha: The Dirichlet concentration: smaller is more non-IID.
+        at_least: The minimum number of samples per partition.
 
     Raises:
-        UsageProblem: so many parts cannot all get that many samples.
+        UsageProblem: If not every partition can get `at_least` samples.
     """
     if shares * at_least > len(samples):
         raise UsageProblem(
@@ -101,23 +101,23 @@ def deal(samples: Split, shares: int, seed: int, *, alpha: float, at_least: int)
 def _draw_owners(
     y: NDArray[np.int64], shares: int, alpha: float, rng: np.random.Generator
 ) -> NDArray[np.int64]:
-    """The part that each sample goes to, (n,)."""
+    """Draw a partition index for each sample, as an array of shape (n,)."""
     owners = np.empty(len(y), dtype=np.int64)
     for label in np.unique(y):
         rows = rng.permutation(np.flatnonzero(y == label))
         cuts = np.cumsum(rng.dirichlet(np.full(shares, alpha)))[:-1] * len(rows)
-        for part, own in enumerate(np.split(rows, cuts.round().astype(np.int64))):
-            owners[own] = part
+        for part, part_rows in enumerate(np.split(rows, cuts.round().astype(np.int64))):
+            owners[part_rows] = part
     return owners
 
 
 def are_in(folders: Iterable[Path]) -> bool:
-    """Tell whether each of these folders holds some of the digits, and nothing else."""
-    whole = load_digits()
-    known = {(x.tobytes(), int(y)) for x, y in zip(whole.x, whole.y, strict=True)}
+    """Return whether every folder contains only samples from the digits dataset."""
+    digits = load_digits()
+    known = {(x.tobytes(), int(y)) for x, y in zip(digits.x, digits.y, strict=True)}
     for folder in folders:
         try:
-            if {each.name for each in folder.iterdir()} != {"x.npy", "y.npy"}:
+            if {entry.name for entry in folder.iterdir()} != {"x.npy", "y.npy"}:
                 return False
             xs, ys = (np.load(folder / name, mmap_mode="r") for name in ("x.npy", "y.npy"))
             if not all((x.tobytes(), int(y)) in known for x, y in zip(xs, ys, strict=True)):
@@ -128,7 +128,7 @@ def are_in(folders: Iterable[Path]) -> bool:
 
 
 def write_xy(folder: Path, samples: Split) -> None:
-    """Write `x.npy` and `y.npy` into `folder`, replacing what is there, each file at once."""
+    """Write `x.npy` and `y.npy` to `folder`, atomically replacing each existing file."""
     folder.mkdir(parents=True, exist_ok=True)
     for name, array in (("x", samples.x), ("y", samples.y)):
         with replacing(folder / f"{name}.npy") as out:

@@ -1,4 +1,4 @@
-"""The energy of tasks: joules that devices measured, and an estimate for the others."""
+"""The energy use of tasks, measured by devices where possible and estimated otherwise."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -11,18 +11,18 @@ from roost.protocol.task.state import TaskState
 from roost.wire.ids import DERIVED_SEPARATOR
 
 WATTS: Final = 5.0
-"""What one busy core is taken to draw: more than a small board's, less than a workstation's."""
+"""The assumed power of a busy core, between a single-board computer's and a workstation's."""
 _UNITS: Final = ((1e6, "MJ"), (1e3, "kJ"), (1.0, "J"))
 
 
 @dataclass(frozen=True, slots=True)
 class Energy:
-    """What some tasks took; the two parts are kept apart, so that no guess passes for a figure.
+    """The energy used by a set of tasks, with measurements and estimates kept separate.
 
     Attributes:
-        tasks: How many have run.
-        measured_j: Joules of those whose devices measured them.
-        estimated_j: Joules of the others, from their seconds.
+        tasks: The number of tasks that have run.
+        measured_j: The joules used by tasks whose devices measured their energy.
+        estimated_j: The joules used by the other tasks, estimated from their run time.
     """
 
     tasks: int = 0
@@ -46,11 +46,11 @@ class Energy:
 
 
 def of_task(task: TaskState, watts: float = WATTS) -> Energy:
-    """Return what the last attempt of a task took, once it has ended.
+    """Return the energy used by a task's last attempt, or zero if the task has not ended.
 
-    One that tells no processor seconds, such as a cancelled one, counts as one busy core.
+    A task that reports no CPU time, such as a cancelled one, counts as one busy core.
     """
-    if not task.state.final or task.tally is not None:  # its proplets' tasks count
+    if not task.state.final or task.tally is not None:  # A group is counted through its members.
         return Energy()
     usage = task.usage or Usage()
     if usage.joules is not None:
@@ -60,13 +60,13 @@ def of_task(task: TaskState, watts: float = WATTS) -> Energy:
 
 
 def is_part(task: TaskState, whole: str) -> bool:
-    """Tell whether a task has this id, or belongs to the task, round or experiment that has it."""
+    """Return whether a task has the ID `whole` or belongs to that task, round or experiment."""
     is_below = f"{task.task_id}{DERIVED_SEPARATOR}".startswith(whole + DERIVED_SEPARATOR)
     return is_below or round_of(task) == whole
 
 
 def round_of(task: TaskState) -> str | None:
-    """Return the id of the round that launched a task, if one did."""
+    """Return the ID of the round that launched a task, or None."""
     starts = (ROUND_START.template, ROUND_EVALUATE.template)
     launch = task.launch
     return round_of_launch(launch.key) if launch is not None and launch.topic in starts else None
@@ -75,16 +75,16 @@ def round_of(task: TaskState) -> str | None:
 def summed(
     tasks: Iterable[TaskState], by: Callable[[TaskState], str], watts: float = WATTS
 ) -> dict[str, Energy]:
-    """Return the energy of the tasks that have run, by what `by` says of each."""
-    found: dict[str, Energy] = {}
+    """Return the total energy of the tasks that have run, grouped by the key function `by`."""
+    totals: dict[str, Energy] = {}
     for task in tasks:
         if (energy := of_task(task, watts)).tasks:
-            found[by(task)] = found.get(by(task), Energy()) + energy
-    return dict(sorted(found.items()))
+            totals[by(task)] = totals.get(by(task), Energy()) + energy
+    return dict(sorted(totals.items()))
 
 
 def in_joules(joules: float) -> str:
-    """Return an amount for people, with three digits."""
+    """Format an amount of energy with three significant digits and a unit."""
     joules = float(f"{joules:.3g}")
-    size, unit = next((each for each in _UNITS if joules >= each[0]), _UNITS[-1])
+    size, unit = next((entry for entry in _UNITS if joules >= entry[0]), _UNITS[-1])
     return f"{joules / size:g} {unit}"

@@ -1,4 +1,4 @@
-"""How good versions of models are. Pure, and shared by all that draw a curve."""
+"""Evaluation metrics by model version. Pure, and shared by everything that plots a curve."""
 
 from collections.abc import Iterable, Mapping
 
@@ -8,19 +8,21 @@ from roost.protocol.round.messages import ModelIndex
 def evaluations(
     measured: Iterable[tuple[str | None, Mapping[str, float]]], index: ModelIndex | None
 ) -> dict[str | None, Mapping[str, float]]:
-    """How good each version is on samples that nobody trains on, by its topic.
+    """Return each version's metrics on held-out samples, keyed by the version's topic.
 
-    A version is measured by the rounds that begin with it, so the newest one lacks, unless a round
-    did nothing else. The index has what all rounds measured, of the versions that are kept.
+    A version is evaluated by the rounds that start from it, so the newest has no metrics unless
+    an evaluation-only round has run. For stored versions, the index covers all rounds.
 
     Args:
-        measured: of each round its base model's topic, and how good that was.
-        index: the model server's, if there is one.
+        measured: For each round, its base model's topic and that model's metrics.
+        index: The model server's index, if there is one.
     """
-    lines = index.models.values() if index else ()
-    found: dict[str | None, Mapping[str, float]] = {
-        base: quality for base, quality in measured if base and quality
+    lineages = index.models.values() if index else ()
+    by_topic: dict[str | None, Mapping[str, float]] = {
+        base: metrics for base, metrics in measured if base and metrics
     }
-    versions = (each for line in lines for each in line.versions)
-    found.update((each.topic, each.evaluation) for each in versions if each.evaluation)
-    return found
+    versions = (version for lineage in lineages for version in lineage.versions)
+    by_topic.update(
+        (version.topic, version.evaluation) for version in versions if version.evaluation
+    )
+    return by_topic

@@ -1,4 +1,4 @@
-"""An experiment's curve where people keep their other curves: CSV, TensorBoard, MLflow."""
+"""Exporting an experiment's learning curve to CSV, TensorBoard and MLflow."""
 
 import csv
 import io
@@ -12,12 +12,12 @@ from roost.client.errors import UsageProblem
 from roost.client.experiments import COLUMNS, Row
 
 _NOT_DRAWN = ("round", "outcome", "model")
-#: What a metric's name may not hold in MLflow; training scripts choose theirs.
 _REFUSED = re.compile(r"[^\w .:/-]")
+"""Characters that MLflow forbids in metric names, which training scripts choose freely."""
 
 
 def write_csv(rows: Sequence[Row], out: BinaryIO) -> None:
-    """Write a row for each round, in UTF-8; what was not measured is left empty."""
+    """Write one UTF-8 CSV row per round, leaving missing metrics empty."""
     names = dict.fromkeys([*COLUMNS, *(name for row in rows for name in row)])
     text = io.TextIOWrapper(out, encoding="utf-8", newline="", write_through=True)
     writer = csv.DictWriter(text, names, lineterminator="\n")
@@ -27,70 +27,71 @@ def write_csv(rows: Sequence[Row], out: BinaryIO) -> None:
 
 
 def to_tensorboard(rows: Sequence[Row], folder: Path) -> None:
-    """Write event files for TensorBoard, with the number of the round as its step.
+    """Write TensorBoard event files, using the round number as the step.
 
     Raises:
-        UsageProblem: tensorboardX is not installed, or the folder cannot be written.
+        UsageProblem: If tensorboardX is not installed, or the folder is not writable.
     """
     try:
         from tensorboardX import SummaryWriter  # noqa: PLC0415 - an extra
-    except ImportError as problem:
+    except ImportError as error:
         raise UsageProblem(
             "event files for TensorBoard need tensorboardX: pip install tensorboardX"
-        ) from problem
+        ) from error
     try:
         with SummaryWriter(str(folder)) as writer:
             for step, name, value in _numbers(rows):
                 writer.add_scalar(name, value, step)
-    except OSError as problem:
-        raise UsageProblem(f"cannot write {folder}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot write {folder}: {error.strerror}") from error
 
 
 def to_mlflow(
     rows: Sequence[Row], name: str, settings: Mapping[str, object], where: str, at: float
 ) -> str:
-    """Write an experiment as a run of MLflow; return the run's id.
+    """Log an experiment as an MLflow run and return the run's ID.
 
     Args:
-        rows: its curve.
-        name: what the run is called.
-        settings: hyperparameters.
-        where: the tracking server's URL, or a folder, in which MLflow keeps a database.
-        at: the time, in Unix seconds: no message says when a round ended.
+        rows: The learning curve.
+        name: The name of the run.
+        settings: The hyperparameters.
+        where: The tracking server's URL, or a folder for MLflow's database.
+        at: The Unix time to log for all metrics, since no message records when a round ended.
 
     Raises:
-        UsageProblem: MLflow is not installed, or refused.
+        UsageProblem: If MLflow is not installed or rejects the run.
     """
     try:
         from mlflow import MlflowClient  # noqa: PLC0415 - an extra
         from mlflow.entities import Metric, Param, RunStatus  # noqa: PLC0415
         from mlflow.exceptions import MlflowException  # noqa: PLC0415
-    except ImportError as problem:
-        raise UsageProblem("a run of MLflow needs MLflow: pip install mlflow") from problem
+    except ImportError as error:
+        raise UsageProblem("a run of MLflow needs MLflow: pip install mlflow") from error
     try:
         client = MlflowClient(tracking_uri=_tracking(where))
-        found = client.get_experiment_by_name("roost")
-        group = found.experiment_id if found else client.create_experiment("roost")
-        run = client.create_run(group, run_name=name).info.run_id
+        existing = client.get_experiment_by_name("roost")
+        experiment_id = existing.experiment_id if existing else client.create_experiment("roost")
+        run = client.create_run(experiment_id, run_name=name).info.run_id
         client.log_batch(run, params=[Param(key, str(value)) for key, value in settings.items()])
-        for row in rows:  # a batch has a limit
+        for row in rows:  # MLflow limits the size of a batch.
             metrics = [
                 Metric(_REFUSED.sub("_", key), value, int(at * 1000), step)
                 for step, key, value in _numbers([row])
             ]
             client.log_batch(run, metrics=metrics)
         client.set_terminated(run, RunStatus.to_string(RunStatus.FINISHED))
-    except ImportError as problem:  # mlflow-skinny knows servers alone
-        raise UsageProblem(f"{where} needs all of MLflow: pip install mlflow") from problem
-    except (MlflowException, OSError) as problem:
-        raise UsageProblem(f"MLflow at {where} did not take it: {problem}") from problem
+    except ImportError as error:  # mlflow-skinny supports only tracking servers.
+        raise UsageProblem(f"{where} needs all of MLflow: pip install mlflow") from error
+    except (MlflowException, OSError) as error:
+        raise UsageProblem(f"MLflow at {where} did not take it: {error}") from error
     return str(run)
 
 
 def _tracking(where: str) -> str:
-    """Return where MLflow keeps what is sent to a server or into a folder.
+    """Return the MLflow tracking URI for a server URL or a folder.
 
-    It has no new runs as plain files any more, and goes on with those that are there if it can.
+    MLflow has retired its file store, so a folder gets an SQLite database unless it already
+    contains a file store.
     """
     if "://" in where and not where.startswith("file:"):
         return where
@@ -102,7 +103,7 @@ def _tracking(where: str) -> str:
 
 
 def _numbers(rows: Sequence[Row]) -> Iterator[tuple[int, str, float]]:
-    """Yield round, name and value of all that can be drawn."""
+    """Yield (round, name, value) for every plottable metric."""
     for row in rows:
         step = int(row["round"] or 0)
         for name, value in row.items():

@@ -1,4 +1,4 @@
-"""Which broker to talk to, where nobody says it: the one of the Roost that runs on this machine."""
+"""Broker discovery, defaulting to the Roost instance that runs on this machine."""
 
 from __future__ import annotations
 
@@ -12,25 +12,26 @@ from pathlib import Path
 from roost.client.errors import NoBroker
 
 DEFAULT_BROKER = "mqtt://127.0.0.1:1883"
-#: The state folder of a local Roost, in the working directory.
 DEFAULT_STATE = ".roost"
-#: Where the running instance says how to reach it, in its state folder.
+"""The state folder of a local Roost, relative to the working directory."""
 INSTANCE_FILE = "roost.json"
+"""The file in the state folder where the running instance records how to reach it."""
 
 
 @dataclass(frozen=True)
 class Instance:
-    """What `roost.json` tells about the instance of a state folder.
+    """A local Roost instance, as described by `roost.json` in its state folder.
 
     Attributes:
-        pid: the supervisor.
-        broker: its broker, as `mqtt://host:port`.
-        kind: `mosquitto`, `embedded` or `external`.
-        port: the broker's port.
-        proplets: how many proplets it runs.
-        phone_ports: ports of the bridge for phones, now or before, by setting: phones look there.
-        dashboard: where browsers see it, as `http://host:port`; None: nowhere.
-        workloads: the folders of its workload bindings, the user's before the built-in one.
+        pid: The supervisor's process ID.
+        broker: The broker's URL, as `mqtt://host:port`.
+        kind: The type of broker: `mosquitto`, `embedded` or `external`.
+        port: The broker's port.
+        proplets: The number of proplets that the instance runs.
+        phone_ports: The phone bridge's current or previous ports by setting name, retained
+            because phones reconnect to them.
+        dashboard: The dashboard's URL, as `http://host:port`; None if there is no dashboard.
+        workloads: The folders with workload bindings, the user's before the built-in one.
     """
 
     pid: int
@@ -44,41 +45,41 @@ class Instance:
 
     @classmethod
     def read(cls, folder: Path) -> Instance | None:
-        """The last instance of a state folder, running or not; None if there was none."""
+        """Return a state folder's most recent instance, running or not; None if there is none."""
         try:
-            found = json.loads((folder / INSTANCE_FILE).read_text(encoding="utf-8"))
-            return cls(**{k: v for k, v in found.items() if k in cls.__annotations__})
+            record = json.loads((folder / INSTANCE_FILE).read_text(encoding="utf-8"))
+            return cls(**{k: v for k, v in record.items() if k in cls.__annotations__})
         except (OSError, ValueError, TypeError):
             return None
 
 
 def broker_url(said: str | None, state: Path) -> str:
-    """The broker that was named, else ROOST_BROKER, else the state folder's, else the usual port.
+    """Return the broker URL from `said`, ROOST_BROKER, the state folder or the default, in order.
 
     Raises:
-        NoBroker: `auto` was named, and there is none on the local network.
+        NoBroker: If the choice is `auto` and no broker is found on the local network.
     """
-    if told := said or os.environ.get("ROOST_BROKER"):
-        return _found() if told == "auto" else told
+    if url := said or os.environ.get("ROOST_BROKER"):
+        return _found() if url == "auto" else url
     instance = Instance.read(state)
     return instance.broker if instance else DEFAULT_BROKER
 
 
 @functools.cache
 def _found() -> str:
-    """The broker on the local network; looked for once."""
-    from roost.chassis.locator import locate  # noqa: PLC0415 - not for most programs
+    """Discover the broker on the local network. The result is cached."""
+    from roost.chassis.locator import locate  # noqa: PLC0415 - rarely needed
     from roost.chassis.sighting import NoBrokerSeen  # noqa: PLC0415
     from roost.client.connection import broker_settings  # noqa: PLC0415
 
     try:
         return locate(broker_settings(broker="auto"))
-    except NoBrokerSeen as problem:
-        raise NoBroker(str(problem)) from problem
+    except NoBrokerSeen as error:
+        raise NoBroker(str(error)) from error
 
 
 def is_open(host: str, port: int, timeout_s: float = 0.5) -> bool:
-    """Whether something accepts connections there."""
+    """Return whether a host accepts TCP connections on a port."""
     try:
         with socket.create_connection((host, port), timeout=timeout_s):
             return True
@@ -87,7 +88,7 @@ def is_open(host: str, port: int, timeout_s: float = 0.5) -> bool:
 
 
 def no_broker(url: str, why: str) -> NoBroker:
-    """The error for a broker that did not answer, or not well; no password in its URL is shown."""
+    """Build a `NoBroker` error without revealing any password in the broker's URL."""
     if "@" not in url:
         return NoBroker(why)
     return NoBroker(

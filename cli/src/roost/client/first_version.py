@@ -1,4 +1,4 @@
-"""Version 0 of a model as a training program makes it, where nobody has made one."""
+"""Creating version 0 of a model by running its training program on a device."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -27,7 +27,7 @@ from roost.protocol.task.warnings import warnings_in
 from roost.wire.ids import derive
 from roost.wire.refusal import Refused
 
-#: As `workloads/first-model.toml` names them.
+# These topics must match `workloads/first-model.toml`.
 _ORDER = "fl/first/start"
 _RESULT = "fl/first/{order_id}/{proplet}"
 _FETCH_S = 60.0
@@ -37,33 +37,36 @@ _TWO_LINES = (
     "a Python script hands its model in by `import roost.train as fl`, and `with fl.round(model, "
     "samples=n):` around its training"
 )
-#: Proplets look each second at what their owners allow.
 _ALLOWED_WITHIN_S = 3.0
+"""How long to wait for a newly allowed program; proplets reload their allowlist every second."""
 
 
 def make_programs_model(wire: Wire, given: Mapping[str, Any]) -> None:
-    """Make the model of an order that names a program of the devices' owners, if there is none yet.
+    """Create the model for a request that names an owner-approved program, unless it exists.
 
-    The program makes it on the first device that may run it.
+    The program runs on the first device that allows it, preferring one without a data policy
+    that requires secure aggregation or noise.
 
     Raises:
-        UsageProblem: no such device is online.
-        RoostError: the program made no model.
+        UsageProblem: If no online device can run the program.
+        RoostError: If the program produces no model.
     """
     image, name = given.get("task_wasm_image"), given.get("model_uri")
     images = image.split(" ") if isinstance(image, str) else []
-    program = next((each for each in images if each.startswith(PROGRAM_SCHEME)), None)
+    program = next(
+        (candidate for candidate in images if candidate.startswith(PROGRAM_SCHEME)), None
+    )
     if program is None:
         return
-    able = _who_can(wire, program)
+    capable = _who_can(wire, program)
     proplets = given.get("participants") or online_proplets(wire, draining=False, image=image)
     if not proplets:
         raise UsageProblem(f"no proplet that is online can run {image}. {_cure(program)}")
     index = model_index(wire)
-    is_there = index is not None and name in index.models
-    if isinstance(name, str) and "/" not in name and not is_there:
+    model_exists = index is not None and name in index.models
+    if isinstance(name, str) and "/" not in name and not model_exists:
         guarded = _guarded(wire, given.get("hyperparams", {}))
-        makers = (each for each in proplets if each in able)
+        makers = (proplet for proplet in proplets if proplet in capable)
         maker = min(makers, key=guarded.__contains__, default=None)
         if maker is None:
             raise UsageProblem(
@@ -83,14 +86,18 @@ def make_programs_model(wire: Wire, given: Mapping[str, Any]) -> None:
 def _guarded(wire: Wire, hyperparams: object) -> set[str]:
     """Return the devices whose owners release the request's data only in sums or with noise."""
     mount = hyperparams.get("dataset", "train") if isinstance(hyperparams, Mapping) else None
-    cards = all_kept(wire, PRESENCE, Presence)
-    return {card.proplet_id for card in cards if str(mount) in {*card.sums_of, *card.budgets}}
+    presences = all_kept(wire, PRESENCE, Presence)
+    return {
+        presence.proplet_id
+        for presence in presences
+        if str(mount) in {*presence.sums_of, *presence.budgets}
+    }
 
 
 def _who_can(wire: Wire, program: str) -> list[str]:
-    """The proplets that may run it now, or in a moment, if its owner has just allowed it."""
-    if able := online_proplets(wire, draining=False, image=program):
-        return able
+    """Return the proplets that may run a program, waiting briefly in case it was just allowed."""
+    if capable := online_proplets(wire, draining=False, image=program):
+        return capable
     wire.subscribe(PRESENCE.filter)
     try:
         wire.await_message(
@@ -120,24 +127,24 @@ def make_first_version(
     timeout_s: float,
     tell: Tell = quietly,
 ) -> ModelVersion:
-    """Let a program make its model, and publish that as version 0.
+    """Run a program to create its model, and publish the result as version 0.
 
     Args:
-        wire: to the broker.
-        name: of the model.
-        image: the program, such as `program:digits`.
-        proplets: where it runs. The first one's model counts; a program that stays loaded is so on
-            all of them then.
-        hyperparams: as its rounds will get them, but for their noise.
-        timeout_s: how long that may take.
-        tell: gets what the program warns of.
+        wire: The broker connection.
+        name: The model's name.
+        image: The program, such as `program:digits`.
+        proplets: The devices to run it on. Only the first one's model is used, but a program that
+            stays loaded is then warm on all of them.
+        hyperparams: The hyperparameters of the later rounds. DP-SGD settings are removed.
+        timeout_s: How long to wait for the model.
+        tell: Receives the program's warnings.
 
     Raises:
-        RoostError: the program failed; the message has what it said last.
-        WaitedTooLong: nothing came back.
+        RoostError: If the program fails. The message includes its last output.
+        WaitedTooLong: If no model arrives in time.
     """
     order_id = fresh_id("first")
-    order = {
+    request = {
         "order_id": order_id,
         "participants": list(proplets),
         "image": image,
@@ -145,30 +152,32 @@ def make_first_version(
         "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
         "timeout_s": timeout_s,
     }
-    result = _RESULT.format(order_id=order_id, proplet=proplets[0])
-    making = _Making(wire, name, image, result, tell)
-    making.await_all([STATE.format(task_id=derive(order_id, each)) for each in proplets], order)
+    result_topic = _RESULT.format(order_id=order_id, proplet=proplets[0])
+    making = _Making(wire, name, image, result_topic, tell)
+    making.await_all(
+        [STATE.format(task_id=derive(order_id, proplet)) for proplet in proplets], request
+    )
     try:
         model = parse_model(making.made)
-    except Refused as problem:
-        why = _nothing_made(making.said.get(proplets[0], ""), problem)
-        raise RoostError(f"{image} on {proplets[0]} made no model: {why}") from problem
+    except Refused as error:
+        reason = _nothing_made(making.said.get(proplets[0], ""), error)
+        raise RoostError(f"{image} on {proplets[0]} made no model: {reason}") from error
     return publish_first(wire, name, model, _FETCH_S)
 
 
 @dataclass
 class _Making:
-    """A program that makes its model.
+    """The progress of a program that is creating its model.
 
     Attributes:
-        wire: to the broker.
-        name: The name of the model.
-        image: the program.
-        result: the topic of what it makes.
-        tell: gets what it warns of.
-        made: what came there.
-        said: its standard error, by proplet.
-        running: the last states of its tasks that have not ended, by topic.
+        wire: The broker connection.
+        name: The model's name.
+        image: The program.
+        result: The topic on which the model is published.
+        tell: Receives the program's warnings.
+        made: The payload received on `result`.
+        said: The program's standard error, by proplet.
+        running: The latest states of the unfinished tasks, by topic.
     """
 
     wire: Wire
@@ -181,28 +190,28 @@ class _Making:
     running: dict[str, TaskState] = field(default_factory=dict)
 
     def await_all(self, tasks: Sequence[str], order: Mapping[str, Any]) -> None:
-        """Order it, and return when all these tasks have succeeded and the model is here."""
+        """Publish the request and wait until all tasks have succeeded and the model has arrived."""
         topics = [self.result, *tasks]
-        missing = set(topics)
+        pending = set(topics)
 
         def is_over(received: Received) -> bool:
             if self._has_ended(received):
-                missing.discard(received.topic)
-            return not missing
+                pending.discard(received.topic)
+            return not pending
 
         self.wire.subscribe(*topics)
         self.wire.publish(_ORDER, json.dumps(order).encode())
         try:
             self.wire.await_message(is_over, order["timeout_s"], f"{self.image} made no model")
-        except WaitedTooLong as problem:
+        except WaitedTooLong as error:
             last = next(filter(None, map(still_ran, self.running.values())), None)
-            how_far = f". {last}" if last else "; `roost task list` tells how far it came"
-            raise WaitedTooLong(f"{problem}{how_far}", **problem.details) from problem
+            progress = f". {last}" if last else "; `roost task list` tells how far it came"
+            raise WaitedTooLong(f"{error}{progress}", **error.details) from error
         finally:
             self.wire.unsubscribe(*topics)
 
     def _has_ended(self, received: Received) -> bool:
-        """Take a message in; whether it is the last one of its topic."""
+        """Process a message and return whether it is the last one expected on its topic."""
         state = read(STATE, received, TaskState)
         if received.topic == self.result:
             self.made = self.wire.content(received, _FETCH_S)
@@ -211,8 +220,8 @@ class _Making:
             return False
         elif state.state is not TaskStatus.SUCCEEDED:
             is_refused = state.reason == DATA_REFUSED.name
-            why = _push_instead(self.name) if is_refused else task_fault(state)
-            raise RoostError(f"{self.image} on {state.proplet} made no model: {why}")
+            reason = _push_instead(self.name) if is_refused else task_fault(state)
+            raise RoostError(f"{self.image} on {state.proplet} made no model: {reason}")
         else:
             self.said[state.proplet or ""] = state.stderr_tail or ""
             for text in warnings_in(state.progress):
@@ -232,14 +241,14 @@ def _push_instead(name: str) -> str:
 
 
 def _nothing_made(said: str, problem: Refused) -> str:
-    """Say why a program that ended well gave no model: often it handed nothing in.
+    """Explain why a program exited successfully without a model; often it never submitted one.
 
     Args:
-        said: Its standard error, where `roost.train` says so.
-        problem: Of what came instead, which may be what it printed.
+        said: The program's standard error, where `roost.train` reports a missing submission.
+        problem: The error from parsing what arrived instead, which may be its standard output.
     """
-    own = complaint(said)
-    if own.startswith(_LIBRARY):
-        return own.removeprefix(_LIBRARY)
-    more = readable(said)
-    return f"it ended well, and {_TWO_LINES}. What came is no model: {problem}\n{more}".strip()
+    error_line = complaint(said)
+    if error_line.startswith(_LIBRARY):
+        return error_line.removeprefix(_LIBRARY)
+    stderr = readable(said)
+    return f"it ended well, and {_TWO_LINES}. What came is no model: {problem}\n{stderr}".strip()

@@ -1,4 +1,4 @@
-"""Which models Roost's own training guest can train."""
+"""Checks for which models Roost's built-in training guest can train."""
 
 import re
 from collections.abc import Mapping
@@ -17,11 +17,11 @@ _FETCH_S: Final = 60.0
 
 
 class Layer(NamedTuple):
-    """A dense layer; ReLU lies between it and the next.
+    """A dense layer, followed by ReLU unless it is the last.
 
     Attributes:
-        weight: (outputs, inputs).
-        bias: (outputs,).
+        weight: The weights, of shape (outputs, inputs).
+        bias: The biases, of shape (outputs,).
     """
 
     weight: Array
@@ -29,22 +29,22 @@ class Layer(NamedTuple):
 
     @property
     def inputs(self) -> int:
-        """How many numbers it takes."""
+        """The number of inputs."""
         return int(self.weight.shape[1])
 
     @property
     def outputs(self) -> int:
-        """How many it gives."""
+        """The number of outputs."""
         return int(self.weight.shape[0])
 
 
 def layers_of(model: Model) -> list[Layer]:
-    """Return the layers of a linear model, or of one that says that it is a perceptron.
+    """Return the layers of a linear model, or of a model whose metadata declares it an MLP.
 
-    A script may call its tensors alike, and have something else between the layers.
+    Tensor names are not enough: a script may use the same names with other activations.
 
     Raises:
-        RoostError: it is neither.
+        RoostError: If the model is neither.
     """
     tensors, layers = model.tensors, []
     if model.form is ModelForm.JSON and set(tensors) == {"w", "b"}:
@@ -53,10 +53,10 @@ def layers_of(model: Model) -> list[Layer]:
         names = [(f"layers.{n}.weight", f"layers.{n}.bias") for n in range(len(tensors) // 2)]
         if {name for pair in names for name in pair} == set(tensors):
             layers = [Layer(tensors[weight], tensors[bias]) for weight, bias in names]
-    are_whole = all(
-        each.weight.shape[:-1] == each.bias.shape == (each.bias.size,) for each in layers
+    shapes_match = all(
+        layer.weight.shape[:-1] == layer.bias.shape == (layer.bias.size,) for layer in layers
     )
-    if not (layers and are_whole and all(a.outputs == b.inputs for a, b in pairwise(layers))):
+    if not (layers and shapes_match and all(a.outputs == b.inputs for a, b in pairwise(layers))):
         raise RoostError(
             "this is neither a linear model nor one whose architecture is mlp, so only its script "
             "knows the network: download the safetensors file, and load it there"
@@ -65,22 +65,22 @@ def layers_of(model: Model) -> list[Layer]:
 
 
 def refuse_scripts_model(wire: Wire, model_uri: str) -> Mapping[str, Any] | None:
-    """Check that the guest can train a model, going by what its tensors are called.
+    """Check, by its tensor names, that the built-in guest can train a model.
 
-    One that no index lists is let pass: the coordinator says what there is.
+    A model that is missing from the index passes, because the coordinator reports that case.
 
     Returns:
-        What the model's file says beside its tensors; None if it was not fetched.
+        The model's metadata, or None if the check did not need to download the model.
 
     Raises:
-        UsageProblem: it cannot.
+        UsageProblem: If the guest cannot train the model.
     """
     index = model_index(wire)
     version = index.find(model_uri) if index else None
     if version is None or version.architecture == "mlp" or version.form != ModelForm.SAFETENSORS:
         return None
     model = parse_model(wire.fetch(version.topic, _FETCH_S))
-    foreign = next((each for each in model.tensors if not _OF_GUEST.fullmatch(each)), None)
+    foreign = next((name for name in model.tensors if not _OF_GUEST.fullmatch(name)), None)
     if foreign is not None:
         raise UsageProblem(
             f"{version.topic} is a script's model (it has a tensor {foreign!r}), which Roost's "

@@ -1,4 +1,4 @@
-"""Ids: new ones, and a check of those that people type."""
+"""Generating IDs and validating user-supplied ones."""
 
 import re
 import secrets
@@ -8,19 +8,19 @@ from typing import Final
 from roost.client.errors import UsageProblem
 
 SITE: Final = "site"
-"""The name of the program by which a whole site takes part in the rounds of another Roost."""
+"""The program through which a whole site participates in another Roost's rounds."""
 
 
 def fresh_id(prefix: str) -> str:
-    """A new id, from the date, the time and two random bytes."""
+    """Generate an ID from the prefix, the date, the time and two random bytes."""
     return f"{prefix}-{time.strftime('%m%d-%H%M%S')}-{secrets.token_hex(2)}"
 
 
 def require_id(kind: str, text: object) -> str:
-    """Return `text` if it is a valid id. It may come from a JSON file and be of any type.
+    """Return `text` if it is a valid ID. It may come from a JSON file and be of any type.
 
     Raises:
-        UsageProblem: it is not a valid id.
+        UsageProblem: If it is not a valid ID.
     """
     from roost.wire.ids import ID_PATTERN  # noqa: PLC0415 - imports pydantic
 

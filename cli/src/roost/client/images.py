@@ -1,4 +1,4 @@
-"""Wasm programs of the operator's: kept in a folder under their names, and offered as blobs."""
+"""The operator's Wasm programs: stored by name in a folder, and published as blobs."""
 
 import shutil
 from collections.abc import Callable
@@ -21,13 +21,13 @@ _COMPONENT_MAGIC = b"\0asm\x0d\0\x01\0"
 
 @dataclass(frozen=True)
 class KeptImage:
-    """A program in the folder of images.
+    """A program in the image folder.
 
     Attributes:
-        name: Of the file that it came as.
-        file: Where it is.
-        size: In bytes.
-        sha256: Its digest.
+        name: The stem of the original file name.
+        file: The path of the stored copy.
+        size: The size in bytes.
+        sha256: The digest of the content.
     """
 
     name: str
@@ -37,7 +37,7 @@ class KeptImage:
 
     @classmethod
     def of(cls, file: Path) -> "KeptImage":
-        """Look at a file."""
+        """Describe a stored image file."""
         status = file.stat()
         sha256 = _digest(file, status.st_size, status.st_mtime_ns)
         return cls(file.stem.removesuffix(f"-{sha256[:12]}"), file, status.st_size, sha256)
@@ -49,27 +49,27 @@ def _digest(file: Path, _size: int, _changed: int) -> str:
 
 
 def kept_images(folder: Path) -> list[KeptImage]:
-    """Return the programs of a folder, the one that was brought last first."""
-    files = sorted(folder.glob("*.wasm"), key=lambda each: each.stat().st_mtime_ns, reverse=True)
-    return [KeptImage.of(each) for each in files]
+    """Return the programs in a folder, most recently added first."""
+    files = sorted(folder.glob("*.wasm"), key=lambda file: file.stat().st_mtime_ns, reverse=True)
+    return [KeptImage.of(file) for file in files]
 
 
 def check_module(app: Path, shown: str | None = None) -> None:
-    """Refuse what cannot be a guest.
+    """Check that a file is a core Wasm module and so can run as a guest.
 
     Args:
         app: The file.
-        shown: What to call it; None: by its path.
+        shown: The name to use in error messages; None uses the path.
 
     Raises:
-        UsageProblem: it is no core Wasm module.
+        UsageProblem: If the file is unreadable or is not a core Wasm module.
     """
     shown = shown or str(app)
     try:
         with app.open("rb") as file:
             head = file.read(len(_MODULE_MAGIC))
-    except OSError as problem:
-        raise UsageProblem(f"cannot read {app}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot read {app}: {error.strerror}") from error
     if head == _COMPONENT_MAGIC:
         raise UsageProblem(f"{shown} is a Wasm component; {COMPONENT_ADVICE}")
     if head != _MODULE_MAGIC:
@@ -79,38 +79,38 @@ def check_module(app: Path, shown: str | None = None) -> None:
 def keep_image(
     app: Path, folder: Path, keep_signature: Callable[[Path, Path], None] | None = None
 ) -> Path:
-    """Copy a program to where `roost up` finds it, and return the copy.
+    """Copy a program to the image folder, where `roost up` finds it, and return the copy's path.
 
     Args:
-        app: The file.
-        folder: Of images.
-        keep_signature: Gets the file and the place of its signatures, before the copy is there.
+        app: The program file.
+        folder: The image folder.
+        keep_signature: Called with `app` and the signature bundle's path before the copy is made.
     """
     folder.mkdir(parents=True, exist_ok=True)
     digest = file_sha256(app)
-    same = next(iter(folder.glob(f"*-{digest[:12]}.wasm")), None)
-    kept = same or folder / f"{app.stem}-{digest[:12]}.wasm"
+    existing = next(iter(folder.glob(f"*-{digest[:12]}.wasm")), None)
+    stored = existing or folder / f"{app.stem}-{digest[:12]}.wasm"
     if keep_signature is not None:
-        keep_signature(app, bundle_of(kept))
-    if not kept.exists():
-        with app.open("rb") as content, replacing(kept) as out:
+        keep_signature(app, bundle_of(stored))
+    if not stored.exists():
+        with app.open("rb") as content, replacing(stored) as out:
             shutil.copyfileobj(content, out)
     else:
-        kept.touch()  # its name means it again, not a later file of that name
-    return kept
+        stored.touch()  # Make its name resolve to this file again, not to a later namesake.
+    return stored
 
 
 def bundle_of(program: Path) -> Path:
-    """Where the bundle of a program's signatures lies in the folder of images."""
+    """Return the path of a stored program's signature bundle."""
     return program.with_suffix(".signatures")
 
 
 def offer_image(wire: Wire, file: Path) -> BlobManifest:
-    """Publish a program as a blob, and the bundle of signatures beside it if there is one.
+    """Publish a program as a blob, along with its signature bundle if it has one.
 
     Raises:
-        RoostError: the broker refused it.
-        NoBroker: the broker went away meanwhile.
+        RoostError: If the broker rejects it.
+        NoBroker: If the connection to the broker is lost.
     """
     manifest = wire.offer(file, content_type=PROGRAM)
     bundle = bundle_of(file)
@@ -120,6 +120,6 @@ def offer_image(wire: Wire, file: Path) -> BlobManifest:
 
 
 def publish_bundle(wire: Wire, sha256: str, bundle: bytes) -> None:
-    """Put signatures beside a blob of the operator's."""
+    """Publish the signature bundle of an operator blob."""
     topic = BLOB_SIGNATURES.format(owner=OPERATOR, sha256=sha256)
     wire.publish(topic, bundle, retain=True, expiry_s=None)

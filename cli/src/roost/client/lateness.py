@@ -1,4 +1,4 @@
-"""Which devices are often late."""
+"""Straggler statistics: how often each device misses a round."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -7,28 +7,30 @@ from typing import Final, NamedTuple
 from roost.protocol.round.messages import RoundComplete
 
 RECENT: Final = 20
-"""So many of the last rounds that made a model count."""
+"""The number of recent model-producing rounds to consider."""
 ACCEPTED: Final = "accepted"
 MISSING: Final = "missing"
-"""What verdicts begin with."""
+"""`ACCEPTED` and `MISSING` are prefixes of verdicts."""
 _STILL_TRAINED: Final = (f"{MISSING}: it still trained", f"{MISSING}: it still trains")
-"""What verdicts begin with on who may count in a later round, and those of older coordinators."""
+"""Verdict prefixes, current and legacy, for updates that may still count in a later round."""
 
 
 class Lateness(NamedTuple):
-    """To how many rounds proplets were invited, and how often they were late."""
+    """Per-proplet counts of round invitations and of late updates."""
 
     invited: Counter[str]
     late: Counter[str]
 
 
 def lateness(rounds: Iterable[RoundComplete]) -> Lateness:
-    """Count whose update had not come when a round was closed, and cannot count later either."""
-    found = Lateness(Counter(), Counter())
-    for each in rounds:
-        found.invited.update(tuple(each.verdicts))
-        found.late.update(who for who, said in each.verdicts.items() if _is_late(said))
-    return found
+    """Count invitations, and updates that missed their round and cannot count in a later one."""
+    counts = Lateness(Counter(), Counter())
+    for outcome in rounds:
+        counts.invited.update(tuple(outcome.verdicts))
+        counts.late.update(
+            device for device, verdict in outcome.verdicts.items() if _is_late(verdict)
+        )
+    return counts
 
 
 def _is_late(verdict: str) -> bool:

@@ -1,4 +1,4 @@
-"""What lists need to know of things, kept in the order in which they are listed."""
+"""Compact summaries of devices, tasks and rounds, kept sorted for listing."""
 
 import re
 from bisect import bisect_left, bisect_right, insort
@@ -22,20 +22,20 @@ _DIGITS: Final = re.compile(r"([0-9]+)")
 
 
 class Result(NamedTuple):
-    """What a round that ended says of models.
+    """The model metrics of a finished round.
 
     Attributes:
-        base: Topic of the model that it began with.
-        made: Topic of the model that it made, if it made one.
-        measured: How good the base is on samples that nobody trains on.
-        trained: What the participants saw while they trained.
-        updates: How many counted.
-        samples: From how many they were learned.
-        duration_s: How long it took.
-        traffic: Bytes that travelled.
-        evaluation: How good the model that it made is, if a round did nothing but measure it.
-        test: The same on a test set.
-        epsilon: What was spent up to it under differential privacy; None: nothing is promised.
+        base: The topic of the model that the round started from.
+        made: The topic of the model that the round produced, if any.
+        measured: The base model's metrics on held-out samples.
+        trained: The participants' training metrics.
+        updates: The number of accepted updates.
+        samples: The number of training samples behind those updates.
+        duration_s: The round's duration.
+        traffic: The number of bytes transferred.
+        evaluation: The new model's metrics, if an evaluation-only round computed them.
+        test: The new model's metrics on a test set, likewise.
+        epsilon: The privacy budget spent so far; None if there is no privacy guarantee.
     """
 
     base: str | None
@@ -52,12 +52,12 @@ class Result(NamedTuple):
 
     @classmethod
     def of(cls, told: RoundComplete | CurvePoint) -> Self:
-        """Keep only what is drawn: there may be many."""
+        """Extract only the plotted metrics, to save memory when there are many rounds."""
         is_test = isinstance(told, RoundComplete) and told.measure_on is MeasureOn.ALL
         later = (told.evaluation, told.test) if isinstance(told, CurvePoint) else ({}, {})
         measured, trained, evaluation, test = (
-            {name: found[name] for name in DRAWN if name in found}
-            for found in ({} if is_test else told.base_evaluation, told.metrics, *later)
+            {name: metrics[name] for name in DRAWN if name in metrics}
+            for metrics in ({} if is_test else told.base_evaluation, told.metrics, *later)
         )
         return cls(
             told.base_model, told.model_topic, measured, trained, told.updates, told.samples,
@@ -67,22 +67,23 @@ class Result(NamedTuple):
 
 @dataclass(frozen=True)
 class Line:
-    """What lists need to know of a thing.
+    """The summary of an object that listings need.
 
     Attributes:
-        id: Its id.
-        status: Where it stands.
-        ended_at: When it ended, in Unix seconds; infinity: it has not, or it never does.
-        proplet: Of a task: where it runs.
-        group: Of a task on one of several devices: the task for all of them.
-        is_of_round: Of a task: whether a round launched it.
-        measures: Of a task: whether that round only measures.
-        began_at: When it was first heard of; None: it was there before.
-        since: When its status last changed; None: before the dashboard looked.
-        result: Of a round that has ended: what curves are drawn of.
-        waits: Of a device: why it begins no task now.
-        cpu_s: Of a task that has run: its processor seconds, 0 if its device does not tell.
-        summed: Of a task: whether what it put out left only inside a sum; None: it put out nothing.
+        id: The object's ID.
+        status: Its current status.
+        ended_at: When it ended, in Unix seconds; infinity if it has not ended or never does.
+        proplet: For a task, the device that runs it.
+        group: For a member of a multi-device task, the group task's ID.
+        is_of_round: For a task, whether a round launched it.
+        measures: For a task, whether that round is evaluation-only.
+        began_at: When it was first seen; None if it predates observation.
+        since: When its status last changed; None if that predates the dashboard's observation.
+        result: For a finished round, the data for learning curves.
+        waits: For a device, the reason it cannot start a task now.
+        cpu_s: For a finished task, its CPU seconds; 0 if its device does not report them.
+        summed: For a task, whether its output left the device only inside a secure sum; None if
+            it had no output.
     """
 
     id: str
@@ -101,9 +102,9 @@ class Line:
 
     @classmethod
     def of_task(cls, id_: str, task: TaskState) -> Self:
-        """Take what a task's state says; when that came, others know."""
+        """Summarize a task's state. The caller fills in the timestamps."""
         launched_by = None if task.launch is None else task.launch.topic
-        summed = [each.sum is not None for each in task.outputs or ()]
+        summed = [output.sum is not None for output in task.outputs or ()]
         return cls(
             id_,
             task.state,
@@ -117,15 +118,15 @@ class Line:
 
     @cached_property
     def place(self) -> Place:
-        """Sorts lists: by its end, then by its id."""
+        """The sort key: the end time, then the ID."""
         return place(self.ended_at, self.id)
 
 
 class Lines(Mapping[str, Line]):
-    """The lines of one kind, by id; `values` are in order."""
+    """A mapping from ID to summary for one kind of object, iterated in sort order."""
 
     def __init__(self) -> None:
-        """Begin with none."""
+        """Create an empty collection."""
         self._by_id: dict[str, Line] = {}
         self._places: list[Place] = []
 
@@ -142,7 +143,7 @@ class Lines(Mapping[str, Line]):
         return id_ in self._by_id
 
     def put(self, line: Line) -> None:
-        """Add a line, or replace that of the same id."""
+        """Add a summary, replacing any with the same ID."""
         before = self._by_id.get(line.id)
         self._by_id[line.id] = line
         if before is not None and before.place == line.place:
@@ -152,7 +153,7 @@ class Lines(Mapping[str, Line]):
         insort(self._places, line.place)
 
     def remove(self, id_: str) -> bool:
-        """Drop a line; False: there was none."""
+        """Remove a summary and return whether it was present."""
         before = self._by_id.pop(id_, None)
         if before is None:
             return False
@@ -160,27 +161,27 @@ class Lines(Mapping[str, Line]):
         return True
 
     def rising(self, after: Place | None = None) -> Iterator[Line]:
-        """Yield the lines in order, from the one after a place on."""
+        """Yield the summaries in ascending order, starting after the sort key `after`."""
         begin = 0 if after is None else bisect_right(self._places, after)
         return (self._by_id[self._places[n][2]] for n in range(begin, len(self._places)))
 
     def falling(self, after: Place | None = None) -> Iterator[Line]:
-        """Yield the lines from the last one on, or from the one before a place."""
+        """Yield the summaries in descending order, starting before the sort key `after`."""
         end = len(self._places) if after is None else bisect_left(self._places, after)
         return (self._by_id[self._places[n][2]] for n in range(end - 1, -1, -1))
 
 
 def epsilon_of(spent: Spent | None) -> float | None:
-    """Return the epsilon that is spent; None: nothing is promised."""
+    """Return the epsilon spent, or None if there is no privacy guarantee."""
     return None if spent is None else spent.epsilon
 
 
 def place(ended_at: float, id_: str) -> Place:
-    """Return the place of a thing in lists."""
+    """Return an object's sort key for listings."""
     return ended_at, natural(id_), id_
 
 
 def natural(id_: str) -> Name:
-    """Return what sorts ids as people do: r-2 before r-10."""
+    """Return a natural sort key for an ID, so that r-2 sorts before r-10."""
     parts = _DIGITS.split(id_)
     return tuple((int(part), "") if part.isdigit() else (-1, part) for part in parts if part)

@@ -1,8 +1,8 @@
-"""Moments as messages have them; reads no clock."""
+"""Parsing the timestamps in messages, without reading the clock."""
 
 from datetime import datetime
 
 
 def unix_seconds(moment: str) -> float:
-    """Return the Unix seconds of a moment such as 2026-01-06T02:00:00+00:00."""
+    """Convert a timestamp such as 2026-01-06T02:00:00+00:00 to Unix seconds."""
     return datetime.fromisoformat(moment).timestamp()

@@ -1,4 +1,4 @@
-"""From an epsilon to noise, batches and learning rate, and what they will cost in accuracy."""
+"""DP-SGD calibration: noise, batch size, learning rate and accuracy cost for a target epsilon."""
 
 import math
 from collections.abc import Callable, Mapping
@@ -13,20 +13,20 @@ _LEAST_NOISE, _MOST_NOISE = 0.3, 1e6
 _DIGITS: Final = 3
 _NEARLY: Final = 0.98
 _FIRST_COUNT: Final = 0.005
-"""The share of what is left that the count of rows before the first round may take."""
+"""The fraction of the remaining budget for the row count before the first round."""
 _COUNTS: Final = 0.04
-"""The same of the counts in all rounds."""
+"""The fraction of the remaining budget for the row counts of all rounds together."""
 _COUNTED_WITHIN: Final = 0.02
-"""A count need not be more exact than that."""
-# These did best of a few on MNIST, with 300 and 12,000 rows a device: benchmarks/privacy.
+"""The relative precision that is sufficient for a row count."""
+# The best of a few settings tried on MNIST with 300 and 12,000 rows per device: benchmarks/privacy.
 _BATCH: Final = 1000
 _BATCH_OF_SCRIPTS: Final = 256
 _LEAST_RATE: Final = 0.01
 _ENOUGH: Final = 2.2
-"""The rate times the root of all steps; larger batches cost time, and gain next to nothing."""
+"""The cap on sampling rate times sqrt(total steps); larger batches cost time for little gain."""
 _ALL_STEPS, _MOST_STEPS = 500, 100
 _WAY: Final = 0.12
-"""The learning rate times all steps, for each unit of `Plan.signal`."""
+"""The learning rate times the total number of steps, per unit of `Plan.signal`."""
 _MOST_LR, _AT_PARAMETERS = 4.0, 50_000
 _TABLE_CLIP: Final = 4.0
 """Plus the root of the number of columns: about the gradient norm of a misclassified row.
@@ -39,31 +39,31 @@ _TABLE_SIGNALS: Final = (50, 300)
 """Both rise from 1 over this range of `Plan.signal`; below it, their noise costs more than bias."""
 _HOLDOUT: Final = 0.1
 _MEASURABLE: Final = 13.0
-"""Of the rows held out, in units of a round's noise; the guest tells nothing below 10."""
+"""The minimum held-out rows, in units of a round's noise; the guest reports nothing below 10."""
 _LOST: Final = ((60, 65), (160, 39), (420, 17), (900, 9), (2000, 8), (6000, 6), (35_000, 4))
-"""`Plan.signal`, and the points of accuracy that MNIST lost with it; the first is a guess."""
+"""Pairs of `Plan.signal` and the accuracy points lost on MNIST; the first pair is a guess."""
 _TOO_MUCH: Final = 10
 
 
 class NothingLeft(Exception):  # noqa: N818 - it reads as a sentence
-    """No noise is strong enough for what is left of an epsilon."""
+    """No amount of noise fits into the remaining privacy budget."""
 
 
 @dataclass(frozen=True)
 class Wish:
-    """What noise is chosen for.
+    """The privacy target and training setup to calibrate noise for.
 
     Attributes:
-        epsilon: what all may cost together, with what was spent before.
-        delta: for which that holds.
-        before: what was released on the way to the base model.
-        rounds: how many rounds train.
-        measurings: how many more may read the same rows, to measure.
-        measures_last: whether one more measures the last version, if rows are held out.
-        devices: how many updates make a version.
-        parameters: about how many the model has; None: a script trains it, in its own way.
-        hyperparams: what the order says itself, which stands.
-        columns: the number of input columns of a tabular classifier; None for other models.
+        epsilon: The total privacy budget, including what was spent before.
+        delta: The delta of the (epsilon, delta) guarantee.
+        before: The noisy sums already released in training the base model.
+        rounds: The number of training rounds.
+        measurings: The number of evaluation rounds that may read the same rows.
+        measures_last: Whether one more round evaluates the last version, if rows are held out.
+        devices: The number of updates aggregated into each version.
+        parameters: The approximate number of model parameters; None if a script trains the model.
+        hyperparams: The request's explicit hyperparameters, which take precedence.
+        columns: The number of input columns of a tabular classifier; None for other models.
     """
 
     epsilon: float
@@ -78,14 +78,14 @@ class Wish:
     columns: int | None = None
 
     def spent(self, more: Sums = ()) -> float:
-        """Return the epsilon of what was released before, and of more."""
+        """Return the epsilon of the earlier releases combined with `more`."""
         return accounting.epsilon(cost_of((*self.before, *more)), self.delta)
 
     def least_noise(self, sums: Callable[[float], Sums]) -> float:
-        """Return the least noise with which these sums stay within epsilon, to three digits.
+        """Return the smallest noise multiplier, to three digits, that keeps `sums` within epsilon.
 
         Raises:
-            NothingLeft: there is none.
+            NothingLeft: If no multiplier is large enough.
         """
 
         def suffices(noise: float) -> bool:
@@ -99,19 +99,19 @@ class Wish:
         return high
 
     def noise_of_count(self, share: float) -> float:
-        """Return the noise with which one count takes this share of what is left."""
-        whole = self.least_noise(lambda noise: merged((noise, 1.0, 1)))
-        return min(_MOST_NOISE, _rounded(whole / math.sqrt(share)))
+        """Return the noise at which one row count uses `share` of the remaining budget."""
+        full_budget_noise = self.least_noise(lambda noise: merged((noise, 1.0, 1)))
+        return min(_MOST_NOISE, _rounded(full_budget_noise / math.sqrt(share)))
 
 
 @dataclass(frozen=True)
 class Plan:
-    """How rounds stay within an epsilon.
+    """Training settings that keep all rounds within an epsilon.
 
     Attributes:
-        dp_sgd: the noise of each round.
-        hyperparams: those of the order, with that and all else that was chosen.
-        signal: how far all rows together stand out of the noise of all rounds.
+        dp_sgd: The DP-SGD settings of each round.
+        hyperparams: The request's hyperparameters, plus `dp_sgd` and the chosen defaults.
+        signal: The signal-to-noise ratio over all rows and all rounds.
     """
 
     dp_sgd: DpSgd
@@ -120,58 +120,62 @@ class Plan:
 
     @property
     def points_lost(self) -> int:
-        """How much less accuracy MNIST reached with as much noise."""
+        """The percentage points of accuracy that MNIST lost at this noise level."""
         signals, lost = zip(*_LOST, strict=True)
         return round(float(np.interp(math.log(self.signal), np.log(signals), lost)))
 
     @property
     def leaves_little(self) -> bool:
-        """Whether the noise will take much of what the model could learn."""
+        """Whether the noise is expected to reduce accuracy substantially."""
         return self.points_lost >= _TOO_MUCH
 
 
 def cost_of(sums: Sums) -> accounting.Renyi:
-    """Return what sums cost, as the coordinator counts them."""
+    """Return the Rényi privacy cost of noisy sums, as the coordinator computes it."""
     return accounting.total(accounting.gaussian(e.noise, e.rate, e.steps) for e in together(sums))
 
 
 def counting(wish: Wish) -> DpSgd:
-    """Return the noise of a round in which devices only tell about how many rows they have."""
+    """Return the DP-SGD settings for a round in which devices report only a noisy row count."""
     count_noise = wish.noise_of_count(_FIRST_COUNT)
     return _dp_sgd(wish, noise=_MOST_NOISE, rate=1.0, steps=0, count_noise=count_noise)
 
 
 def plan(wish: Wish, rows: float) -> Plan:
-    """Choose all that an order leaves open, for devices with so many rows on average.
+    """Choose the DP-SGD settings that a request leaves open, given the mean rows per device.
 
     Raises:
-        NothingLeft: no noise is strong enough.
+        NothingLeft: If no amount of noise fits into the budget.
     """
     given, is_guest = wish.hyperparams, wish.parameters is not None
-    usual = min(_MOST_STEPS, _ALL_STEPS / wish.rounds)
+    default_steps = min(_MOST_STEPS, _ALL_STEPS / wish.rounds)
     batch = max(_BATCH, _LEAST_RATE * rows) if is_guest else _BATCH_OF_SCRIPTS
-    batch = given.get("batch_size", min(batch, _ENOUGH * rows / math.sqrt(usual * wish.rounds)))
+    batch = given.get(
+        "batch_size", min(batch, _ENOUGH * rows / math.sqrt(default_steps * wish.rounds))
+    )
     rate = _rounded(min(1.0, batch / rows))
-    steps = min(10**6, math.ceil(given["epochs"] / rate if "epochs" in given else usual))
+    steps = min(10**6, math.ceil(given["epochs"] / rate if "epochs" in given else default_steps))
     measures_last = wish.measures_last and given.get("holdout") != 0
     tasks = wish.rounds + wish.measurings + measures_last
     count_noise = max(wish.noise_of_count(_COUNTS / tasks), _rounded(_COUNTED_WITHIN * rows))
     chosen = {"rate": rate, "steps": steps, "count_noise": min(count_noise, _MOST_NOISE)}
-    noise = wish.least_noise(lambda each: _dp_sgd(wish, noise=each, **chosen).sums(tasks))
+    noise = wish.least_noise(
+        lambda multiplier: _dp_sgd(wish, noise=multiplier, **chosen).sums(tasks)
+    )
     dp_sgd = _dp_sgd(wish, noise=noise, **chosen)
-    in_a_round = rows * rate * math.sqrt(steps) / noise
-    signal = in_a_round * math.sqrt(wish.rounds * wish.devices)
-    if is_guest and "holdout" not in given and in_a_round * _HOLDOUT < _MEASURABLE:
+    round_signal = rows * rate * math.sqrt(steps) / noise
+    signal = round_signal * math.sqrt(wish.rounds * wish.devices)
+    if is_guest and "holdout" not in given and round_signal * _HOLDOUT < _MEASURABLE:
         return plan(replace(wish, hyperparams={**given, "holdout": 0}), rows)
-    usual_ones: dict[str, float] = {}
+    defaults: dict[str, float] = {}
     if wish.parameters is not None:
-        most = _MOST_LR * min(1.0, math.sqrt(wish.parameters / _AT_PARAMETERS))
-        lr = min(most, _WAY * signal / (steps * wish.rounds)) / dp_sgd.clip
+        max_lr = _MOST_LR * min(1.0, math.sqrt(wish.parameters / _AT_PARAMETERS))
+        lr = min(max_lr, _WAY * signal / (steps * wish.rounds)) / dp_sgd.clip
         if wish.columns is not None and "clip" not in given.get(DP_SGD, {}):
             clip, factor = _table_defaults(wish.columns, signal)
             dp_sgd, lr = dp_sgd.model_copy(update={"clip": clip}), lr * factor / clip
-        usual_ones["lr"] = _rounded(min(1000.0, lr * (1 - given.get("momentum", 0))))
-    return Plan(dp_sgd, {**usual_ones, **given, DP_SGD: dp_sgd.model_dump()}, signal)
+        defaults["lr"] = _rounded(min(1000.0, lr * (1 - given.get("momentum", 0))))
+    return Plan(dp_sgd, {**defaults, **given, DP_SGD: dp_sgd.model_dump()}, signal)
 
 
 def _table_defaults(columns: int, signal: float) -> tuple[float, float]:
@@ -182,8 +186,8 @@ def _table_defaults(columns: int, signal: float) -> tuple[float, float]:
 
 def _dp_sgd(wish: Wish, **chosen: Any) -> DpSgd:
     clip = wish.hyperparams.get(DP_SGD, {}).get("clip", 1.0)
-    said = {"clip": clip, "delta": wish.delta, "epsilon": wish.epsilon}
-    return DpSgd(input="private_model", **said, **chosen)
+    common = {"clip": clip, "delta": wish.delta, "epsilon": wish.epsilon}
+    return DpSgd(input="private_model", **common, **chosen)
 
 
 def _rounded(number: float) -> float:

@@ -1,6 +1,6 @@
-"""Writes ONNX files: the few messages of its `onnx.proto` that a dense network takes.
+"""A minimal ONNX writer, covering the `onnx.proto` messages that a dense network needs.
 
-The package `onnx` would bring protobuf and some 50 MB to every user.
+Depending on the `onnx` package would add protobuf and about 50 MB to every installation.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 _IR_VERSION: Final = 9
 _OPSET: Final = 19
-"""The first in which texts can be compared."""
+"""The first opset that can compare strings."""
 _REGEX_OPSET: Final = 20
 """The first with `RegexFullMatch`; only graphs that use it require it."""
 _STRING_ATTRIBUTE: Final = 3
@@ -22,7 +22,7 @@ _MORE: Final = 0x80
 
 
 class Type(IntEnum):
-    """What a tensor holds."""
+    """The element type of a tensor."""
 
     FLOAT = 1
     INT64 = 7
@@ -35,31 +35,31 @@ _STORED: Final = {Type.FLOAT: "<f4", Type.INT64: "<i8", Type.DOUBLE: "<f8"}
 
 @dataclass
 class Graph:
-    """Operators in the order in which they run. Each method returns the name of what it made."""
+    """A builder for an ONNX graph in execution order. Methods return the new value's name."""
 
     _parts: list[bytes] = field(default_factory=list)
     _names: set[str] = field(default_factory=set)
     _opset: int = _OPSET
 
     def input(self, name: str, kind: Type, *sizes: int) -> str:
-        """Add an input that has any number of rows, each of these sizes."""
+        """Add an input with a variable number of rows, each of shape `sizes`."""
         name = self._new(name)
         self._parts.append(_field(11, _value(name, kind, sizes)))
         return name
 
     def output(self, name: str, of: str, kind: Type, *sizes: int) -> str:
-        """Let something be an output."""
+        """Expose the value `of` as a graph output."""
         name = self._node("Identity", [of], self._new(name), {})
         self._parts.append(_field(12, _value(name, kind, sizes)))
         return name
 
     def constant(self, values: NDArray[Any] | Sequence[float] | float, kind: Type) -> str:
-        """Add numbers."""
+        """Add a numeric constant."""
         array = np.asarray(values, _STORED[kind])
         return self._tensor(kind, array.shape, _field(9, array.tobytes()))
 
     def texts(self, values: Sequence[str]) -> str:
-        """Add a list of texts."""
+        """Add a constant list of strings."""
         return self._tensor(Type.STRING, (len(values),), _each(6, values))
 
     def run(self, operator: str, *inputs: str, **attributes: int) -> str:
@@ -73,22 +73,22 @@ class Graph:
         return self._node("RegexFullMatch", [texts], result, {"pattern": pattern})
 
     def file(self, name: str, metadata: Mapping[str, str]) -> bytes:
-        """Return the model that is this graph."""
-        about = (_field(1, key) + _field(2, value) for key, value in metadata.items())
+        """Serialize the graph as an ONNX model."""
+        properties = (_field(1, key) + _field(2, value) for key, value in metadata.items())
         graph = b"".join([_field(2, name), *self._parts])
         head = _field(1, _IR_VERSION) + _field(2, "roost") + _field(8, _field(2, self._opset))
-        return head + _field(7, graph) + _each(14, about)
+        return head + _field(7, graph) + _each(14, properties)
 
     def _node(
         self, operator: str, inputs: Sequence[str], result: str, attributes: Mapping[str, int | str]
     ) -> str:
-        said = (
+        encoded = (
             _field(1, name) + _field(3, value) + _field(20, _INT_ATTRIBUTE)
             if isinstance(value, int)
             else _field(1, name) + _field(4, value) + _field(20, _STRING_ATTRIBUTE)
             for name, value in attributes.items()
         )
-        node = _each(1, inputs) + _field(2, result) + _field(4, operator) + _each(5, said)
+        node = _each(1, inputs) + _field(2, result) + _field(4, operator) + _each(5, encoded)
         self._parts.append(_field(1, node))
         return result
 
@@ -98,7 +98,7 @@ class Graph:
         return name
 
     def _new(self, name: str) -> str:
-        """Return a name that nothing has: a table's column may be called anything."""
+        """Reserve a unique name, since a table column may have any name."""
         while name in self._names:
             name += "_"
         self._names.add(name)
@@ -122,8 +122,8 @@ def _field(number: int, value: int | str | bytes) -> bytes:
 
 
 def _varint(number: int) -> bytes:
-    found = bytearray()
+    encoded = bytearray()
     while number >= _MORE:
         number, low = divmod(number, _MORE)
-        found.append(low | _MORE)
-    return bytes([*found, number])
+        encoded.append(low | _MORE)
+    return bytes([*encoded, number])

@@ -1,4 +1,4 @@
-"""A model as ONNX, with all that Roost does before and after the network."""
+"""Exporting a model to ONNX, including Roost's preprocessing and postprocessing."""
 
 from collections.abc import Sequence
 
@@ -11,35 +11,37 @@ from roost.tables.words import Known
 
 
 def as_onnx(model: Model, name: str) -> bytes:
-    """Return a model that Roost's training guest trains as an ONNX file.
+    """Convert a model that the built-in guest can train to an ONNX file.
 
-    One for tables takes each column under its name, as the table has it, and gives `predicted
-    COLUMN`, with classes also `probabilities`. Others take `inputs`, and give `scores` and
+    A tabular model takes each raw column as a named input and outputs `predicted COLUMN`, plus
+    `probabilities` for a classifier. Other models take `inputs` and output `scores` and
     `probabilities`.
 
     Raises:
-        RoostError: it is a script's model, whose network only the script knows.
+        RoostError: If the model belongs to a script, which alone defines its architecture.
     """
     layers, graph = layers_of(model), Graph()
     if "schema" not in model.metadata:
         scores = _network(graph, graph.input("inputs", Type.FLOAT, layers[0].inputs), layers)
         width = layers[-1].outputs
-        shares = graph.run("Softmax", scores, axis=1) if width > 1 else graph.run("Sigmoid", scores)
+        probabilities = (
+            graph.run("Softmax", scores, axis=1) if width > 1 else graph.run("Sigmoid", scores)
+        )
         graph.output("scores", scores, Type.FLOAT, width)
-        graph.output("probabilities", shares, Type.FLOAT, width)
+        graph.output("probabilities", probabilities, Type.FLOAT, width)
         return graph.file(name, {})
     schema = schema_of(model)
     columns = [
-        graph.input(each.name, Type.STRING if each.kind == "words" else Type.DOUBLE)
-        for each in schema.inputs
+        graph.input(column.name, Type.STRING if column.kind == "words" else Type.DOUBLE)
+        for column in schema.inputs
     ]
-    encoded = [_encoded(graph, *each) for each in zip(columns, schema.inputs, strict=True)]
+    encoded = [_encoded(graph, *pair) for pair in zip(columns, schema.inputs, strict=True)]
     _answer(graph, _network(graph, graph.run("Concat", *encoded, axis=1), layers), schema.output)
     return graph.file(name, {"schema": schema.to_json()})
 
 
 def _encoded(graph: Graph, column: str, wanted: Input) -> str:
-    """A column as the network takes it; large numbers such as times are scaled as float64."""
+    """Encode a column as network input, scaling in float64 to preserve values like timestamps."""
     values = graph.run("Unsqueeze", column, graph.constant([1], Type.INT64))
     if wanted.kind == "words":
         if not wanted.words:
@@ -53,10 +55,10 @@ def _encoded(graph: Graph, column: str, wanted: Input) -> str:
 
 
 def _network(graph: Graph, values: str, layers: Sequence[Layer]) -> str:
-    for at, layer in enumerate(layers):
-        weight, bias = (graph.constant(each, Type.FLOAT) for each in layer)
+    for index, layer in enumerate(layers):
+        weight, bias = (graph.constant(tensor, Type.FLOAT) for tensor in layer)
         values = graph.run(
-            "Gemm", graph.run("Relu", values) if at else values, weight, bias, transB=1
+            "Gemm", graph.run("Relu", values) if index else values, weight, bias, transB=1
         )
     return values
 
@@ -64,10 +66,12 @@ def _network(graph: Graph, values: str, layers: Sequence[Layer]) -> str:
 def _answer(graph: Graph, scores: str, output: Output) -> None:
     name = f"predicted {output.name}"
     if output.classes:
-        place = graph.run("ArgMax", scores, axis=1, keepdims=0)
-        graph.output(name, graph.run("Gather", graph.texts(output.classes), place), Type.STRING)
-        shares = graph.run("Softmax", scores, axis=1)
-        graph.output("probabilities", shares, Type.FLOAT, len(output.classes))
+        class_index = graph.run("ArgMax", scores, axis=1, keepdims=0)
+        graph.output(
+            name, graph.run("Gather", graph.texts(output.classes), class_index), Type.STRING
+        )
+        probabilities = graph.run("Softmax", scores, axis=1)
+        graph.output("probabilities", probabilities, Type.FLOAT, len(output.classes))
         return
     flat = graph.run("Squeeze", scores, graph.constant([1], Type.INT64))
     wide = graph.run("Cast", flat, to=Type.DOUBLE)

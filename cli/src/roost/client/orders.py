@@ -1,4 +1,4 @@
-"""Orders: new ids, the fields that nobody gave, and the check that the service would make."""
+"""Building round and experiment requests: filling in defaults and validating before sending."""
 
 import json
 import math
@@ -40,7 +40,7 @@ Order = TypeVar("Order", bound=Message)
 Fields = dict[str, Any]
 
 SITE_IMAGE: Final = compatibility.SITE_IMAGE
-"""What a whole site runs, as one participant."""
+"""The image that a whole site runs when it acts as one participant."""
 
 
 def complete(
@@ -51,25 +51,25 @@ def complete(
     tell: Tell | None = None,
     extra: Features = frozenset(),
 ) -> Fields:
-    """Choose what an order for rounds leaves open: participants, model, image, k and noise.
+    """Fill in the participants, model, image, k and noise that a request leaves open.
 
     Args:
-        wire: to the broker.
-        given: the order's fields.
-        model_is_checked: whether the caller knows that Roost's training guest can train the model,
-            which otherwise may have to be fetched to find out.
-        tell: gets what its `epsilon` means and costs, which devices cannot take part, and what a
-            private request leaves unprotected.
-        extra: features of the compatibility table that the fields do not show.
+        wire: The broker connection.
+        given: The fields of a round or experiment request.
+        model_is_checked: Whether the caller has verified that the built-in guest can train the
+            model. Otherwise the model may have to be downloaded to check.
+        tell: Receives notes on what `epsilon` means and costs, which devices cannot take part,
+            and what a private request leaves unprotected.
+        extra: Features from the compatibility table that the fields do not show.
 
     Raises:
-        UsageProblem: nothing can be chosen; the message says what is missing. Or Roost's training
-            guest cannot train the model.
-        RoostError: a program was to make the model, and made none. Or the request conflicts with
-            itself, or with the policies or budgets of its devices.
+        UsageProblem: If a default cannot be chosen (the message says what is missing), or the
+            built-in guest cannot train the model.
+        RoostError: If a program fails to create the model, or the request conflicts with itself
+            or with its devices' policies or budgets.
     """
-    is_many = "experiment_id" in given
-    given = keeping_rule(given) if is_many else given
+    is_experiment = "experiment_id" in given
+    given = keeping_rule(given) if is_experiment else given
     check_features(given, extra)
     check_test_device(wire, given.get("test_on"))
     check_reserve(wire, given.get("reserve"))
@@ -91,7 +91,7 @@ def complete(
     check_devices(preview, presences, extra, tell)
     disclose(wire, filled, tell)
     filled = with_epsilon(wire, filled, tell, preview=preview, is_fresh=_is_fresh(given))
-    return as_rule(filled, given, guest) if is_many else filled
+    return as_rule(filled, given, guest) if is_experiment else filled
 
 
 def _preview(filled: Fields, given: Fields, guest: str) -> Request:
@@ -111,10 +111,10 @@ def _is_fresh(given: Fields) -> bool:
 
 
 def with_work(wire: Wire, filled: Fields) -> Fields:
-    """Give an order with `work_s` time enough, and a single round its steps.
+    """Give a request with `work_s` a sufficient timeout and, for a single round, its step counts.
 
     Raises:
-        UsageProblem: its work cannot be made to fit.
+        UsageProblem: If the work cannot fit into the time allowed.
     """
     if filled.get("work_s") is None or "measure_on" in filled:
         return filled
@@ -137,49 +137,53 @@ def with_epsilon(
     preview: Request | None = None,
     is_fresh: bool = False,
 ) -> Fields:
-    """Put the noise that keeps it in the place of an order's `epsilon`, if it has one.
+    """Replace a request's `epsilon`, if any, with DP-SGD settings that achieve it.
 
-    The other arguments are those of `with_noise`.
+    The other arguments are passed to `with_noise`.
 
     Raises:
-        UsageProblem: it cannot be kept.
-        RoostError: the devices did not tell how many rows they have.
+        UsageProblem: If the epsilon cannot be achieved.
+        RoostError: If the devices do not report their row counts.
     """
     if filled.get("epsilon") is None:
         return filled
     rest = {name: value for name, value in filled.items() if name != "epsilon"}
-    is_many = "experiment_id" in rest
-    order = decode_order(ExperimentStart, rest) if is_many else decode_order(RoundStart, rest)
+    is_experiment = "experiment_id" in rest
+    request = (
+        decode_order(ExperimentStart, rest) if is_experiment else decode_order(RoundStart, rest)
+    )
     epsilon = check_epsilon(filled)
-    hyperparams = with_noise(wire, order, epsilon, tell, preview=preview, is_fresh=is_fresh)
+    hyperparams = with_noise(wire, request, epsilon, tell, preview=preview, is_fresh=is_fresh)
     return {**rest, "hyperparams": hyperparams}
 
 
 def with_labels(wire: Wire, given: Fields) -> Fields:
-    """Invite the proplets that have all `labels` of an order; one without labels stays as it is.
+    """Replace a request's `labels`, if any, with the online proplets that have all of them.
 
     Raises:
-        UsageProblem: none that can train is online, or the order names participants as well.
+        UsageProblem: If no matching proplet can train, or the request also names participants.
     """
-    whole = dict(given)
-    labels = whole.pop("labels", None)
+    request = dict(given)
+    labels = request.pop("labels", None)
     if not labels:
-        return whole
-    if "participants" in whole:
+        return request
+    if "participants" in request:
         raise UsageProblem("give labels or participants, not both")
-    image = whole.get("task_wasm_image")
-    found = who_trains(online_proplets(wire, draining=False, image=image, labels=labels), whole)
-    if not found and OPEN not in whole:
-        named = ", ".join(f"{name}={value}" for name, value in labels.items())
-        raise UsageProblem(f"no proplet with {named} is online and takes such tasks")
-    return {**whole, "participants": found}
+    image = request.get("task_wasm_image")
+    matching = who_trains(
+        online_proplets(wire, draining=False, image=image, labels=labels), request
+    )
+    if not matching and OPEN not in request:
+        selector = ", ".join(f"{name}={value}" for name, value in labels.items())
+        raise UsageProblem(f"no proplet with {selector} is online and takes such tasks")
+    return {**request, "participants": matching}
 
 
 def check_test_device(wire: Wire, name: object) -> None:
-    """Refuse a slip here: the coordinator would find it after the first round has trained.
+    """Catch a mistyped test device now; the coordinator would notice only after the first round.
 
     Raises:
-        UsageProblem: no such proplet was ever there.
+        UsageProblem: If no proplet with that name has ever connected.
     """
     if name is None or wire.retained(PRESENCE.format(proplet_id=require_id("proplet", name))):
         return
@@ -189,10 +193,10 @@ def check_test_device(wire: Wire, name: object) -> None:
 
 
 def check_reserve(wire: Wire, names: object) -> None:
-    """Refuse a slip here: else it would show on the day on which the reserve is needed.
+    """Catch a mistyped reserve device now, rather than when the reserve is first needed.
 
     Raises:
-        UsageProblem: no such proplet was ever there.
+        UsageProblem: If no proplet with one of the names has ever connected.
     """
     for name in names[:MAX_RESERVE] if isinstance(names, list) else ():
         if not wire.retained(PRESENCE.format(proplet_id=require_id("proplet", name))):
@@ -202,14 +206,16 @@ def check_reserve(wire: Wire, names: object) -> None:
 
 
 def who_trains(online: list[str], order: Fields) -> list[str]:
-    """Leave out the reserve, and the test set: a model that learnt that would only look good.
+    """Return the online devices, without the reserve and the test device.
+
+    Training on the test set would inflate the model's test metrics.
 
     Raises:
-        UsageProblem: no other one is online.
+        UsageProblem: If only the test device remains.
     """
     test, reserve = order.get("test_on"), order.get("reserve")
-    online = [each for each in online if not (isinstance(reserve, list) and each in reserve)]
-    others = [each for each in online if each != test]
+    online = [device for device in online if not (isinstance(reserve, list) and device in reserve)]
+    others = [device for device in online if device != test]
     if online and not others and OPEN not in order:
         raise UsageProblem(
             f"only {test} is online, whose data is the test set: start other proplets, or name it "
@@ -222,8 +228,8 @@ def fill_policy(wire: Wire, given: Fields) -> Fields:
     """Fill in model, image, participants and k where they are missing.
 
     Raises:
-        UsageProblem: there is no such model, no proplet is online, the image is a path, or late
-            updates shall count in rounds that have none.
+        UsageProblem: If the model does not exist, no proplet is online, the image is a path, or
+            stale updates are allowed without `k`, so that none can occur.
     """
     filled = dict(given)
     model, fresh = filled.get("model_uri", DEFAULT_MODEL_NAME), filled.pop("fresh", False)
@@ -265,48 +271,50 @@ def fill_policy(wire: Wire, given: Fields) -> Fields:
 
 
 def naming_program(given: Fields) -> Fields:
-    """Write an order that has a `program` as the coordinator reads it.
+    """Translate a request's `program` into the image and model fields that the coordinator reads.
 
-    Its image is preferred to others that are named, and its model is called like it by default.
+    The program takes precedence over other images, and its name is the default model name.
 
     Raises:
-        UsageProblem: the name is none.
+        UsageProblem: If the program's name is invalid.
     """
-    whole = dict(given)
-    program = whole.pop("program", None)
+    request = dict(given)
+    program = request.pop("program", None)
     if program is None:
-        return whole
+        return request
     images = [f"program:{require_id('program', program)}"]
-    images += [whole["task_wasm_image"]] if "task_wasm_image" in whole else []
-    return {"model_uri": program, **whole, "task_wasm_image": " ".join(images)}
+    images += [request["task_wasm_image"]] if "task_wasm_image" in request else []
+    return {"model_uri": program, **request, "task_wasm_image": " ".join(images)}
 
 
 def usual_image() -> str:
-    """Return the reference of Roost's training guest, which trains where nobody names another."""
+    """Return the image reference of the built-in training guest, which is the default image."""
     return image_reference(guest_digest())
 
 
 def refuse_local_file(image: object) -> None:
-    """Refuse a path in place of an image reference.
+    """Reject a file path that is given instead of an image reference.
 
     Raises:
-        UsageProblem: it is not a reference; the message says how to upload a local file.
+        UsageProblem: If `image` is not a reference. The message explains how to upload a file.
     """
-    known = ("blob:", "oci://", "file:", "program:")
-    if isinstance(image, str) and not all(each.startswith(known) for each in image.split(" ")):
-        cure = (
+    schemes = ("blob:", "oci://", "file:", "program:")
+    if isinstance(image, str) and not all(
+        reference.startswith(schemes) for reference in image.split(" ")
+    ):
+        hint = (
             f"For a command that devices allow, write program:{image}"
             if not {"/", "."} & set(image)
             else f"For a local file, run `roost image push {shlex.quote(image)}` first, which "
             "prints its reference"
         )
         raise UsageProblem(
-            f"{image!r} is not an image reference (blob:…, oci://…, file:… or program:…). {cure}"
+            f"{image!r} is not an image reference (blob:…, oci://…, file:… or program:…). {hint}"
         )
 
 
 def _first_version(wire: Wire, name: str) -> str:
-    """The topic of a model before any learning."""
+    """Return the topic of a model's version 0."""
     newest, index = _newest_version(wire, name), model_index(wire)
     first = MODEL.format(name=name, version=0)
     if index is None or index.find(first) is None:
@@ -318,7 +326,7 @@ def _first_version(wire: Wire, name: str) -> str:
 
 
 def _newest_version(wire: Wire, name: str) -> str:
-    """The topic of a model's newest version."""
+    """Return the topic of a model's newest version."""
     index = model_index(wire)
     models = index.models if index else {}
     if name in models:
@@ -333,22 +341,22 @@ def _newest_version(wire: Wire, name: str) -> str:
 
 
 def decode_order(kind: type[Order], fields: Fields) -> Order:
-    """Make an order of `fields`, checked as the service that reads it would.
+    """Build a request message from `fields`, validating it as the receiving service would.
 
     Raises:
-        UsageProblem: a field is missing or invalid.
+        UsageProblem: If a field is missing or invalid.
     """
     try:
         return kind.decode(json.dumps(fields, default=_plain).encode())
-    except Refused as problem:
-        raise UsageProblem(problem.detail) from problem
+    except Refused as error:
+        raise UsageProblem(error.detail) from error
 
 
 def _plain(value: object) -> object:
-    """A NumPy number or array as Python's own.
+    """Convert a NumPy scalar or array to built-in Python types.
 
     Raises:
-        UsageProblem: it is something else that JSON does not have.
+        UsageProblem: If the value is of any other type that JSON cannot represent.
     """
     if hasattr(value, "tolist"):
         return value.tolist()

@@ -1,4 +1,4 @@
-"""A model's answers for the rows of a table."""
+"""Local inference on the rows of a table."""
 
 import csv
 import io
@@ -21,11 +21,11 @@ Floats = NDArray[np.floating[Any]]
 
 
 class Prediction(NamedTuple):
-    """What a model says about one row.
+    """A model's prediction for one row.
 
     Attributes:
-        value: a class, or a number.
-        certainty: the probability of that class, in 0..1; None for a number.
+        value: The predicted class, or the predicted number for regression.
+        certainty: The probability of that class, from 0 to 1; None for regression.
     """
 
     value: str | float
@@ -33,13 +33,13 @@ class Prediction(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """All that a model says about one row.
+    """A model's detailed prediction for one row.
 
     Attributes:
-        value: a class, or a number.
-        probabilities: of each class.
-        unit: of the number.
-        unknown: the word of each column that the model does not know.
+        value: The predicted class, or the predicted number for regression.
+        probabilities: The probability of each class; empty for regression.
+        unit: The unit of the predicted number.
+        unknown: The row's categories that the model does not know, by column.
     """
 
     value: str | float
@@ -49,10 +49,10 @@ class Answer(NamedTuple):
 
 
 def schema_of(model: Model) -> Schema:
-    """Return what a model takes and gives.
+    """Return the schema of a model's inputs and output.
 
     Raises:
-        UsageProblem: it does not say.
+        UsageProblem: If the model has no schema.
     """
     text = model.metadata.get("schema")
     if text is None:
@@ -64,70 +64,78 @@ def schema_of(model: Model) -> Schema:
 
 
 def predict(model: Model, file: Path, answers: Answers) -> list[Prediction]:
-    """Return the model's answer for each row of a table; arguments and errors as `predict_rows`."""
+    """Return a prediction for each row of a table. See `predict_rows` for arguments and errors."""
     schema = schema_of(model)
     with as_text(file, answers.sheet) as table:
         _, blocks = encoded(table, schema, answers)
-        return [each for _, inputs in blocks for each in _answer(model, inputs, schema.output)]
+        return [
+            prediction
+            for _, inputs in blocks
+            for prediction in _answer(model, inputs, schema.output)
+        ]
 
 
 def predict_rows(
     model: Model, file: Path, answers: Answers, out: BinaryIO, unknown: dict[str, str] | None = None
 ) -> int:
-    """Write the rows of a table with the model's answer beside each.
+    """Write a table's rows as CSV, each with the model's prediction appended.
 
     Args:
-        model: One that was made for tables.
-        file: The table; the column to be predicted may lack.
-        answers: What a person said about the file.
-        out: Takes CSV in UTF-8, cut by the file's own separator. It begins with a mark where the
-            file was not plain UTF-8: a spreadsheet that writes so needs one to read it.
-        unknown: Gets a word of each column that the model does not know, if there is one.
+        model: A tabular model.
+        file: The table. The label column is optional.
+        answers: The user's options for reading the file.
+        out: Receives UTF-8 CSV with the input's separator. If the input was not plain UTF-8, the
+            output starts with a byte order mark, which the spreadsheet that wrote it will need.
+        unknown: Receives an example of an unknown category for each column that has one.
 
     Returns:
-        How many rows there were.
+        The number of rows.
 
     Raises:
-        TableProblem: the file lacks a column that the model takes, or is no table.
+        TableProblem: If the file is not a table, or lacks one of the model's input columns.
     """
     with as_text(file, answers.sheet) as table:
         return _predict(model, table, answers, out, unknown)
 
 
 def predict_record(model: Model, record: Mapping[str, object]) -> dict[str, object]:
-    """Return a row with the model's answer beside its values.
+    """Return a copy of a row with the model's prediction added.
 
     Raises:
-        TableProblem: it lacks a column that the model takes, or has something else there.
+        TableProblem: If one of the model's input columns is missing or has an invalid value.
     """
     schema = schema_of(model)
     inputs = [[value] for value in encoded_record(record, schema)]
-    (said,) = _answer(model, inputs, schema.output)
+    (prediction,) = _answer(model, inputs, schema.output)
     name = f"predicted {schema.output.name}"
-    if isinstance(said.value, str):
-        return {**record, name: said.value, "certainty": round(said.certainty or 0.0, 4)}
-    return {**record, name: round(said.value, _places(schema.output))}
+    if isinstance(prediction.value, str):
+        return {
+            **record,
+            name: prediction.value,
+            "certainty": round(prediction.certainty or 0.0, 4),
+        }
+    return {**record, name: round(prediction.value, _places(schema.output))}
 
 
 def numbered_classes(outputs: int) -> tuple[str, ...]:
-    """Return the classes of a model that was not made for tables; one output tells 1 from 0."""
+    """Return class names for a non-tabular model. A single output means classes 0 and 1."""
     return tuple(map(str, range(max(2, outputs))))
 
 
 def ask(model: Model, about: Mapping[str, object] | Sequence[float]) -> Answer:
-    """Return what a model says about a row, or one that was not made for tables about numbers.
+    """Predict for one row or, with a non-tabular model, for one feature vector.
 
     Raises:
-        RoostError: it is a script's model.
-        UsageProblem: it takes the other of the two, or more numbers, or fewer.
-        TableProblem: the row lacks a column that the model takes, or has something else there.
+        RoostError: If the model belongs to a script.
+        UsageProblem: If the input is of the wrong kind or length for the model.
+        TableProblem: If one of the model's input columns is missing or has an invalid value.
     """
     layers, unknown = layers_of(model), dict[str, str]()
     if isinstance(about, Mapping):
         schema = schema_of(model)
         inputs, output = encoded_record(about, schema, unknown), schema.output
     elif "schema" in model.metadata:
-        names = ", ".join(each.name for each in schema_of(model).inputs)
+        names = ", ".join(column.name for column in schema_of(model).inputs)
         raise UsageProblem(f"the model takes a row with the columns {names}, not bare numbers")
     elif len(about) != layers[0].inputs:
         raise UsageProblem(f"the model takes {layers[0].inputs} numbers, not {len(about)}")
@@ -142,15 +150,15 @@ def ask(model: Model, about: Mapping[str, object] | Sequence[float]) -> Answer:
         return Answer(round(value, _places(output)), {}, output.unit, unknown)
     if scores.shape[1] < len(output.classes):
         scores = np.hstack([np.zeros_like(scores), scores])
-    shares = dict(zip(output.classes, map(float, _shares(scores)[0]), strict=True))
-    return Answer(output.classes[scores.argmax()], shares, "", unknown)
+    probabilities = dict(zip(output.classes, map(float, _shares(scores)[0]), strict=True))
+    return Answer(output.classes[scores.argmax()], probabilities, "", unknown)
 
 
 def _shares(scores: Floats) -> Floats:
-    """Return the probability of each class, for each row."""
-    shares: Floats = np.exp(scores - scores.max(axis=1, keepdims=True))
-    shares /= shares.sum(axis=1, keepdims=True)
-    return shares
+    """Convert each row of scores to class probabilities (softmax)."""
+    probabilities: Floats = np.exp(scores - scores.max(axis=1, keepdims=True))
+    probabilities /= probabilities.sum(axis=1, keepdims=True)
+    return probabilities
 
 
 def _predict(
@@ -162,22 +170,23 @@ def _predict(
     text = io.TextIOWrapper(out, encoding=encoding, newline="", write_through=True)
     writer = csv.writer(text, delimiter=form.layout.separator, lineterminator="\n")
     name = f"predicted {schema.output.name}"
-    more = [name, "certainty"] if schema.output.classes else [name]
-    writer.writerow([*form.layout.names, *more])
+    added_names = [name, "certainty"] if schema.output.classes else [name]
+    writer.writerow([*form.layout.names, *added_names])
     rows = 0
     for block, inputs in blocks:
-        found = _answer(model, inputs, schema.output)
-        rows_here = zip(zip(*block, strict=True), found, strict=True)
+        predictions = _answer(model, inputs, schema.output)
+        block_rows = zip(zip(*block, strict=True), predictions, strict=True)
         writer.writerows(
-            [*cells, *_cells(said, schema.output, form.decimal)] for cells, said in rows_here
+            [*cells, *_cells(prediction, schema.output, form.decimal)]
+            for cells, prediction in block_rows
         )
-        rows += len(found)
+        rows += len(predictions)
     text.detach()
     return rows
 
 
 def _answer(model: Model, inputs: list[list[float]], output: Output) -> list[Prediction]:
-    """Return what the model says about each row: a class and its probability, or a number."""
+    """Predict each row's class and its probability, or its number. `inputs` is by column."""
     scores = scores_of(model.tensors, np.array(inputs, np.float32).T)
     if not output.classes:
         return [
@@ -185,20 +194,20 @@ def _answer(model: Model, inputs: list[list[float]], output: Output) -> list[Pre
             for value in scores[:, 0].astype(np.float64) * output.scale + output.mean
         ]
     return [
-        Prediction(output.classes[place], float(row[place]))
-        for place, row in zip(scores.argmax(axis=1), _shares(scores), strict=True)
+        Prediction(output.classes[index], float(row[index]))
+        for index, row in zip(scores.argmax(axis=1), _shares(scores), strict=True)
     ]
 
 
 def _cells(said: Prediction, output: Output, decimal: str) -> list[str]:
-    """Return what is written beside a row."""
+    """Format a prediction as the cells to append to its row."""
     if isinstance(said.value, str):
         return [said.value, _shown(f"{said.certainty:.4g}", decimal)]
     return [_shown(f"{said.value:.{_places(output)}f}", decimal)]  # never as 2.453e+05
 
 
 def _places(output: Output) -> int:
-    """Return after how many digits a number ends: at a thousandth of how far all of them spread."""
+    """Return the decimal places that resolve a thousandth of the label's spread."""
     return max(0, _PLACES - math.floor(math.log10(output.scale)))
 
 

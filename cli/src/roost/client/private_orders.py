@@ -1,4 +1,4 @@
-"""Orders with an `epsilon`: what is left of it, how many rows there are, what people hear."""
+"""Requests with an `epsilon`: checking the budget, counting rows, and explaining the cost."""
 
 import math
 import warnings
@@ -63,25 +63,26 @@ _OLD_SCRIPT: Final = "A script needs `fl.private`, and a roost.train of this rel
 
 
 class LittleData(UserWarning):
-    """Devices have so few rows that the noise will take much of what the model could learn."""
+    """A warning that devices have too few rows for the noise, so accuracy will suffer badly."""
 
 
 def check_epsilon(given: Mapping[str, Any]) -> float:
-    """Return the epsilon of an order, if what it says beside leaves a choice of noise.
+    """Validate a request's epsilon and related hyperparameters, and return the epsilon.
 
     Raises:
-        UsageProblem: it does not.
+        UsageProblem: If a value is out of range, or the request sets DP-SGD options other than
+            `clip` and `delta`.
     """
     epsilon = _number("epsilon", given["epsilon"], LEAST_EPSILON, MOST_EPSILON)
     hyperparams = given.get("hyperparams", {})
-    own = hyperparams.get(DP_SGD, {}) if isinstance(hyperparams, Mapping) else None
-    if not isinstance(own, Mapping) or own.keys() - _PARTS:
+    dp_options = hyperparams.get(DP_SGD, {}) if isinstance(hyperparams, Mapping) else None
+    if not isinstance(dp_options, Mapping) or dp_options.keys() - _PARTS:
         raise UsageProblem(
             f"epsilon chooses the hyperparameter {DP_SGD}: say no more of it than clip and delta"
         )
-    for known, said in ((_NUMBERS, hyperparams), (_PARTS, own)):
-        for name in known.keys() & said.keys():
-            _number(name, said[name], *known[name])
+    for limits, values in ((_NUMBERS, hyperparams), (_PARTS, dp_options)):
+        for name in limits.keys() & values.keys():
+            _number(name, values[name], *limits[name])
     return epsilon
 
 
@@ -100,22 +101,22 @@ def with_noise(
     preview: Request | None = None,
     is_fresh: bool = False,
 ) -> dict[str, Any]:
-    """Return the hyperparameters with which an order's last version stays within an epsilon.
+    """Return hyperparameters that keep a request's final model version within `epsilon`.
 
-    Devices are asked before about how many rows they have, which counts too.
+    Devices are first asked for a noisy row count, which is charged to the same budget.
 
     Args:
-        wire: to the broker.
-        order: complete but for that.
-        epsilon: as `check_epsilon` returned it.
-        tell: gets what people should know beforehand; None: too few rows are a warning.
-        preview: the order with its readiness rule filled in, if it has one.
-        is_fresh: whether the count starts from 0, without what earlier runs spent beside version 0.
+        wire: The broker connection.
+        order: The request, complete except for its noise.
+        epsilon: The target, as returned by `check_epsilon`.
+        tell: Receives notes for the user. If None, too few rows cause a `LittleData` warning.
+        preview: The request with its readiness rule filled in, if it has one.
+        is_fresh: Whether to restart accounting, ignoring what earlier runs spent on version 0.
 
     Raises:
-        UsageProblem: no such promise can be kept.
-        RoostError: the request is bound to fail, or exceeds the devices' budgets. Or the devices
-            did not tell how many rows they have.
+        UsageProblem: If the privacy guarantee cannot be met.
+        RoostError: If the request is bound to fail or exceeds the devices' budgets, or the
+            devices do not report their row counts.
     """
     if not order.participants:
         raise UsageProblem(
@@ -127,7 +128,7 @@ def with_noise(
     budgets = _budgets(wire, order)
     base, carried = _base(wire, order, is_fresh=is_fresh)
     before = (*(base.sums or ()), *carried)
-    deltas = [each.delta for each in (base.privacy, *budgets.values()) if each is not None]
+    deltas = [limit.delta for limit in (base.privacy, *budgets.values()) if limit is not None]
     delta = order.hyperparams.get(DP_SGD, {}).get("delta")
     is_guest = PROGRAM_SCHEME not in order.task_wasm_image
     schema = _schema(wire, base) if is_guest else None
@@ -147,9 +148,9 @@ def with_noise(
         noise.plan(replace(wish, before=(*before, *counting.sums())), 1)  # before anything is spent
         budget_check = BudgetCheck(preview, budgets).require_room(wish, LEAST_EPSILON, tell)
         rows, devices, spent_so_far = _count_rows(wire, order, counting, is_fresh=is_fresh)
-        # With delta at 1 / rows, giving one row away whole would keep the promise.
-        small = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
-        target = replace(wish, before=spent_so_far, delta=small)
+        # With delta = 1 / rows, revealing one entire row would still satisfy the guarantee.
+        target_delta = delta or min(wish.delta, 10.0 ** -math.ceil(math.log10(rows * devices)))
+        target = replace(wish, before=spent_so_far, delta=target_delta)
         plan = budget_check.fit_plan(target, rows, counting.sums())
     except noise.NothingLeft:
         spent = shown(wish.spent())
@@ -175,7 +176,7 @@ def with_noise(
 
 
 def _rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
-    """Return how many rounds train, and how many more may measure on a participant's rows."""
+    """Return the number of training rounds, and of evaluation rounds on participants' rows."""
     if not isinstance(order, ExperimentStart):
         return 1, 0
     planned = math.ceil(order.rounds / (order.evaluate_every or 1))
@@ -184,13 +185,13 @@ def _rounds(order: RoundStart | ExperimentStart) -> tuple[int, int]:
 
 
 def _measures_last(order: RoundStart | ExperimentStart) -> bool:
-    """Tell whether the last version may be measured unasked; scripts measure nothing with noise."""
-    has_guest = any(not each.startswith(PROGRAM_SCHEME) for each in order.task_wasm_image.split())
+    """Return whether the last version may be evaluated by default; scripts cannot with noise."""
+    has_guest = any(not image.startswith(PROGRAM_SCHEME) for image in order.task_wasm_image.split())
     return isinstance(order, ExperimentStart) and not order.evaluate_every and has_guest
 
 
 def _check_binding(wire: Wire) -> None:
-    """Refuse where the manager would give the model to programs that know no noise."""
+    """Reject the request if an outdated workload binding would let devices train without noise."""
     state = kept(wire, WORKLOADS_STATE, WorkloadsState)
     for binding in state.bindings if state else ():
         if ROUND_START.template in binding.launches and _INPUT not in binding.defaults:
@@ -202,7 +203,7 @@ def _check_binding(wire: Wire) -> None:
 
 
 def _budgets(wire: Wire, order: Request) -> dict[str, Budget]:
-    """Return the budgets that participants and the reserve have on the order's data."""
+    """Return the privacy budgets of the participants and the reserve for the request's data."""
     invited, mount = {*order.participants, *(order.reserve or ())}, dataset_of(order)
     return {
         presence.proplet_id: presence.budgets[mount]
@@ -212,10 +213,10 @@ def _budgets(wire: Wire, order: Request) -> dict[str, Budget]:
 
 
 def _base(wire: Wire, order: Request, *, is_fresh: bool) -> tuple[ModelVersion, Sums]:
-    """Return the version that an order begins with, and what earlier rounds spent beside it.
+    """Return a request's base version, and the extra privacy cost of earlier rounds on it.
 
     Raises:
-        UsageProblem: there is none, or it learned without noise.
+        UsageProblem: If the version does not exist, or was trained without noise.
     """
     topic, index = copied_from(order.model_uri), model_index(wire)
     base = index.find(topic) if index else None
@@ -244,7 +245,7 @@ def _count_rows(
     """Return the average row count, how many devices reported, and all that is spent so far.
 
     Raises:
-        RoostError: too few did.
+        RoostError: If too few devices report.
     """
     is_summed, name = order.update_type is UpdateType.SUM, fresh_id("rows")
     start = EvaluationStart(
@@ -264,26 +265,26 @@ def _count_rows(
     )
     subscribe_round(wire, name)
     publish = lambda: wire.publish(ROUND_EVALUATE.template, start)  # noqa: E731
-    *_, end = round_changes(wire, name, _ANSWER_S, order=publish)
+    *_, outcome = round_changes(wire, name, _ANSWER_S, order=publish)
     wire.unsubscribe(ROUND_STATE.format(round_id=name), ROUND_COMPLETE.format(round_id=name))
-    assert isinstance(end, RoundComplete)
-    if end.outcome is not RoundStatus.COMPLETED:
+    assert isinstance(outcome, RoundComplete)
+    if outcome.outcome is not RoundStatus.COMPLETED:
         hint = [_OLD_SCRIPT] if PROGRAM_SCHEME in order.task_wasm_image else []
-        why = "\n".join([f"{end.message}", *fault_lines(wire, end), *hint])
-        raise RoostError(f"devices did not tell, with noise, how many rows they have: {why}")
-    if end.privacy is None:
+        reason = "\n".join([f"{outcome.message}", *fault_lines(wire, outcome), *hint])
+        raise RoostError(f"devices did not tell, with noise, how many rows they have: {reason}")
+    if outcome.privacy is None:
         raise RoostError("the coordinator is of an earlier release, and counts no epsilon")
     return (
-        max(1.0, end.base_evaluation[NUM_SAMPLES] / end.updates),
-        end.updates,
-        end.privacy.gaussian,
+        max(1.0, outcome.base_evaluation[NUM_SAMPLES] / outcome.updates),
+        outcome.updates,
+        outcome.privacy.gaussian,
     )
 
 
 def _beforehand(
     order: RoundPolicy, plan: noise.Plan, rows: float, schema: Schema | None
 ) -> Iterator[str]:
-    """Yield what was chosen, and what it will cost."""
+    """Yield lines that describe the chosen DP-SGD settings and their cost in accuracy."""
     dp_sgd, lr = plan.dp_sgd, plan.hyperparams.get("lr")
     yield (
         f"each round has {dp_sgd.steps} steps of about {dp_sgd.rate * rows:,.0f} rows, cut to "
@@ -294,8 +295,8 @@ def _beforehand(
         yield f"warning: {_price(plan, rows, schema)}"
     elif schema is None:
         yield _price(plan, rows, schema)
-    is_drowned = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
-    if is_drowned and not getattr(order, "test_on", None):
+    is_too_noisy = plan.hyperparams.get("holdout") == 0 and "holdout" not in order.hyperparams
+    if is_too_noisy and not getattr(order, "test_on", None):
         yield "no accuracy is measured, since it would be mostly noise; a test set (--test-on) can"
 
 

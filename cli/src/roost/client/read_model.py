@@ -1,10 +1,9 @@
-"""The read model: what the retained topics say, as things that can be listed, found and followed.
+"""The read model: retained messages, organized as objects that can be listed and watched.
 
-Lists, `roost top` and the page show it, each in its way.
+List commands, `roost top` and the dashboard are all views of it.
 
-The messages themselves are kept, as bytes, since that is what is truest and smallest. Of each thing
-a `Line` is kept beside them, by which lists are sorted and filtered; all else is read from the
-messages when somebody asks.
+Messages are stored as raw bytes, the most faithful and compact form. Each object also has a
+`Line`, a summary for sorting and filtering. Everything else is decoded on demand.
 """
 
 import re
@@ -48,13 +47,13 @@ from roost.wire.refusal import Refused
 from roost.wire.topic import Topic
 
 KEPT_S: Final = 7 * 86_400.0
-"""So long after its end the broker keeps a task's state, and unless told otherwise a round's."""
+"""How long the broker retains a finished task's state and, by default, a finished round's."""
 ROUNDS_KEPT: Final = 200
-"""As many as a coordinator remembers, unless it is told otherwise."""
+"""The number of rounds that a coordinator retains by default."""
 ALL: Final = ""
-"""No id, but all experiments."""
+"""The pseudo-ID that stands for all experiments."""
 _HELD_UP: Final = 100
-"""Of so many tasks of a device it is told that they change with what keeps it from work."""
+"""The maximum number of tasks reported as changed when their device's wait reason changes."""
 _ONLINE: Final = PresenceStatus.ONLINE
 _MARK: Final = BYTE_ORDER_MARK.encode()
 
@@ -63,7 +62,7 @@ Made = TypeVar("Made")
 
 
 class Kind(StrEnum):
-    """The kinds of things."""
+    """The kinds of objects in the read model."""
 
     PROPLET = "proplet"
     TASK = "task"
@@ -90,11 +89,11 @@ SOURCES: Final = (
     (phones.CARD, None),
     (phones.PHONES, Kind.PROPLET),
 )
-"""The topics that are read, and the things that they tell of; None: of a service."""
+"""The topics that are read, each with the kind of object it describes, or None for other data."""
 
 
 class Change(NamedTuple):
-    """A thing that is new, otherwise than before, or gone."""
+    """A reference to an object that was added, changed or removed."""
 
     kind: Kind
     id: str
@@ -105,11 +104,11 @@ class Kept:
     """A retained message.
 
     Attributes:
-        payload: Its bytes.
-        at: When it came, in Unix seconds.
-        until: When the broker forgets it; None: never.
-        is_live: Whether it came when it was sent; else the broker had kept it.
-        seen: When the same message came last.
+        payload: The raw bytes.
+        at: When it arrived, in Unix seconds.
+        until: When it expires on the broker; None if it never does.
+        is_live: Whether it arrived as it was published, rather than from the broker's store.
+        seen: When an identical message last arrived.
     """
 
     payload: bytes
@@ -120,25 +119,25 @@ class Kept:
 
 
 class _Sketch(NamedTuple):
-    """A thing's line as far as its messages say it, and the topic of its last word if it ended."""
+    """An object's summary without arrival times, and its final message's topic if it ended."""
 
     line: Line
     last: str | None = None
 
 
 class Site:
-    """All that is known; changed by `apply` and `forget` alone.
+    """The known state of a deployment, modified only by `apply` and `forget`.
 
     Attributes:
-        time: When it was told anything last, in Unix seconds.
+        time: The time of the latest `apply` or `forget`, in Unix seconds.
     """
 
     def __init__(self, kept_s: float = KEPT_S, *, keeps_read: bool = False) -> None:
-        """Know nothing yet.
+        """Create an empty read model.
 
         Args:
-            kept_s: So many seconds after their end the broker keeps rounds and experiments.
-            keeps_read: Whether to keep each message as it was read, too: for who shows all of them.
+            kept_s: How long the broker retains rounds and experiments after they end.
+            keeps_read: Whether to cache decoded messages, for callers that display all of them.
         """
         self.time = 0.0
         self._kept_s = kept_s
@@ -155,11 +154,11 @@ class Site:
         self._read: dict[str, Message | None] = {}
 
     def apply(self, received: Received, at: float) -> tuple[Change, ...]:
-        """Take a message in, and return what it changed.
+        """Apply a message and return the resulting changes.
 
         Args:
-            received: From one of the topics in `SOURCES`.
-            at: When it came, in Unix seconds.
+            received: A message on one of the topics in `SOURCES`.
+            at: Its arrival time, in Unix seconds.
         """
         self.time = at
         message = _message(received)
@@ -179,31 +178,34 @@ class Site:
         return tuple(self._follow(received.topic))
 
     def forget(self, at: float, unseen: float = -inf) -> tuple[Change, ...]:
-        """Drop what the broker has dropped; return what that changed.
+        """Drop the messages that the broker no longer retains, and return the resulting changes.
 
         Args:
-            at: The time; what was kept until then is gone.
-            unseen: What has not come since this time is gone as well.
+            at: The current time. Messages that have expired by then are dropped.
+            unseen: Messages that have not arrived since this time are also dropped.
         """
         self.time = at
-        over = [
+        expired = [
             topic
             for topic, kept in self._kept.items()
             if kept.seen < unseen or (kept.until is not None and kept.until <= at)
         ]
-        for topic in over:
+        for topic in expired:
             del self._kept[topic]
-        return tuple(dict.fromkeys(change for topic in over for change in self._follow(topic)))
+        return tuple(dict.fromkeys(change for topic in expired for change in self._follow(topic)))
 
     def gaps(self) -> Iterator[str]:
-        """Yield topics that should hold something and were never heard of.
+        """Yield topics that should have a retained message but have not delivered one.
 
-        The embedded broker hands out 100 messages of a wildcard, and drops the others.
+        The embedded broker delivers at most 100 messages per wildcard and drops the rest.
         """
         for topic in self._kept:
             ids = tasks.TELEMETRY.match(topic)
-            if ids is not None and (told := tasks.PRESENCE.format(**ids)) not in self._kept:
-                yield told
+            if (
+                ids is not None
+                and (presence_topic := tasks.PRESENCE.format(**ids)) not in self._kept
+            ):
+                yield presence_topic
         for line in self._lines[Kind.EXPERIMENT].falling():
             state = self.read(learning.EXPERIMENT_STATE, ExperimentState, line.id)
             done = 0 if state is None else state.rounds_ended
@@ -221,15 +223,15 @@ class Site:
 
     @property
     def kept(self) -> Mapping[str, Kept]:
-        """The messages, by topic."""
+        """The retained messages, by topic."""
         return self._kept
 
     def lines(self, kind: Kind) -> Lines:
-        """All things of a kind, by id."""
+        """Return the summaries of all objects of a kind, by ID."""
         return self._lines[kind]
 
     def unfinished(self, kind: Kind) -> Iterator[Line]:
-        """Yield what has not ended: in lists it comes first."""
+        """Yield the objects of a kind that have not ended, which come first in listings."""
         return takewhile(_is_unfinished, self._lines[kind].falling())
 
     def parts(self, kind: Kind, whole: str) -> Collection[str]:
@@ -245,50 +247,50 @@ class Site:
         return self._belonging[Kind.TASK].spent(experiment_id)
 
     def history(self, proplet: str) -> DeviceHistory:
-        """Return what happened to a device that is listed."""
+        """Return the history of a listed device."""
         return self._histories[proplet]
 
     def derived(self, experiment_id: str, name: str, make: Callable[[], Made]) -> Made:
-        """Return what is made of an experiment, made once until its rounds or versions change.
+        """Return a value derived from an experiment, cached until its rounds or versions change.
 
         Args:
-            experiment_id: Which one; `ALL`: it is made of the states of all.
-            name: What it is.
-            make: Makes it.
+            experiment_id: The experiment, or `ALL` for a value derived from every state.
+            name: The cache key.
+            make: Computes the value.
         """
         if experiment_id != ALL and experiment_id not in self._lines[Kind.EXPERIMENT]:
             return make()
-        known = self._derived.setdefault(experiment_id, {})
-        if name not in known:
-            known[name] = make()
-        found: Made = known[name]
-        return found
+        values = self._derived.setdefault(experiment_id, {})
+        if name not in values:
+            values[name] = make()
+        value: Made = values[name]
+        return value
 
     def _outdate(self, id_: str) -> None:
-        """Forget what was made of the experiment with which this id begins."""
+        """Invalidate the cached values of the experiment that `id_` belongs to."""
         self._derived.pop(id_.partition(DERIVED_SEPARATOR)[0], None)
 
     def read(self, topic: Topic, message: type[AnyMessage], id_: str = "") -> AnyMessage | None:
-        """Return what is kept on a topic; None: nothing."""
+        """Return the decoded message retained on a topic, or None."""
         name = topic_of(topic, id_)
         kept = self._kept.get(name)
         if kept is None:
             return None
-        found = self._read.get(name)
-        return found if isinstance(found, message) else message.model_validate_json(kept.payload)
+        cached = self._read.get(name)
+        return cached if isinstance(cached, message) else message.model_validate_json(kept.payload)
 
     def existing(self, topic: Topic, message: type[AnyMessage], id_: str) -> AnyMessage:
-        """Return the message that says that a thing exists, which is listed."""
-        found = self.read(topic, message, id_)
-        assert found is not None
-        return found
+        """Return the message of a listed object, which must exist."""
+        decoded = self.read(topic, message, id_)
+        assert decoded is not None
+        return decoded
 
     def names(self, kind: Kind) -> list[str]:
-        """Return the ids of all things of a kind, in order: pi-10 comes after pi-9."""
+        """Return the IDs of all objects of a kind in natural order: pi-9 before pi-10."""
         return [line.id for line in sorted(self._lines[kind].values(), key=_by_name)]
 
     def proplet(self, id_: str) -> dict[str, Any]:
-        """Return the fields of a device that is listed, as `Proplet` has them."""
+        """Return the `Proplet` fields of a listed device."""
         presence = self.presence(id_)
         assert presence is not None
         telemetry = self.read(tasks.TELEMETRY, Telemetry, id_)
@@ -297,65 +299,67 @@ class Site:
         )
 
     def presence(self, id_: str) -> Presence | None:
-        """Return what a device said of itself last; None: there is none of this id.
+        """Return a device's latest presence, or None if the device is unknown.
 
-        The broker may have lost that, or its last will with it: then its manager knows.
+        If the broker lost the presence or the device's last will, the manager's record is used.
         """
-        said = self.read(tasks.PRESENCE, Presence, id_)
+        presence = self.read(tasks.PRESENCE, Presence, id_)
         state = self.read(tasks.PROPLET_STATE, PropletState, id_)
         if state is None:
-            return said
+            return presence
         if topic_of(tasks.TELEMETRY, id_) in self._kept:
-            return said or state.card
-        if said is None:
+            return presence or state.card
+        if presence is None:
             return state.card.model_copy(update={"status": PresenceStatus.OFFLINE})
-        is_old = said.status is PresenceStatus.ONLINE and state.status is PresenceStatus.OFFLINE
-        return state.card if is_old else said
+        is_stale = (
+            presence.status is PresenceStatus.ONLINE and state.status is PresenceStatus.OFFLINE
+        )
+        return state.card if is_stale else presence
 
     def task(self, id_: str) -> TaskState:
-        """Return how a task stands that is listed."""
+        """Return the state of a listed task."""
         return self.existing(tasks.STATE, TaskState, id_)
 
     def holds_up(self, task: TaskState) -> Wait | None:
-        """Return why a task does not get on at its device, or failed there."""
+        """Return the reason a task is blocked on its device or failed there, or None."""
         device = self._lines[Kind.PROPLET].get(task.proplet or "")
         is_next = device is not None and task.state is TaskStatus.DISPATCHED
         others = self._busy_with(task) if is_next else 0
         return waits.of_task(task, None if device is None else device.waits, others)
 
     def _busy_with(self, task: TaskState) -> int:
-        """Return how many tasks run where this one is to begin, if they leave no room; else 0."""
+        """Return the number of tasks running on this task's device if it is full, otherwise 0."""
         presence = self.presence(task.proplet or "")
         assert presence is not None
         slots = 1 if presence.proplet_id in self._phones else presence.slots
-        held = (self._lines[Kind.TASK].get(each) for each in presence.unfinished)
-        running = sum(each is not None and each.status == TaskStatus.RUNNING for each in held)
+        held = (self._lines[Kind.TASK].get(task_id) for task_id in presence.unfinished)
+        running = sum(line is not None and line.status == TaskStatus.RUNNING for line in held)
         return running if slots is not None and running >= slots else 0
 
     def round(self, id_: str) -> Round:
-        """Return what is known of a round that is listed."""
+        """Return the state and outcome of a listed round."""
         state = self.read(learning.ROUND_STATE, RoundState, id_)
         return Round(id_, state, self.read(learning.ROUND_COMPLETE, RoundComplete, id_))
 
     def points(self, experiment_id: str) -> Iterator[tuple[int, Result]]:
-        """Yield the numbers of an experiment's rounds, in order, with what came of each."""
+        """Yield the number and result of each of an experiment's rounds, in order."""
         state = self.read(learning.EXPERIMENT_STATE, ExperimentState, experiment_id)
         parts = learning.curve_parts(experiment_id, state.rounds_ended + 1) if state else ()
         for topic in parts:
             yield from self._curves.get(topic, {}).items()
 
     def late(self) -> Lateness:
-        """Return who was late in the last rounds that made a model."""
+        """Return straggler statistics for the most recent rounds that produced a model."""
         if self._lateness is None:
             rounds = self._lines[Kind.ROUND].falling()
-            made = (line for line in rounds if line.status == RoundStatus.COMPLETED)
-            last = islice(made, RECENT)
+            completed = (line for line in rounds if line.status == RoundStatus.COMPLETED)
+            last = islice(completed, RECENT)
             outcomes = (self.read(learning.ROUND_COMPLETE, RoundComplete, line.id) for line in last)
-            self._lateness = lateness(each for each in outcomes if each is not None)
+            self._lateness = lateness(outcome for outcome in outcomes if outcome is not None)
         return self._lateness
 
     def _follow(self, topic: str) -> Iterator[Change]:
-        """Bring the lines up to date with a topic that has changed."""
+        """Update the summaries after a topic has changed, and yield the changes."""
         source, kind, id_ = _source(topic)
         if source is learning.MODEL_INDEX:
             yield from self._follow_index()
@@ -367,7 +371,7 @@ class Site:
             yield from self._renew(kind, id_, self._kept.get(topic))
 
     def _renew(self, kind: Kind, id_: str, news: Kept | None) -> Iterator[Change]:
-        """Make the line of a thing anew."""
+        """Rebuild an object's summary and yield the changes."""
         before, line = self._lines[kind].get(id_), self._line(kind, id_, news)
         if kind is Kind.ROUND and (line is None or line.result is not None):
             self._lateness = None
@@ -379,67 +383,69 @@ class Site:
             belonging.replace(before, line)
         if kind is Kind.EXPERIMENT:
             self._derived.pop(ALL, None)
-        if kind is Kind.EXPERIMENT or any(each and each.result for each in (before, line)):
+        if kind is Kind.EXPERIMENT or any(summary and summary.result for summary in (before, line)):
             self._outdate(id_)
         yield Change(kind, id_)
         if kind is Kind.PROPLET:
             yield from self._follow_device(id_, before, line)
 
     def _follow_device(self, id_: str, before: Line | None, line: Line | None) -> Iterator[Change]:
-        """Keep a device's history, and yield its tasks that wait for something else than before."""
+        """Update a device's history, and yield its unfinished tasks if its wait reason changed."""
         if line is None:
             del self._histories[id_]
             return
-        feels = self.read(tasks.TELEMETRY, Telemetry, id_) if line.status == _ONLINE else None
+        telemetry = self.read(tasks.TELEMETRY, Telemetry, id_) if line.status == _ONLINE else None
         history = self._histories.setdefault(id_, DeviceHistory())
-        history.note(line, self.time, None if feels is None else feels.load)
+        history.note(line, self.time, None if telemetry is None else telemetry.load)
         if line.waits != (before and before.waits):
             held = takewhile(_is_unfinished, self.tasks_at(id_).falling())
-            yield from (Change(Kind.TASK, each.id) for each in islice(held, _HELD_UP))
+            yield from (Change(Kind.TASK, task.id) for task in islice(held, _HELD_UP))
 
     def _follow_phones(self) -> Iterator[Change]:
-        """Yield the phones of which their bridge says something else than before."""
-        before, said = self._phones, self.read(phones.PHONES, PhonesState) or PhonesState()
-        self._phones = {each.device: each for each in said.phones}
+        """Yield the phones whose entries in the bridge's state have changed."""
+        before, state = self._phones, self.read(phones.PHONES, PhonesState) or PhonesState()
+        self._phones = {phone.device: phone for phone in state.phones}
         for name in sorted({*before, *self._phones}):
             if before.get(name) != self._phones.get(name):
                 yield from self._renew(Kind.PROPLET, name, None)
 
     def _follow_curve(self, topic: str, experiment_id: str) -> Iterator[Change]:
-        """Keep the numbers of some rounds ready: lists of experiments need all of them."""
+        """Decode and cache part of a learning curve, since experiment listings need every point."""
         kept = self._kept.get(topic)
         if kept is None:
             del self._curves[topic]
         else:
             points = ExperimentCurve.model_validate_json(kept.payload).points
-            self._curves[topic] = {each.round: Result.of(each) for each in points}
+            self._curves[topic] = {point.round: Result.of(point) for point in points}
         self._outdate(experiment_id)
         if experiment_id in self._lines[Kind.EXPERIMENT]:
             yield Change(Kind.EXPERIMENT, experiment_id)
 
     def _follow_index(self) -> Iterator[Change]:
-        """Yield the models that the index lists otherwise than before."""
+        """Yield the models whose index entries have changed."""
         before = self._index.models
         self._index = self.read(learning.MODEL_INDEX, ModelIndex) or ModelIndex()
-        now = self._index.models
-        for name in sorted({*before, *now}):
-            if before.get(name) == now.get(name):
+        after = self._index.models
+        for name in sorted({*before, *after}):
+            if before.get(name) == after.get(name):
                 continue
-            was, is_ = (
-                {each.version: each for each in lines[name].versions} if name in lines else {}
-                for lines in (before, now)
+            old, new = (
+                {version.version: version for version in models[name].versions}
+                if name in models
+                else {}
+                for models in (before, after)
             )
-            for number, each in (*was.items(), *is_.items()):
-                if was.get(number) != is_.get(number):
-                    self._outdate(each.publish_id)
-            if name in now:
-                self._lines[Kind.MODEL].put(Line(name, str(now[name].latest)))
+            for number, version in (*old.items(), *new.items()):
+                if old.get(number) != new.get(number):
+                    self._outdate(version.publish_id)
+            if name in after:
+                self._lines[Kind.MODEL].put(Line(name, str(after[name].latest)))
             else:
                 self._lines[Kind.MODEL].remove(name)
             yield Change(Kind.MODEL, name)
 
     def _line(self, kind: Kind, id_: str, news: Kept | None) -> Line | None:
-        """Return a thing's line; None: no message says that it exists."""
+        """Build an object's summary, or return None if no message shows that it exists."""
         sketch = self._sketch(kind, id_)
         if sketch is None:
             return None
@@ -455,35 +461,35 @@ class Site:
         )
 
     def _sketch(self, kind: Kind, id_: str) -> _Sketch | None:
-        """Read what matters for lists."""
+        """Extract the fields that listings need from an object's messages."""
         if kind is Kind.PROPLET and (presence := self.presence(id_)):
             return _Sketch(self._line_of_device(id_, presence))
         if kind is Kind.TASK and (task := self.read(tasks.STATE, TaskState, id_)):
             last = topic_of(tasks.STATE, id_) if task.state.final else None
             return _Sketch(Line.of_task(id_, task), last)
         if kind is Kind.SCHEDULE and (
-            planned := self.read(tasks.SCHEDULE_STATE, ScheduleState, id_)
+            schedule := self.read(tasks.SCHEDULE_STATE, ScheduleState, id_)
         ):
-            return _Sketch(Line(id_, "paused" if planned.paused else "planned"))
+            return _Sketch(Line(id_, "paused" if schedule.paused else "planned"))
         if kind is Kind.EXPERIMENT and (
-            found := self.read(learning.EXPERIMENT_STATE, ExperimentState, id_)
+            experiment := self.read(learning.EXPERIMENT_STATE, ExperimentState, id_)
         ):
-            last = topic_of(learning.EXPERIMENT_STATE, id_) if found.state.final else None
-            return _Sketch(Line(id_, found.state), last)
+            last = topic_of(learning.EXPERIMENT_STATE, id_) if experiment.state.final else None
+            return _Sketch(Line(id_, experiment.state), last)
         if kind is Kind.ROUND:
             return self._sketch_round(id_)
         return None
 
     def _line_of_device(self, id_: str, presence: Presence) -> Line:
-        """Since when a device is as it is, its manager may know."""
+        """Build a device's summary, taking the time of its last status change from the manager."""
         state = self.read(tasks.PROPLET_STATE, PropletState, id_)
         since = state.since if state is not None and state.status == presence.status else None
-        feels = self.read(tasks.TELEMETRY, Telemetry, id_)
+        telemetry = self.read(tasks.TELEMETRY, Telemetry, id_)
         return Line(
             id_,
             presence.status,
             since=unix_seconds(since) if since else None,
-            waits=waits.of_device(presence, feels, state, self._phones.get(id_)),
+            waits=waits.of_device(presence, telemetry, state, self._phones.get(id_)),
         )
 
     def _sketch_round(self, id_: str) -> _Sketch | None:
@@ -497,7 +503,7 @@ class Site:
         return _Sketch(Line(id_, state.state), last_state)
 
     def _end_by(self, last: str | None, kept_s: float) -> float:
-        """Return when a thing ended: its last word leaves the broker a known time after that."""
+        """Estimate when an object ended, given that its final message expires `kept_s` later."""
         if last is None:
             return inf
         kept = self._kept[last]
@@ -514,7 +520,7 @@ def _by_name(line: Line) -> tuple[Name, str]:
 
 @lru_cache(maxsize=8)
 def _source(name: str) -> tuple[Topic | None, Kind | None, str]:
-    """Return the row that a topic is of, the kind of things that it tells of, and whose it is."""
+    """Return the template that a topic name matches, and the kind and ID of its object."""
     for topic, kind in SOURCES:
         ids = topic.match(name)
         if ids is not None:
@@ -523,7 +529,7 @@ def _source(name: str) -> tuple[Topic | None, Kind | None, str]:
 
 
 def _message(received: Received) -> Message | None:
-    """Return a message; None: its topic is cleared, another version wrote it, or it is broken."""
+    """Decode a message; return None if it is cleared, corrupt or from an incompatible version."""
     topic, _, _ = _source(received.topic)
     try:
         return topic.payload.decode(received.payload) if topic and topic.payload else None
@@ -532,7 +538,7 @@ def _message(received: Received) -> Message | None:
 
 
 def topic_of(topic: Topic, id_: str = "") -> str:
-    """Return the topic of one thing, whatever the template calls its id."""
+    """Fill an object's ID into a topic template, whatever the placeholder is called."""
     return id_.join(_around_id(topic.template))
 
 

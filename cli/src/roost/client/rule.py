@@ -1,7 +1,8 @@
-"""Orders of experiments that keep their rule, and ask before each round who is ready.
+"""Experiment requests with a readiness rule, which selects devices anew before each round.
 
-While such an order is completed it names those who fit now, as any other: by them the model, the
-kind of sum and the noise are chosen. `keeping_rule` comes before that, and `as_rule` after it.
+While its defaults are filled in, such a request lists the devices that match now, like any other.
+They determine the model, secure aggregation and noise. Call `keeping_rule` before that step and
+`as_rule` after it.
 """
 
 import re
@@ -17,24 +18,24 @@ from roost.protocol.task.sums import LEAST
 from roost.wire.refusal import Refused
 
 OPEN: Final = "_among"
-"""Of an order that is being completed: its `among`, if others than its participants may come."""
+"""A temporary field with the request's `among`, set if more devices may join later."""
 _ASKS: Final = ("at_least", "idle", "on_power", "cron", "among", OPEN)
 _TIME_OF_DAY: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
 
 
 def has_rule(order: Mapping[str, Any]) -> bool:
-    """Tell whether an experiment is to ask before each round who is ready."""
+    """Return whether an experiment checks device readiness before each round."""
     return any(order.get(name) not in (None, False) for name in _ASKS)
 
 
 def cron_of(said: str, zone: str = "UTC") -> str:
-    """Return the cron expression of a time of day such as `02:00`, or one that is given.
+    """Convert a time of day such as `02:00` to a cron expression, or validate a given one.
 
     Raises:
-        UsageProblem: it is neither, or there is no such zone.
+        UsageProblem: If the text is neither, or the time zone is unknown.
     """
-    found = _TIME_OF_DAY.fullmatch(said.strip())
-    cron = f"{int(found[2])} {int(found[1])} * * *" if found else said
+    match = _TIME_OF_DAY.fullmatch(said.strip())
+    cron = f"{int(match[2])} {int(match[1])} * * *" if match else said
     if " " not in cron.strip() and not cron.strip().startswith("@"):
         raise UsageProblem(
             f"{said!r:.60} is no time: write one of each day as 02:00, or others as in a crontab, "
@@ -42,61 +43,61 @@ def cron_of(said: str, zone: str = "UTC") -> str:
         )
     try:
         calendar.first_after(cron, zone, calendar.NOT_SET)
-    except Refused as problem:
-        raise UsageProblem(problem.detail) from None
+    except Refused as error:
+        raise UsageProblem(error.detail) from None
     return cron
 
 
 def keeping_rule(given: dict[str, Any]) -> dict[str, Any]:
-    """Note the rule of an experiment's order, before names take the place of its labels.
+    """Save an experiment request's rule before its labels are resolved to device names.
 
     Raises:
-        UsageProblem: its times cannot be read, or it says in two ways whom it means.
+        UsageProblem: If its schedule or labels are invalid, or it selects devices in two ways.
     """
     if not has_rule(given) or OPEN in given:
         return given
-    kept = dict(given)
-    cron, zone = kept.get("cron"), kept.get("zone") or "UTC"
+    request = dict(given)
+    cron, zone = request.get("cron"), request.get("zone") or "UTC"
     if isinstance(cron, str) and isinstance(zone, str):
-        kept["cron"] = cron_of(cron, zone)
-    among = kept.pop("among", None)
-    if among is not None and (kept.get("participants") or kept.get("labels")):
+        request["cron"] = cron_of(cron, zone)
+    among = request.pop("among", None)
+    if among is not None and (request.get("participants") or request.get("labels")):
         raise UsageProblem("give one of among, labels and participants")
-    if among is None and "participants" in kept:
-        return kept
+    if among is None and "participants" in request:
+        return request
     try:
-        among = Among.model_validate(among or {"labels": kept.get("labels") or {}})
+        among = Among.model_validate(among or {"labels": request.get("labels") or {}})
     except ValueError:
         raise UsageProblem('labels are texts by name, and among is {"labels": {…}}') from None
-    kept.pop("participants", None)
-    return {**kept, "labels": among.labels, OPEN: among.model_dump(exclude_none=True)}
+    request.pop("participants", None)
+    return {**request, "labels": among.labels, OPEN: among.model_dump(exclude_none=True)}
 
 
 def as_rule(filled: dict[str, Any], given: Mapping[str, Any], guest: str) -> dict[str, Any]:
-    """Put its rule in the place of the names in a completed order.
+    """Replace the device names in a completed request with its rule.
 
     Args:
-        filled: with those who fit now, and k for them.
-        given: as `keeping_rule` returned it.
-        guest: the images of Roost's training guest, as the order would list them.
+        filled: The request with the currently matching devices, and k chosen for them.
+        given: The request as returned by `keeping_rule`.
+        guest: The images of the built-in training guest, as the request would list them.
     """
     if not has_rule(given):
         return filled
-    order = dict(filled)
-    if order.get("at_least") is None:
-        is_summed = order.get("update_type") == UpdateType.SUM
-        fewest = (order.get("sum_of") or LEAST) if is_summed else order.get("min_updates", 1)
-        order["at_least"] = given.get("k_of_n", fewest)
-    if "k_of_n" not in given and not order.get("participants_per_round"):
-        order["k_of_n"] = MAX_PARTICIPANTS
-    if (among := order.pop(OPEN, None)) is not None:
-        mount = _data(order, guest)
-        order |= {"participants": [], "among": {**({"mount": mount} if mount else {}), **among}}
-    return order
+    request = dict(filled)
+    if request.get("at_least") is None:
+        is_summed = request.get("update_type") == UpdateType.SUM
+        fewest = (request.get("sum_of") or LEAST) if is_summed else request.get("min_updates", 1)
+        request["at_least"] = given.get("k_of_n", fewest)
+    if "k_of_n" not in given and not request.get("participants_per_round"):
+        request["k_of_n"] = MAX_PARTICIPANTS
+    if (among := request.pop(OPEN, None)) is not None:
+        mount = _data(request, guest)
+        request |= {"participants": [], "among": {**({"mount": mount} if mount else {}), **among}}
+    return request
 
 
 def _data(order: Mapping[str, Any], guest: str) -> object:
-    """Return the data without which a device cannot take part; programs may have their own."""
+    """Return the mount that a participant must have, or None; programs may bring their own data."""
     images, hyperparams = str(order["task_wasm_image"]).split(" "), order.get("hyperparams")
     if PROGRAM_SCHEME + SITE in images:
         return None

@@ -1,8 +1,7 @@
-"""One connection for many who ask at once, in a program that stays and remembers what is retained.
+"""Sharing one broker connection among concurrent callers in a long-running process.
 
-A `Wire` of its own costs a connection, and a broker may allow one for each user name. A
-`SharedWire` costs nothing: it takes from memory what is retained, and new messages from whoever
-gets them all.
+Each `Wire` needs a connection, and a broker may allow only one per username. A `SharedWire` needs
+none: it reads retained messages from the process's cache and is fed new ones by the process.
 """
 
 from __future__ import annotations
@@ -23,31 +22,31 @@ if TYPE_CHECKING:
     from roost.client.site import Roost
 
 _FETCHING: Final = tuple(threading.Lock() for _ in range(16))
-"""By a topic's hash: a connection hands what comes on a topic to one who asked, the last one."""
+"""Locks chosen by topic hash: a connection delivers a topic only to its latest subscriber."""
 
 
 class Kept(Protocol):
-    """What a program remembers of the broker's retained messages."""
+    """A process's cache of the broker's retained messages."""
 
     def covers(self, topic_filter: str) -> bool:
-        """Whether all topics of a filter are remembered."""
+        """Return whether the cache covers every topic that matches the filter."""
 
     def kept(self, topic_filter: str) -> Sequence[Received]:
-        """What is retained on the topics of a filter, sorted by topic."""
+        """Return the retained messages that match the filter, sorted by topic."""
 
 
 class SharedWire(Wire):
-    """Does what a `Wire` does, over a connection that others use as well."""
+    """A `Wire` that works over a shared connection."""
 
     def __init__(self, session: SessionPort, url: str, client: str, memory: Kept) -> None:
-        """Use a connection that is there; see `Sharing`."""
+        """Wrap an existing connection; see `Sharing`."""
         self.url, self.client, self.session = url, client, session
         self._memory = memory
         self._inbox: queue.SimpleQueue[Received] = queue.SimpleQueue()
         self._wanted: set[str] = set()
 
     def subscribe(self, *topic_filters: str, retained: bool = True) -> None:
-        """Let what matches arrive in the inbox; first what the broker has kept, if wanted."""
+        """Deliver matching messages to the inbox, starting with retained ones if `retained`."""
         for topic_filter in topic_filters:
             self._wanted.add(topic_filter)
             if not self._memory.covers(topic_filter):
@@ -57,36 +56,40 @@ class SharedWire(Wire):
                     self._inbox.put(received)
 
     def unsubscribe(self, *topic_filters: str) -> None:
-        """Let it arrive no longer."""
+        """Stop delivering messages that match the filters."""
         for topic_filter in topic_filters:
             self._wanted.discard(topic_filter)
             if not self._memory.covers(topic_filter):
                 self.session.unsubscribe(topic_filter)
 
     def collect(self, *topic_filters: str) -> list[Received]:
-        """What is retained below the filters, sorted by topic.
+        """Return the cached retained messages that match the filters, sorted by topic.
 
         Raises:
-            ValueError: that is not remembered.
+            ValueError: If the cache does not cover one of the filters.
         """
         for topic_filter in topic_filters:
             if not self._memory.covers(topic_filter):
                 raise ValueError(f"what is retained on {topic_filter} is not remembered")
-        found = {each.topic: each for name in topic_filters for each in self._memory.kept(name)}
-        return [found[topic] for topic in sorted(found)]
+        by_topic = {
+            received.topic: received
+            for name in topic_filters
+            for received in self._memory.kept(name)
+        }
+        return [by_topic[topic] for topic in sorted(by_topic)]
 
     def fetch(self, topic: str, timeout_s: float) -> bytes:
-        """What a retained topic holds, once nobody else fetches it."""
+        """Return a topic's retained payload, after waiting for any concurrent fetch of it."""
         with _FETCHING[hash(topic) % len(_FETCHING)]:
             return super().fetch(topic, timeout_s)
 
     def hear(self, received: Received) -> None:
-        """Take a message that has just come, if it is wanted."""
+        """Put a newly arrived message into the inbox if it matches a subscription."""
         if any(matches(wanted, received.topic) for wanted in tuple(self._wanted)):
             self._inbox.put(received)
 
     def close(self) -> None:
-        """End what was subscribed to."""
+        """Cancel all subscriptions."""
         self.unsubscribe(*tuple(self._wanted))
 
     def _receive(self, received: Received, token: Token) -> None:
@@ -95,16 +98,16 @@ class SharedWire(Wire):
 
 
 class Sharing:
-    """Gives out wires over one connection."""
+    """A factory for `Wire` objects that share one connection."""
 
     def __init__(self, session: SessionPort, url: str, client: str, memory: Kept) -> None:
         """Share a connection.
 
         Args:
             session: The connection.
-            url: Where it leads.
-            client: Its user name.
-            memory: What is retained; whoever feeds it calls `hear` with each message, too.
+            url: The broker's URL.
+            client: The connection's username.
+            memory: The retained-message cache. Its owner must also pass each message to `hear`.
         """
         self._make: Callable[[], SharedWire] = lambda: SharedWire(session, url, client, memory)
         self._session, self._url = session, url
@@ -112,10 +115,10 @@ class Sharing:
 
     @contextmanager
     def wire(self) -> Iterator[Wire]:
-        """A wire for one order, or one question.
+        """Provide a `Wire` for one request or query.
 
         Raises:
-            NoBroker: the broker is away.
+            NoBroker: If the broker is disconnected.
         """
         if not self._session.connected:
             raise NoBroker(f"the broker at {self._url} is away; try again when it is back")
@@ -128,12 +131,12 @@ class Sharing:
             wire.close()
 
     def roost(self) -> Roost:
-        """The whole library over this connection."""
+        """Return a full client that uses the shared connection."""
         from roost.client.site import Roost  # noqa: PLC0415 - loads NumPy, which few need
 
         return Roost(self._url, self.wire)
 
     def hear(self, received: Received) -> None:
-        """Hand a new message to everyone who waits for it."""
+        """Pass a new message to every open `Wire`."""
         for wire in tuple(self._open):
             wire.hear(received)

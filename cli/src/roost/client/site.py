@@ -1,4 +1,4 @@
-"""A whole Roost: what it has, what it does, and what may be asked of it."""
+"""The client object for a Roost deployment: its devices, tasks, rounds, experiments and models."""
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
@@ -14,56 +14,56 @@ from roost.client.things import Proplet
 from roost.client.versions import Models
 
 _COLUMNS: Mapping[str, Callable[[Proplet], object]] = {
-    "name": lambda each: each.name,
-    "status": lambda each: each.status.value,
-    "running": lambda each: each.running,
-    "load": lambda each: each.load,
-    "mounts": lambda each: each.mounts,
-    "labels": lambda each: [f"{name}={value}" for name, value in each.labels.items()],
-    "message": lambda each: each.trouble or each.drain,
+    "name": lambda proplet: proplet.name,
+    "status": lambda proplet: proplet.status.value,
+    "running": lambda proplet: proplet.running,
+    "load": lambda proplet: proplet.load,
+    "mounts": lambda proplet: proplet.mounts,
+    "labels": lambda proplet: [f"{name}={value}" for name, value in proplet.labels.items()],
+    "message": lambda proplet: proplet.trouble or proplet.drain,
 }
 
 
 @dataclass(frozen=True)
 class Roost:
-    """One Roost, by its broker.
+    """A client for one Roost deployment, identified by its broker.
 
-    Each call has a connection of its own. So there is nothing to close, threads may share this
-    object, and it outlives a restart of the broker.
+    Every call opens its own connection. The client therefore needs no closing, can be shared
+    between threads, and survives broker restarts.
 
     Attributes:
-        broker: where its broker is.
-        connect: opens a connection; None: a new one to the broker.
+        broker: The broker's URL.
+        connect: A custom connection factory; None opens a new connection to `broker`.
     """
 
     broker: str
     connect: Connect | None = field(default=None, repr=False)
 
     def wire(self) -> AbstractContextManager[Wire]:
-        """A connection to its broker, for messages that nothing here is made for."""
+        """Open a low-level broker connection, for messages that this API does not cover."""
         return Wire.connect(self.broker) if self.connect is None else self.connect()
 
     def proplets(self) -> list[Proplet]:
-        """Every device that has ever connected, online or not."""
+        """List every device that has ever connected, whether or not it is online."""
         with self.wire() as wire:
             return Listed(retained.proplets(wire), _COLUMNS)
 
     @property
     def tasks(self) -> Tasks:
-        """Any programs on proplets: `tasks()` lists them, `tasks.launch()` runs one."""
+        """The task API: `tasks()` lists tasks, and `tasks.launch()` runs a program."""
         return Tasks(self.wire)
 
     @property
     def rounds(self) -> Rounds:
-        """Rounds of learning: `rounds()` lists them, `rounds.start()` starts one."""
+        """The round API: `rounds()` lists training rounds, and `rounds.start()` starts one."""
         return Rounds(self.wire)
 
     @property
     def experiments(self) -> Experiments:
-        """Many rounds in a row: `experiments()` lists them, `experiments(ID)` is one."""
+        """The experiment API: `experiments()` lists experiments, and `experiments(ID)` gets one."""
         return Experiments(self.wire)
 
     @property
     def models(self) -> Models:
-        """Models: `models()` lists their versions, `models.pull()` fetches one."""
+        """The model API: `models()` lists versions, and `models.pull()` downloads one."""
         return Models(self.wire)

@@ -1,4 +1,4 @@
-"""Tables of text, as the `roost` command and a notebook show lists."""
+"""Plain-text tables for displaying lists in the `roost` command and in notebooks."""
 
 import json
 import re
@@ -8,26 +8,26 @@ from typing import TypeVar
 Item = TypeVar("Item")
 
 _HUGE = 1e15
-#: Control characters and escape sequences, except newline, tab and colours.
 _ORDERS = re.compile(r"(?!\x1b\[[0-9;]*m)[\x00-\x08\x0b-\x1f\x7f-\x9f]")
-#: The column whose texts are cut.
+"""Matches control characters and escape sequences, except newline, tab and colours."""
 _MESSAGE = "message"
+"""The column whose text is truncated."""
 LONGEST = 100
-"""Characters of such a text that are shown."""
+"""The maximum number of characters shown in that column."""
 _MOST = 60
 
 
 class Listed(list[Item]):
-    """A list that is shown as a table."""
+    """A list whose `repr` is a table."""
 
     def __init__(
         self, items: Iterable[Item], columns: Mapping[str, Callable[[Item], object]]
     ) -> None:
-        """Hold these things.
+        """Create the list.
 
         Args:
-            items: the things.
-            columns: what a column shows of each, by its heading.
+            items: The items, one per row.
+            columns: A function per column heading that extracts an item's cell value.
         """
         super().__init__(items)
         self._columns = columns
@@ -36,13 +36,15 @@ class Listed(list[Item]):
         if not self:
             return "[]"
         shown = self[-_MOST:]
-        rows = [{name: of(each) for name, of in self._columns.items()} for each in shown]
+        rows = [
+            {name: cell_value(item) for name, cell_value in self._columns.items()} for item in shown
+        ]
         more = [f"({len(self) - _MOST} more before these)"] if len(self) > _MOST else []
         return harmless("\n".join([*more, *table(list(self._columns), rows)]))
 
 
 def table(columns: Sequence[str], rows: Sequence[Mapping[str, object]]) -> Iterator[str]:
-    """Yield the lines of an aligned table; long texts of the column `message` are cut."""
+    """Yield the lines of an aligned table, truncating long text in the `message` column."""
     cells = [[_shown(column, row.get(column)) for column in columns] for row in rows]
     widths = [max(len(column), *(len(row[i]) for row in cells)) for i, column in enumerate(columns)]
     for line in [list(columns), *cells]:
@@ -52,16 +54,16 @@ def table(columns: Sequence[str], rows: Sequence[Mapping[str, object]]) -> Itera
 
 def harmless(text: str) -> str:
     """Escape control characters in `text`, which other programs may have written."""
-    return _ORDERS.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
+    return _ORDERS.sub(lambda match: f"\\x{ord(match[0]):02x}", text)
 
 
 def dump(value: object) -> str:
-    """`value` as one line of JSON; what JSON has no word for becomes its text."""
+    """Serialize `value` as one line of JSON, using `str` for unsupported types."""
     return json.dumps(value, ensure_ascii=False, separators=(",", ":"), default=str)
 
 
 def rounded(value: float, digits: int = 4) -> str:
-    """Write a number with a few digits, but a large one whole: 138256, not 1.383e+05."""
+    """Format a number to `digits` significant digits, but write 138256 rather than 1.383e+05."""
     text = f"{value:.{digits}g}"
     return f"{value:.0f}" if "e+" in text and abs(value) < _HUGE else text
 
@@ -78,8 +80,8 @@ def _cell(value: object) -> str:
         return rounded(value)
     if isinstance(value, str | int | bool):
         return str(value)
-    if isinstance(value, list | tuple) and all(isinstance(each, str) for each in value):
+    if isinstance(value, list | tuple) and all(isinstance(item, str) for item in value):
         return ", ".join(value) or "-"
-    if isinstance(value, Mapping) and all(isinstance(each, str) for each in value.values()):
-        return ", ".join(f"{name}={each}" for name, each in value.items()) or "-"
+    if isinstance(value, Mapping) and all(isinstance(item, str) for item in value.values()):
+        return ", ".join(f"{name}={item}" for name, item in value.items()) or "-"
     return dump(value)

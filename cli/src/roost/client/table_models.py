@@ -52,25 +52,25 @@ def publish_for_tables(
     protection: Protection = PLAIN,
     min_category_rows: int | None = None,
 ) -> tuple[ModelVersion, list[str]]:
-    """Make a model for the tables that devices have under a name, and publish its version 0.
+    """Build a model for the devices' tables in a mount, and publish it as version 0.
 
     Args:
-        survey: How devices are asked.
-        name: Of the model.
-        mount: Of the data.
-        participants: Whose tables count; None: those of all proplets that are online.
-        hidden: Neurons of each hidden layer.
-        seed: Of the random weights.
-        test_on: A device with a test set: of it the model knows the classes, and no number.
+        survey: The settings for querying devices.
+        name: The model's name.
+        mount: The name of the data.
+        participants: The devices whose tables to use; None uses all that are online.
+        hidden: The number of neurons in each hidden layer.
+        seed: The seed for the random weights.
+        test_on: A device with a test set. The model gets its classes but none of its statistics.
         protection: The privacy protection of the request, which limits what devices send.
         min_category_rows: Without protection, the fewest rows of a category whose name leaves a
             device; None uses the default.
 
     Returns:
-        The version, and the devices whose tables fit it.
+        The version, and the devices whose tables are compatible with it.
 
     Raises:
-        RoostError: no device has such a table, or the model's name is taken.
+        RoostError: If no device has a usable table, or the model's name is taken.
     """
     names = participants or online_proplets(survey.wire, draining=False)
     if not names:
@@ -78,20 +78,21 @@ def publish_for_tables(
     require_unused_name(survey.wire, name)
     builder = SchemaBuilder(survey, name, mount, protection, min_category_rows)
     schema, fitting = builder.build(names, test_on)
-    inputs = ", ".join(each.name for each in schema.inputs)
+    inputs = ", ".join(column.name for column in schema.inputs)
     survey.tell(f"{name} predicts {schema.output.name} from {inputs}")
     model = first_model(schema, hidden, seed)
     return publish_new(survey.wire, name, model, survey.timeout_s), fitting
 
 
 def for_tables(survey: Survey, mount: str, given: dict[str, Any]) -> dict[str, Any]:
-    """Complete an experiment's order for the tables of a name, and make its model if need be.
+    """Fill in the dataset, model and participants of an experiment on tabular data.
 
-    A program of the devices reads them in its own way and has a model: it only gets the name.
+    If the model does not exist, build it from the devices' table schemas and publish it.
+    A program brings its own model and data loader, so its request only gains the dataset name.
 
     Raises:
-        RoostError: no device has such a table.
-        UsageProblem: the order names other data, or a model that Roost's guest cannot train.
+        RoostError: If no device has a compatible table in `mount`.
+        UsageProblem: If the request names another dataset, or a model the guest cannot train.
     """
     check_features(given)  # Before any device is asked.
     hyperparams = {"dataset": mount, **given.get("hyperparams", {})}
@@ -102,25 +103,29 @@ def for_tables(survey: Survey, mount: str, given: dict[str, Any]) -> dict[str, A
     if PROGRAM_SCHEME in given.get("task_wasm_image", ""):
         return {**given, "hyperparams": hyperparams}
     name = given.get("model_uri", mount)
-    whole = {**given, "model_uri": name, "hyperparams": hyperparams}
+    request = {**given, "model_uri": name, "hyperparams": hyperparams}
     wire = survey.wire
     index = model_index(wire)
     if "/" in name or (index is not None and name in index.models):
-        said = None
+        metadata = None
         if given.get("task_wasm_image", usual_image()) == usual_image():
             newest = name if "/" in name else find_version(wire, name, "latest").topic
-            said = refuse_scripts_model(wire, copied_from(newest))
-        if "participants" in whole:
-            return whole
-        fitting = _who_fits(survey, mount, name, said, Protection.of(whole))
-        return whole if fitting is None else {**whole, "participants": who_trains(fitting, whole)}
+            metadata = refuse_scripts_model(wire, copied_from(newest))
+        if "participants" in request:
+            return request
+        fitting = _who_fits(survey, mount, name, metadata, Protection.of(request))
+        return (
+            request
+            if fitting is None
+            else {**request, "participants": who_trains(fitting, request)}
+        )
     test = given.get("test_on")
     check_test_device(wire, test)
-    learners = given.get("participants") or who_trains(online_proplets(wire, draining=False), given)
+    trainers = given.get("participants") or who_trains(online_proplets(wire, draining=False), given)
     _, fitting = publish_for_tables(
-        survey, name, mount, learners, HIDDEN, 0, test_on=test, protection=Protection.of(whole)
+        survey, name, mount, trainers, HIDDEN, 0, test_on=test, protection=Protection.of(request)
     )
-    return {**whole, "participants": fitting}
+    return {**request, "participants": fitting}
 
 
 def _who_fits(
@@ -130,13 +135,13 @@ def _who_fits(
     metadata: Mapping[str, Any] | None,
     protection: Protection,
 ) -> list[str] | None:
-    """Return the devices whose tables fit a model; None if nothing tells which they are.
+    """Return the devices whose tables fit a model; None if it has no schema or none is online.
 
     Each device checks its own table and sends only the result. The model's metadata is fetched,
     unless the caller has it.
 
     Raises:
-        RoostError: there is none.
+        RoostError: If no device's table fits.
     """
     wire = survey.wire
     version = find_version(wire, name, name if "/" in name else "latest")
@@ -152,27 +157,27 @@ def _who_fits(
     schema = schema_from_json(schema_text)
     if schema.source is not None and schema.output.classes and not is_private:
         survey.tell(rare_class_notice(schema))
-    why = check_fit(wire, query, mount, names, survey.timeout_s, device_request(schema))
-    fitting = [each for each in names if each not in why]
+    reasons = check_fit(wire, query, mount, names, survey.timeout_s, device_request(schema))
+    fitting = [device for device in names if device not in reasons]
     if not fitting:
-        told = "; ".join(f"{each}: {said}" for each, said in why.items())
-        raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {told}")
-    for each, said in why.items():
-        survey.tell(f"{each} is left out: {said}")
+        details = "; ".join(f"{device}: {reason}" for device, reason in reasons.items())
+        raise RoostError(f"no device has data in {mount!r} that fits {version.topic}: {details}")
+    for device, reason in reasons.items():
+        survey.tell(f"{device} is left out: {reason}")
     return fitting
 
 
 def ask_columns(
     wire: Wire, mount: str, participants: Sequence[str], timeout_s: float
 ) -> tuple[dict[str, Mapping[str, Any]], dict[str, str]]:
-    """Return what the tables of devices are, and why there is no answer from the others.
+    """Return each responding device's table summary, and why each other device sent none.
 
-    The answers hold exact statistics in the clear. A site answers for all its devices as one.
+    The summaries contain exact statistics in the clear. A site responds once for all its devices.
 
     Args:
-        wire: The connection.
-        mount: Name of the data.
-        participants: Whom to ask.
+        wire: The broker connection.
+        mount: The name of the data.
+        participants: The devices to query.
         timeout_s: How long to wait for them.
     """
     replies = ask(wire, Query.DESCRIBE, mount, participants, timeout_s)
@@ -186,12 +191,12 @@ def model_from_sample(columns: PublicColumns, hidden: Sequence[int], seed: int) 
 
 
 def first_model(schema: Schema, hidden: Sequence[int], seed: int) -> Model:
-    """Make a model for a schema, before any learning.
+    """Create an untrained MLP for a schema.
 
     Args:
-        schema: What it takes and gives; it travels in the model's metadata.
-        hidden: Neurons of each hidden layer.
-        seed: Of the random weights.
+        schema: The model's inputs and output. It is stored in the model's metadata.
+        hidden: The number of neurons in each hidden layer.
+        seed: The seed for the random weights.
     """
     inputs, outputs = schema.sizes
     tensors = fresh_mlp([inputs, *hidden, outputs], seed)

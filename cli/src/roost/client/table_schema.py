@@ -25,12 +25,12 @@ _NO_STATISTICS: Final = {"count": 0, "sum": 0.0, "squares": 0.0, "spread": 0.0}
 
 @dataclass(frozen=True)
 class Survey:
-    """How devices are asked about their tables.
+    """The settings for querying devices about their tables.
 
     Attributes:
         wire: The connection.
         timeout_s: How long to wait for them.
-        tell: Gets who is left out, and why.
+        tell: Receives notes on which devices are left out, and why.
     """
 
     wire: Wire

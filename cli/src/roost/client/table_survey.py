@@ -22,14 +22,14 @@ from roost.protocol.task.sums import PrivateSum, SumState, SumStatus
 from roost.protocol.task.topics import LAUNCH, PRESENCE, STATE, SUM_RESEND, SUM_SERVER, SUM_STATE
 from roost.wire.json import NotJson, read_json
 
-#: The input that holds the model's schema.
 SCHEMA_INPUT: Final = "schema"
-#: The environment variable that changes which categories a plain summary treats as rare.
+"""The input that holds the model's schema."""
 MIN_ROWS_VARIABLE: Final = "MIN_CATEGORY_ROWS"
+"""The environment variable that changes which categories a plain summary treats as rare."""
 _REFUSED: Final = "its owner does not let it tell the columns"
 _NO_SITES: Final = "it is a whole site, which cannot take part in a private request"
-#: The sum server gives the committee a minute to unmask the total.
 _UNMASK_S: Final = 60.0
+"""The sum server gives the committee a minute to unmask the total."""
 
 
 class Query(StrEnum):

@@ -1,4 +1,4 @@
-"""How long a task, a round or an experiment goes on: the same for the page and the command line."""
+"""Remaining-time estimates for tasks, rounds and experiments, shared by dashboard and CLI."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -12,26 +12,26 @@ from roost.protocol.round.topics import ROUND_STATE
 from roost.protocol.task.state import TaskState, TaskStatus
 
 _COUNTS: Final = (("epoch", "epochs"), ("step", "steps"), ("step", "of"))
-"""How programs say how far they are, and how far they will go."""
+"""The pairs of progress keys in which programs report their position and their total."""
 _IN_SECONDS: Final = 120
 _TELLS_PACE_S: Final = 2.0
-"""Before that, starting up is most of the time."""
+"""The minimum run time for an estimate; before that, startup dominates."""
 
 
 @dataclass(frozen=True, slots=True)
 class Left:
-    """Time that is left.
+    """An estimate of the remaining time.
 
     Attributes:
-        seconds: How many.
-        is_limit: Whether nothing is known but the time after which it is ended.
+        seconds: The remaining time.
+        is_limit: Whether this is only the time until the timeout, for lack of an estimate.
     """
 
     seconds: float
     is_limit: bool = False
 
     def __str__(self) -> str:
-        """Such as `about 40 seconds left`."""
+        """Format the estimate, such as `about 40 seconds left`."""
         if not self.is_limit:
             return f"{about(self.seconds)} left"
         length, unit = (1, "second") if self.seconds < _IN_SECONDS else (60, "minute")
@@ -39,7 +39,7 @@ class Left:
 
 
 class Counted(NamedTuple):
-    """How far a program says it is: so many of so many epochs or steps."""
+    """A program's reported progress: `part` out of `whole` epochs or steps."""
 
     unit: str
     part: int
@@ -47,10 +47,10 @@ class Counted(NamedTuple):
 
 
 def counted_by(progress: Mapping[str, object] | None) -> Counted | None:
-    """Return how far a program is, if its report tells."""
-    told = progress or {}
-    for unit, all_ in _COUNTS:
-        part, whole = told.get(unit), told.get(all_)
+    """Extract the epoch or step count from a progress report, or return None."""
+    report = progress or {}
+    for unit, total_key in _COUNTS:
+        part, whole = report.get(unit), report.get(total_key)
         if type(part) is int and type(whole) is int and 0 <= part <= whole and 0 < whole < 2**53:
             return Counted(unit, part, whole)
     return None
@@ -61,12 +61,12 @@ def time_left(
     tasks: Iterable[TaskState] = (),
     age_s: float = 0.0,
 ) -> Left | None:
-    """Return how long something goes on; None: it has ended, or nobody can know.
+    """Estimate the remaining time, or return None if it has ended or cannot be estimated.
 
     Args:
-        state: Of a task, a round or an experiment.
-        tasks: Of a round: the states of its tasks, as far as they are known.
-        age_s: Seconds since the state of a round or an experiment was written.
+        state: The state of a task, round or experiment.
+        tasks: For a round, the known states of its tasks.
+        age_s: The age of a round's or experiment's state, in seconds.
     """
     if isinstance(state, TaskState):
         seconds = _of_task(state)
@@ -76,14 +76,14 @@ def time_left(
     age_s = max(0.0, age_s)
     if isinstance(state, RoundState):
         return _of_round(state, tasks, state.time_left_s - age_s)
-    # It counts down while a round runs, but never into the rounds that follow it.
-    each_s = state.time_left_s / max(1, state.rounds - state.rounds_completed)
-    seconds = round(state.time_left_s - min(each_s, age_s), 1)
+    # Count down during the current round, but not into the time of later rounds.
+    round_s = state.time_left_s / max(1, state.rounds - state.rounds_completed)
+    seconds = round(state.time_left_s - min(round_s, age_s), 1)
     return Left(seconds) if seconds else None
 
 
 def time_left_of_round(site: Site, round_id: str, now: float) -> Left | None:
-    """Return the same of a round of which a site has state and tasks; `now` in Unix seconds."""
+    """Estimate a round's remaining time from the read model. `now` is in Unix seconds."""
     state = site.read(ROUND_STATE, RoundState, round_id)
     if state is None:
         return None
@@ -92,26 +92,26 @@ def time_left_of_round(site: Site, round_id: str, now: float) -> Left | None:
 
 
 def with_time_left(text: str, left: Left | None) -> str:
-    """Return a text, and after it what is left if that is known."""
+    """Append the remaining time to a text, if it is known."""
     return text if left is None else f"{text}, {left}"
 
 
 def _of_task(state: TaskState) -> float | None:
-    """What it has yet to do takes as long as what it has done."""
-    found, spent_s = counted_by(state.progress), state.durations.running_s
-    if state.state is not TaskStatus.RUNNING or found is None:
+    """Extrapolate a task's remaining seconds from its pace so far."""
+    progress, spent_s = counted_by(state.progress), state.durations.running_s
+    if state.state is not TaskStatus.RUNNING or progress is None:
         return None
-    if found.part == 0 or spent_s < _TELLS_PACE_S:
+    if progress.part == 0 or spent_s < _TELLS_PACE_S:
         return None
-    return spent_s * (found.whole - found.part) / found.part
+    return spent_s * (progress.whole - progress.part) / progress.part
 
 
 def _of_round(state: RoundState, tasks: Iterable[TaskState], limit_s: float) -> Left | None:
-    """It closes when so many of the quickest have ended as it still needs updates."""
+    """Estimate when the fastest tasks will have delivered the updates that a round still needs."""
     if state.state is not RoundStatus.OPEN or limit_s <= 0:
         return None
     needed = state.k_of_n - state.updates
-    known = sorted(seconds for seconds in map(_of_task, tasks) if seconds is not None)
-    if 0 < needed <= len(known) and known[needed - 1] < limit_s:
-        return Left(known[needed - 1])
+    estimates = sorted(seconds for seconds in map(_of_task, tasks) if seconds is not None)
+    if 0 < needed <= len(estimates) and estimates[needed - 1] < limit_s:
+        return Left(estimates[needed - 1])
     return Left(limit_s, is_limit=True)

@@ -1,9 +1,9 @@
-"""Whether a model still improves, as far as the samples that measure it can show.
+"""Detecting whether a model is still improving, within the precision of its evaluation.
 
-An accuracy `p` on `n` samples is uncertain by its standard error, the root of `p (1 - p) / n`: 2.3
-points for 92 % on 142 samples. The trend changes only when two versions in a row differ by nearly
-three of these, or when for long there was no gain of even one. It follows from the numbers alone,
-so it is the same for every reader, and after every restart.
+An accuracy `p` on `n` samples has a standard error of `sqrt(p (1 - p) / n)`: 2.3 points for 92% on
+142 samples. The trend changes only when two consecutive versions differ from the earlier level by
+nearly three standard errors, or after a long time without a gain of even one. It depends only on
+the metrics, so it is the same for every reader and after every restart.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,29 +16,29 @@ Tone = Literal["early", "better", "same", "worse"]
 Numbers = Mapping[str, float]
 
 SURE: Final = 2 * sqrt(2)
-"""Standard errors between two versions that chance explains once in twenty times at most.
+"""The difference, in standard errors, that is significant at the 5% level.
 
-Both are uncertain, so their difference is by the root of 2 of them. It is by less where both were
-measured on the same samples, but by how much no mean tells.
+Both versions are uncertain, so their difference has sqrt(2) times the standard error. It has less
+if both were evaluated on the same samples, but the means do not show by how much.
 """
 NOTABLE: Final = 1.0
-"""Standard errors by which a model that surely improved before still does."""
+"""The gain, in standard errors, at which an improving model still counts as improving."""
 _ASSUMED: Final = 100
-"""Samples, where nobody says how many there were."""
+"""The sample count to assume if none is reported."""
 _LEAST_ACCURACY, _LEAST_LOSS = 0.002, 0.01
-"""However many samples there are, training itself trembles: by so much, and by such a share."""
+"""Floors on the standard error, since training is itself noisy: absolute, and relative for loss."""
 _PATIENCE, _SLOWER = 5, 3
-"""Gains come ever more slowly: so many versions are waited for, and a third of those before."""
+"""Gains slow down, so a plateau takes 5 versions plus a third of those before the last change."""
 _IN_A_ROW: Final = 2
-"""So many versions in a row make a turn: one may be an accident."""
+"""The number of consecutive versions that changes the trend; a single one may be an outlier."""
 
 
 class Trend(NamedTuple):
-    """Where a model is going.
+    """The direction in which a model's quality is moving.
 
     Attributes:
-        tone: Which way.
-        since: The place of the last version that differed from those before.
+        tone: The direction.
+        since: The index of the last version that differed from its predecessors.
     """
 
     tone: Tone
@@ -46,34 +46,33 @@ class Trend(NamedTuple):
 
 
 def measure_of(measured: Sequence[Numbers]) -> str | None:
-    """Return by what versions are judged: models that predict numbers have no accuracy."""
+    """Return the metric to compare versions by: accuracy, or loss for regression models."""
     return next((name for name in ("accuracy", "loss") if any(name in m for m in measured)), None)
 
 
 def gain(before: Numbers, after: Numbers, measure: str) -> float:
-    """Return by how many standard errors a version is better than another one."""
+    """Return the improvement from `before` to `after`, in standard errors."""
     samples = max(1, min(before.get("num_samples", _ASSUMED), after.get("num_samples", _ASSUMED)))
     was, now = before[measure], after[measure]
-    if measure == "loss":  # the mean of n squared errors is uncertain by the root of 2 / n of it
-        usual = (abs(was) + abs(now)) / 2
-        return (was - now) / (usual * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
-    share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (
-        samples + 2
-    )  # never quite certain
+    if measure == "loss":  # The mean of n squared errors has a relative error of sqrt(2 / n).
+        mean_loss = (abs(was) + abs(now)) / 2
+        return (was - now) / (mean_loss * max(_LEAST_LOSS, sqrt(2 / samples)) or _LEAST_LOSS)
+    # Smoothing keeps the standard error above zero at 0% and 100%.
+    share = (min(1.0, max(0.0, (was + now) / 2)) * samples + 1) / (samples + 2)
     return (now - was) / max(_LEAST_ACCURACY, sqrt(share * (1 - share) / samples))
 
 
 def is_surely_better(one: Numbers, other: Numbers, measure: str) -> bool:
-    """Tell whether one version is better than another by more than chance explains."""
+    """Return whether one version is significantly better than another."""
     return gain(other, one, measure) >= SURE
 
 
 def trend(measured: Sequence[Numbers], measure: str) -> Trend:
-    """Return where a model is going after these versions, each of which has that measure."""
+    """Return the trend over a sequence of versions, all of which must have the metric."""
     tone: Tone = "early"
     since, total, count, apart = 0, 0.0, 0, 0
     for place, numbers in enumerate(measured):
-        # One version may have been lucky: a turn is judged against the mean of all since.
+        # One version may be an outlier, so compare with the mean since the last change.
         level = {**measured[since], measure: total / count} if count else numbers
         gained = gain(level, numbers, measure)
         way = 0 if abs(gained) < SURE else 1 if gained > 0 else -1
@@ -90,19 +89,19 @@ def trend(measured: Sequence[Numbers], measure: str) -> Trend:
 
 
 def said(numbers: Numbers, measure: str) -> str:
-    """How good a version is, such as `93.0% right` or `a loss of 0.271`."""
+    """Describe a version's quality, such as `93.0% right` or `a loss of 0.271`."""
     value = figure(numbers, measure)
     return f"{value} right" if measure == "accuracy" else f"a loss of {value}"
 
 
 def figure(numbers: Numbers, measure: str) -> str:
-    """The same without words."""
+    """Format a version's accuracy or loss as a bare figure."""
     value = numbers[measure]
     return percent(value) if measure == "accuracy" else f"{float(f'{value:.3g}'):,.10g}"
 
 
 def samples_of(numbers: Numbers, *, is_test: bool = False) -> str:
-    """On what a version was measured, such as `142 samples that no device trains on`."""
+    """Describe a version's evaluation data, such as `142 samples that no device trains on`."""
     count = numbers.get("num_samples")
     samples = "samples" if count is None else counted(round(count), "sample")
     return f"{samples} of the test set" if is_test else f"{samples} that no device trains on"

@@ -1,4 +1,4 @@
-"""What keeps services from writing, such as a full disk, told to whoever waits for them."""
+"""Reporting faults that stop a service from writing, such as a full disk, to waiting clients."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -9,27 +9,27 @@ from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_INDEX
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.wire.service import TROUBLE, ServiceTrouble
 
-#: The filter to subscribe to.
 TROUBLES: Final = TROUBLE.filter
-#: What every task needs, whoever runs it.
+"""The topic filter for fault reports."""
 FOR_TASKS: Final = WORKLOADS_STATE.writers
-#: What every round needs, whoever takes part.
+"""The services that every task depends on."""
 FOR_ROUNDS: Final = (*COORDINATOR_STATE.writers, *FOR_TASKS, *MODEL_INDEX.writers)
+"""The services that every round depends on."""
 
-#: Gets a line for people.
 Tell = Callable[[str], None]
+"""A callback that receives a line of text for the user."""
 
 
 def quietly(_text: str) -> None:
-    """Tell nobody."""
+    """Discard the message."""
 
 
 class Troubles:
-    """The services that something waits for, and what they said keeps them from writing.
+    """The faults reported by the services that an operation is waiting for.
 
     Args:
-        awaited: names of these services.
-        tell: gets a line about each service, once.
+        awaited: The names of those services.
+        tell: Receives one line for each service that reports a fault.
     """
 
     def __init__(self, awaited: Iterable[str], tell: Tell = quietly) -> None:
@@ -38,20 +38,20 @@ class Troubles:
         self._told: dict[str, str] = {}
 
     def await_also(self, proplets: Iterable[str]) -> None:
-        """Heed what these say, too."""
+        """Also track the faults of these proplets."""
         self._awaited.update(proplets)
 
     def hear(self, received: Received) -> bool:
-        """Take a message in, if it is about trouble; returns whether it is."""
-        said = read(TROUBLE, received, ServiceTrouble)
-        if said is None:
+        """Record a message if it is a fault report, and return whether it is one."""
+        report = read(TROUBLE, received, ServiceTrouble)
+        if report is None:
             return False
-        if said.service in self._awaited and said.service not in self._told:
-            text = f"{said.service} on {said.machine} {said.trouble}"
-            self._told[said.service] = text
+        if report.service in self._awaited and report.service not in self._told:
+            text = f"{report.service} on {report.machine} {report.trouble}"
+            self._told[report.service] = text
             self._tell(f"{text}; it goes on by itself then")
         return True
 
     def __str__(self) -> str:
-        """All of it in one line; empty if there is none."""
+        """Return all recorded faults on one line; empty if there are none."""
         return "; ".join(self._told.values())

@@ -1,11 +1,11 @@
-"""Numbers and digests as people say them."""
+"""Human-readable formatting of counts, sizes, durations and digests."""
 
 import math
 import re
 from typing import Final
 
 _DIGEST: Final = re.compile(r"([0-9a-f]{8})[0-9a-f]{56}")
-"""A SHA-256 as images' names have it; people tell images apart by its first digits."""
+"""Matches a SHA-256 digest in an image reference, capturing the prefix that is displayed."""
 _UNITS: Final = ("KB", "MB", "GB", "TB")
 _THOUSAND: Final = 1000
 _TEN: Final = 9.95
@@ -17,26 +17,26 @@ _SPANS: Final = (
     (259_200, 3600, 1, "hour"),
     (math.inf, 86_400, 1, "day"),
 )
-"""Below so many seconds: the length of a unit, to how many of them it is rounded, and its name."""
+"""Rows of (upper bound in seconds, unit length, rounding step in units, unit name)."""
 
 
 def counted(number: int, what: str) -> str:
-    """So many things, such as `1 day`."""
+    """Format a count with its noun, pluralized if needed, such as `1 day`."""
     return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
 def image_text(images: str) -> str:
-    """Images for people, with short digests."""
+    """Abbreviate the digests in image references for display."""
     return _DIGEST.sub(r"\1…", images)
 
 
 def percent(share: float) -> str:
-    """Per cent with one digit, never more than it is: 94.99 % missed a goal of 95 %."""
+    """Format a percentage to one decimal, rounding down: 94.99% must not look like 95%."""
     return f"{math.floor(share * 1000 + 1e-9) / 10:.1f}%"
 
 
 def size(count: int) -> str:
-    """So many bytes, such as `3.3 MB`; 1 KB is 1,000 of them."""
+    """Format a byte count, such as `3.3 MB`, where 1 KB is 1,000 bytes."""
     if count < _THOUSAND:
         return counted(count, "byte")
     power = min(len(_UNITS), (len(str(count)) - 1) // 3)
@@ -45,7 +45,7 @@ def size(count: int) -> str:
 
 
 def about(seconds: float) -> str:
-    """How long something will take, such as `about a minute`; rounded by less than a sixth."""
+    """Format an approximate duration, such as `about a minute`, rounded by less than a sixth."""
     _, length, step, unit = next(span for span in _SPANS if seconds < span[0])
     count = max(1, round(seconds / length / step) * step)
     return f"about a {unit}" if count == 1 else f"about {counted(count, unit)}"

@@ -1,4 +1,4 @@
-"""Orders whose work is to fit a round's time (`work_s`)."""
+"""Requests that size each device's work to a time budget (`work_s`)."""
 
 from typing import Any, Final
 
@@ -12,13 +12,13 @@ _PATIENCE: Final = 10
 
 
 def patience_s(work_s: float) -> float:
-    """Return a time for a round that suffices also for a device that has become slower."""
-    usual: float = RoundPolicy.model_fields["timeout_s"].default
-    return float(min(max(usual, _PATIENCE * work_s), MAX_SECONDS))
+    """Return a round timeout that is long enough even for a device that has slowed down."""
+    default_s: float = RoundPolicy.model_fields["timeout_s"].default
+    return float(min(max(default_s, _PATIENCE * work_s), MAX_SECONDS))
 
 
 def with_time(order: dict[str, Any]) -> dict[str, Any]:
-    """Give the rounds of an order with `work_s` that time, unless it names one."""
+    """Set the timeout of a request with `work_s`, unless it already has one."""
     work_s = order.get("work_s")
     if not isinstance(work_s, int | float) or "timeout_s" in order:
         return order
@@ -26,7 +26,7 @@ def with_time(order: dict[str, Any]) -> dict[str, Any]:
 
 
 def steps_of(wire: Wire, start: RoundStart, work_s: float) -> dict[str, Any]:
-    """Return the fields that give a single round's participants the steps that fit its time."""
-    known = kept(wire, SPEEDS, Speeds, name=name_of(start)) or Speeds()
-    steps = steps_for(start.participants, known.devices, work_s)
+    """Return the fields that give a single round's participants step counts for `work_s`."""
+    speeds = kept(wire, SPEEDS, Speeds, name=name_of(start)) or Speeds()
+    steps = steps_for(start.participants, speeds.devices, work_s)
     return {"steps": steps, "update_scales": update_scales(steps, start.strategy)}

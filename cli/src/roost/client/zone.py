@@ -1,4 +1,4 @@
-"""The time zone in which a user means a time of day."""
+"""Detecting the local time zone, in which users specify times of day."""
 
 import os
 import sys
@@ -13,18 +13,18 @@ _ZONE_NAME = Path("/etc/timezone")
 
 
 def zone_here() -> str:
-    """The time zone of this machine, which cron uses as well.
+    """Return the name of this machine's time zone, which cron also uses.
 
     Raises:
-        UsageProblem: it has one without a name, so nobody else could tell the time there.
+        UsageProblem: If the zone has no standard name that other machines would recognize.
     """
     said = os.environ.get("TZ", "").removeprefix(":")
     if not said or said.startswith("/"):
         file = Path(said or _LOCAL_TIME)
-        if not file.exists() and sys.platform != "win32":  # which has its zones elsewhere
+        if not file.exists() and sys.platform != "win32":  # Windows stores its zone elsewhere.
             return "UTC"
         said = os.path.realpath(file).partition(_ZONES)[2]
-        if not said and _ZONE_NAME.exists():  # the file is a copy
+        if not said and _ZONE_NAME.exists():  # The file is a copy, not a symlink.
             said = _ZONE_NAME.read_text(encoding="utf-8").strip()
     try:
         return ZoneInfo(said).key
