@@ -1,4 +1,4 @@
-"""The manager's process: ``python -m roost.manager``."""
+"""Entry point of the manager: ``python -m roost.manager``."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Workload bindings on disk: a folder of TOML files, read as a whole.
+"""Loading and validation of a folder of workload bindings (TOML files).
 
 Usable without a broker: ``check(folder)`` is what ``roost workload check`` prints.
 """
@@ -25,10 +25,10 @@ def binding_files(folder: Path) -> list[Path]:
 
 
 def load(folder: Path) -> Bindings:
-    """Read every ``*.toml`` file of a folder, in the order of their names.
+    """Read every ``*.toml`` file in a folder, in name order.
 
     Raises:
-        BindingsInvalid: with every problem found, each with file and line.
+        BindingsInvalid: If there are problems; lists all of them with file and line.
     """
     if not folder.is_dir():
         text = "the folder of workload bindings does not exist; create it, or set ROOST_WORKLOADS"
@@ -52,7 +52,7 @@ def load(folder: Path) -> Bindings:
 
 
 def check(folder: Path) -> tuple[Problem, ...]:
-    """Return all that is wrong with a folder of bindings; nothing if the manager takes it."""
+    """Return the problems in a folder of bindings; empty if the manager would accept it."""
     try:
         load(folder)
     except BindingsInvalid as error:

@@ -1,18 +1,18 @@
-"""What the manager's adapters need of each other and of the chassis."""
+"""Interfaces between the manager's adapters."""
 
 from collections.abc import Iterable
 from typing import Protocol
 
 
 class Forwards(Protocol):
-    """Sends messages on by the rules in force."""
+    """A message forwarder with replaceable rules."""
 
     def apply(self, pairs: Iterable[tuple[str, str]], gone: Iterable[str] = ()) -> str | None:
-        """Put other rules in force; return what went wrong."""
+        """Replace the active rules; return an error message, or None."""
 
 
 class LaunchTopics(Protocol):
-    """Takes in the messages of launch rules."""
+    """The subscriptions for launch rules."""
 
     def apply(self, topics: Iterable[str], gone: Iterable[str] = ()) -> None:
-        """Subscribe to these filters, and no longer to those that are gone."""
+        """Subscribe to ``topics``; unsubscribe from other launch filters and those in ``gone``."""

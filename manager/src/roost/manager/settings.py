@@ -10,7 +10,7 @@ from roost.manager.core.changes import MAX_TASKS
 
 
 class ManagerSettings(RegistrySettings, ServiceSettings):
-    """What the manager can be told."""
+    """Configuration of the manager."""
 
     state_dir: Path = Field(
         default=Path(".roost/manager"), description="folder of the manager's own state"

@@ -1,1 +1,1 @@
-"""Where the manager touches the broker and the disk."""
+"""The manager's I/O: broker, disk, registries and clock."""

@@ -1,4 +1,4 @@
-"""Brings alerts to a person: by a command of theirs, or to a web address."""
+"""Alert delivery through a shell command or a webhook."""
 
 import os
 import ssl
@@ -11,14 +11,14 @@ from roost.chassis.logs import get_logger
 from roost.manager.core.effects import Alert
 
 TRIED_S: Final = 86_400.0
-"""So long an alert is tried: what took the board may have taken the line out as well."""
+"""How long delivery is retried: the outage that hit the device may also affect the network."""
 _PAUSES_S: Final = (5.0, 300.0)
 _TIMEOUT_S: Final = 60.0
 _MAX_TEXT: Final = 500
 
 
 class Alerts:
-    """Sends alerts, one after the other."""
+    """A sender that delivers alerts one at a time, with retries."""
 
     def __init__(
         self,
@@ -27,13 +27,13 @@ class Alerts:
         clock: Callable[[], float],
         pause: Callable[[float], bool],
     ) -> None:
-        """Prepare.
+        """Configure the delivery channels.
 
         Args:
-            command: For the shell; gets the text as its input, and as ``ROOST_ALERT``.
-            url: Gets the text by POST.
-            clock: Seconds.
-            pause: Waits so many seconds; True: the process ends.
+            command: Shell command that receives the text on stdin and in ``ROOST_ALERT``.
+            url: Webhook that receives the text in a POST request.
+            clock: Returns the current time in seconds.
+            pause: Waits for the given seconds; returns True if the process is stopping.
         """
         self._ways = [
             *([] if command is None else [lambda text: _run(command, text)]),
@@ -42,46 +42,46 @@ class Alerts:
         self._clock, self._pause = clock, pause
 
     def send(self, alert: Alert) -> None:
-        """Send an alert by each way, again and again until it is out.
+        """Send an alert on every channel, retrying each for up to ``TRIED_S``.
 
         Raises:
-            InterruptedError: the process ends first; the next one sends it.
+            InterruptedError: If the process stops first; the next process resends the alert.
         """
         text = in_words(alert)
-        for way in self._ways:
-            self._send(way, text)
+        for channel in self._ways:
+            self._send(channel, text)
 
     def _send(self, way: Callable[[str], None], text: str) -> None:
-        until, pause_s = self._clock() + TRIED_S, _PAUSES_S[0]
+        deadline, pause_s = self._clock() + TRIED_S, _PAUSES_S[0]
         while True:
             try:
                 way(text)
             except (OSError, ValueError, subprocess.SubprocessError) as error:
-                why = _why(error)
+                reason = _why(error)
             else:
                 get_logger().info("alert.sent", text=text)
                 return
-            if self._clock() >= until:
-                get_logger().error("alert.given_up", text=text, why=why)
+            if self._clock() >= deadline:
+                get_logger().error("alert.given_up", text=text, why=reason)
                 return
-            get_logger().warning("alert.unsent", text=text, why=why, again_in_s=pause_s)
+            get_logger().warning("alert.unsent", text=text, why=reason, again_in_s=pause_s)
             if self._pause(pause_s):
                 raise InterruptedError(text)
             pause_s = min(2 * pause_s, _PAUSES_S[1])
 
 
 def in_words(alert: Alert) -> str:
-    """Return one line with board, cause, since when, and what helps."""
+    """Format an alert as one line: device, problem, start time, cause and fix."""
     since = ""
     if alert.since is not None:
         since = f" since {datetime.fromtimestamp(alert.since).astimezone():%Y-%m-%d %H:%M}"
-    why = f": {alert.why}" if alert.why else ""
-    cure = f". {alert.cure}" if alert.cure else ""
-    return f"{alert.proplet} {alert.what}{since}{why}{cure}"
+    cause = f": {alert.why}" if alert.why else ""
+    fix = f". {alert.cure}" if alert.cure else ""
+    return f"{alert.proplet} {alert.what}{since}{cause}{fix}"
 
 
 def _run(command: str, text: str) -> None:
-    # The manager's settings have passwords in them.
+    # The manager's settings contain passwords.
     env = {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
     subprocess.run(  # noqa: S602 - the operator's own line, with pipes and variables
         command,
@@ -132,7 +132,7 @@ def _post(url: str, text: str) -> None:
 
 
 def _why(error: Exception) -> str:
-    """Say what went wrong without the command or address, which may have a password in it."""
+    """Describe a delivery error without the command or URL, which may contain a password."""
     if isinstance(error, subprocess.CalledProcessError):
         return f"exit code {error.returncode}: {str(error.stderr).strip()[-_MAX_TEXT:]}"
     if isinstance(error, subprocess.TimeoutExpired):

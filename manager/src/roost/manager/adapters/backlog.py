@@ -1,7 +1,8 @@
-"""Messages that wait to be sent on: a few megabytes in memory, the others in files without a name.
+"""Queue of messages to forward: a few megabytes in memory, the rest in anonymous files.
 
-Mosquitto 2.0.11 sends far more at once than the Receive Maximum of whoever listens, and a thousand
-updates would all be in memory. Nothing here outlives the process: what waits is not acknowledged.
+Mosquitto 2.0.11 sends far more messages at once than the subscriber's Receive Maximum, so a
+thousand updates would otherwise all be in memory. Nothing outlives the process: queued messages
+are unacknowledged, so the broker redelivers them.
 """
 
 import errno
@@ -15,15 +16,15 @@ from roost.chassis.effects import Publish
 
 MEMORY_BYTES: Final = 4 * 1024 * 1024
 FILE_BYTES: Final = 64 * 1024 * 1024
-"""A file of this size takes no more; it is gone once all that it holds was taken."""
+"""Size at which a new spill file is started. A file is deleted once it is fully read."""
 SMALL_BYTES: Final = 1024
-"""A payload of this size costs more in a file than in memory."""
+"""Payloads up to this size stay in memory, where they cost less than in a file."""
 
 About = TypeVar("About")
 
 
 class _Spill:
-    """A file that nobody else sees."""
+    """An anonymous temporary file of payloads."""
 
     def __init__(self, folder: Path | None) -> None:
         self._file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115 - see read
@@ -31,10 +32,10 @@ class _Spill:
         self.size = 0
 
     def write(self, payload: bytes) -> "_Spilled":
-        """Keep a payload.
+        """Append a payload and return its location.
 
         Raises:
-            OSError: there is no room for it.
+            OSError: If the disk is full.
         """
         self._file.seek(self.size)
         if self._file.write(payload) < len(payload):
@@ -45,7 +46,7 @@ class _Spill:
         return spilled
 
     def read(self, offset: int, length: int) -> bytes:
-        """Return a payload, and forget it; the last one takes the file along."""
+        """Read a payload once; delete the file after the last one."""
         self._file.seek(offset)
         payload = self._file.read(length)
         self._left -= 1
@@ -59,12 +60,12 @@ class _Spill:
 
     @property
     def is_open(self) -> bool:
-        """Whether it takes more."""
+        """Whether the file accepts more payloads."""
         return not self._file.closed and self.size < FILE_BYTES
 
 
 class _Spilled:
-    """Where a payload lies."""
+    """The location of a payload in a spill file."""
 
     __slots__ = ("file", "length", "offset")
 
@@ -73,13 +74,13 @@ class _Spilled:
 
 
 class Backlog(Generic[About]):
-    """A queue of messages and what is known of each; used by one thread."""
+    """A FIFO queue of messages and their metadata. Not thread-safe."""
 
     def __init__(self, folder: Path | None = None) -> None:
-        """Begin with nothing.
+        """Create an empty queue.
 
         Args:
-            folder: Where its files are; None: where the system has its temporary ones.
+            folder: Directory for spill files; None for the system's temporary directory.
         """
         self._folder = folder
         self._waiting: deque[tuple[Publish, About, _Spilled | None]] = deque()
@@ -90,7 +91,7 @@ class Backlog(Generic[About]):
         return len(self._waiting)
 
     def put(self, message: Publish, about: About) -> None:
-        """Let a message wait."""
+        """Enqueue a message, spilling its payload to disk if the memory limit is reached."""
         size = len(message.payload)
         spilled = None
         if size > SMALL_BYTES and self._bytes + size > MEMORY_BYTES:
@@ -102,7 +103,7 @@ class Backlog(Generic[About]):
         self._waiting.append((message, about, spilled))
 
     def _write(self, payload: bytes) -> _Spilled | None:
-        """Keep a payload in a file; None: the disk takes none, so it stays in memory."""
+        """Write a payload to a spill file; return None on failure, so that it stays in memory."""
         try:
             if self._spill is None or not self._spill.is_open:
                 self._spill = _Spill(self._folder)
@@ -111,10 +112,10 @@ class Backlog(Generic[About]):
             return None
 
     def take(self) -> tuple[Publish, About]:
-        """Return what has waited longest.
+        """Remove and return the oldest message and its metadata.
 
         Raises:
-            OSError: its file cannot be read.
+            OSError: If its spill file cannot be read.
         """
         message, about, spilled = self._waiting.popleft()
         if spilled is None:
@@ -123,7 +124,7 @@ class Backlog(Generic[About]):
         return replace(message, payload=spilled.file.read(spilled.offset, spilled.length)), about
 
     def clear(self) -> None:
-        """Forget all."""
+        """Discard all queued messages."""
         for _, _, spilled in self._waiting:
             if spilled is not None:
                 spilled.file.close()

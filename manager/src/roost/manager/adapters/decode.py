@@ -1,4 +1,4 @@
-"""Turns messages into events."""
+"""Decoding of MQTT messages into events."""
 
 from typing import Any, Final
 
@@ -37,12 +37,12 @@ CONTROL: Final = (
 
 
 def decode(received: Received, at: float) -> Any:
-    """Return the event that a message is, or None.
+    """Decode a message into an event, or return None if it should be ignored.
 
-    Orders go to the core undecoded: it refuses them where their senders can see it.
+    Requests are passed on undecoded, so that the core can report rejections to their senders.
 
     Raises:
-        Refused: what a proplet said is malformed.
+        Refused: If a proplet's message is malformed.
     """
     if ids := REPORT.match(received.topic):
         report = Report.decode(received.payload)
@@ -52,12 +52,21 @@ def decode(received: Received, at: float) -> Any:
     if ids := TELEMETRY.match(received.topic):
         if not received.payload:
             return None  # cleared, like a presence
-        feels = Telemetry.decode(received.payload)
+        telemetry = Telemetry.decode(received.payload)
         if received.retain:
             return None
-        who, free_mb = ids["proplet_id"], feels.memory_free_mb
-        rests, strain = why_resting(feels), strain_of(feels)
-        return LifeSign(at, who, free_mb, feels.trouble, feels.ended, rests, strain, feels.clock)
+        proplet_id, free_mb = ids["proplet_id"], telemetry.memory_free_mb
+        pause_reason, strain = why_resting(telemetry), strain_of(telemetry)
+        return LifeSign(
+            at,
+            proplet_id,
+            free_mb,
+            telemetry.trouble,
+            telemetry.ended,
+            pause_reason,
+            strain,
+            telemetry.clock,
+        )
     return Ordered(
         at,
         received.topic,
@@ -70,7 +79,7 @@ def decode(received: Received, at: float) -> Any:
 
 def _presence(received: Received, proplet_id: str, at: float) -> PresenceArrived | PresenceCleared:
     if not received.payload:
-        return PresenceCleared(at, proplet_id)  # by an operator, for a proplet that is gone
+        return PresenceCleared(at, proplet_id)  # an operator removed the proplet
     presence = Presence.decode(received.payload)
     if presence.proplet_id != proplet_id:
         text = f"the presence of '{presence.proplet_id}' came on {received.topic}"

@@ -1,11 +1,11 @@
-"""Sends messages on, byte for byte, on a connection of its own.
+"""Verbatim message forwarding over a dedicated connection.
 
-Forwards bypass the runner: nothing is stored. A message is acknowledged once the broker has
-acknowledged all its onward copies, so whatever ends in between is delivered again. For this the
-connection must not send again what a lost one left unanswered: every copy would come twice.
+Forwards bypass the runner, so nothing is stored. A message is acknowledged only after the broker
+has acknowledged all its copies, so the broker redelivers it after any interruption. The connection
+must therefore not resend unacknowledged copies after a reconnect, or they would arrive twice.
 
-All work on a message happens on the connection's network thread: manual acknowledgement and a
-bounded queue between threads would block each other for ever.
+Messages are handled entirely on the connection's network thread: manual acknowledgement combined
+with a bounded queue between threads would deadlock.
 """
 
 from collections.abc import Callable, Iterable
@@ -30,12 +30,12 @@ _ANSWER_S: Final = 10.0
 _AWAY: Final = "the forwarding connection is not connected to the broker"
 
 Dropped = Callable[[str, str], None]
-"""Hears the name and the story of each message that could not be forwarded."""
+"""Callback that receives the reason code and description of each failed forward."""
 
 
 @dataclass(slots=True)
 class _Delivery:
-    """A message that waits for its onward copies to be acknowledged."""
+    """An incoming message whose forwarded copies are not all acknowledged yet."""
 
     token: Token
     topic: str
@@ -43,16 +43,16 @@ class _Delivery:
 
 
 class Forwarder:
-    """Forwards by the rules in force."""
+    """A client that forwards messages according to the active rules."""
 
     def __init__(self, session: Session, dropped: Dropped, folder: Path | None = None) -> None:
-        """Prepare; ``start`` connects.
+        """Create the forwarder; ``start`` connects it.
 
         Args:
-            session: A connection of its own, not the manager's: brokers may take the client id
-                from it. It does not resend.
-            dropped: Hears of each message that could not be forwarded.
-            folder: For what waits and is too much for the memory.
+            session: A connection that does not resend. It must be separate from the manager's,
+                because brokers may derive the client id from it.
+            dropped: Called for each message that could not be forwarded.
+            folder: Directory for queued messages that do not fit in memory.
         """
         self._session, self._dropped = session, dropped
         self._log = get_logger(client_id=CLIENT_ID)
@@ -63,8 +63,8 @@ class Forwarder:
         self._forbidden: list[str] = []
         session.on_connected = self._begin
         session.on_refused = self._refused
-        session.on_forbidden = lambda topic, why: self._forbidden.append(
-            f"the broker refused to send {topic}: {why}"
+        session.on_forbidden = lambda topic, reason: self._forbidden.append(
+            f"the broker refused to send {topic}: {reason}"
         )
 
     def start(self) -> None:
@@ -72,23 +72,23 @@ class Forwarder:
         self._session.start()
 
     def stop(self) -> None:
-        """Close the connection; the broker keeps what comes."""
+        """Close the connection; the broker queues messages until the next one."""
         self._session.stop()
 
     @property
     def problem(self) -> str | None:
-        """Why nothing is forwarded now, or None."""
+        """The reason that forwarding is down, or None if it is connected."""
         return None if self._session.connected else self._refusal or _AWAY
 
     def apply(self, pairs: Iterable[tuple[str, str]], gone: Iterable[str] = ()) -> str | None:
-        """Put other rules in force.
+        """Replace the active rules.
 
         Args:
             pairs: Source filter and destination of each rule, without the prefix.
-            gone: Sources of rules of an earlier process; the broker's session has them still.
+            gone: Obsolete filters that an earlier process left in the broker's session.
 
         Returns:
-            What went wrong, or None. Without a connection the rules wait for the next one.
+            An error message, or None. If disconnected, the rules apply on the next connection.
         """
         before, self._plan = self._plan.sources, Plan(pairs)
         wanted = self._plan.sources
@@ -102,7 +102,7 @@ class Forwarder:
         return next(iter(self._forbidden), None)
 
     def _begin(self, _generation: int) -> None:
-        """Forget what an earlier connection had: the broker delivers it again."""
+        """Reset the previous connection's state; the broker redelivers its messages."""
         self._refusal = None
         self._in_flight = 0
         self._backlog.clear()
@@ -115,14 +115,14 @@ class Forwarder:
         )
 
     def _take(self, received: Received, token: Token) -> None:
-        """Forward a message; one that cannot be is dropped and reported, never tried for ever."""
+        """Forward a message. On failure, drop and report it instead of retrying forever."""
         delivery = _Delivery(token, received.topic)
         try:
             self._forward(received, delivery)
-        except Exception as error:  # noqa: BLE001 - whatever it was, it must not come again
+        except Exception as error:  # noqa: BLE001 - no failure may cause endless redelivery
             self._log.exception("forward.set_aside")
             self._dropped(FORWARD_FAILED, repr(error))
-            delivery.left = 0  # whatever of it is under way acknowledges nothing any more
+            delivery.left = 0  # copies still in flight must not acknowledge it again
             self._session.ack(token)
 
     def _forward(self, received: Received, delivery: _Delivery) -> None:
@@ -135,8 +135,8 @@ class Forwarder:
             copy = onward(received, to)
             problem = self._session.too_large(copy)
             if problem is not None:
-                cure = FORWARD_TOO_LARGE.cure
-                self._drop(FORWARD_TOO_LARGE.name, delivery, f"{problem} once forwarded. {cure}")
+                fix = FORWARD_TOO_LARGE.cure
+                self._drop(FORWARD_TOO_LARGE.name, delivery, f"{problem} once forwarded. {fix}")
             elif self._has_room and not self._backlog:
                 self._send(copy, delivery)
             else:
@@ -144,19 +144,19 @@ class Forwarder:
 
     @property
     def _has_room(self) -> bool:
-        """Whether the connection takes another message now; others it would keep in memory."""
+        """Whether the connection can send another message without buffering it in memory."""
         return self._in_flight < SEND_MAXIMUM
 
     def _send(self, copy: Publish, delivery: _Delivery) -> None:
         self._in_flight += 1
         try:
             self._session.publish(copy, lambda problem: self._sent(delivery, problem))
-        except ValueError as error:  # there is no such topic or payload, however often it is tried
+        except ValueError as error:  # invalid topic or payload, so retrying cannot help
             self._in_flight -= 1
             self._drop(FORWARD_FAILED, delivery, str(error))
 
     def _sent(self, delivery: _Delivery, problem: str | None) -> None:
-        """Acknowledge a message once all its onward copies are, and send what waits."""
+        """Handle the broker's response to one copy, then send queued messages."""
         self._in_flight -= 1
         if problem is None:
             self._one_done(delivery)
@@ -171,7 +171,7 @@ class Forwarder:
             self._send(copy, waiting)
 
     def _drop(self, name: str, delivery: _Delivery, why: str) -> None:
-        """Give a copy up, and say so."""
+        """Drop a copy and report the reason."""
         self._dropped(name, f"{delivery.topic} -> {why}")
         self._one_done(delivery)
 

@@ -1,4 +1,4 @@
-"""Performs what has to do with images: asks registries, and offers images at the broker."""
+"""Image effects: resolving references at registries and serving images through the broker."""
 
 import contextlib
 import shutil
@@ -33,14 +33,14 @@ _FETCHING: Final = "fetch-"
 
 @dataclass(frozen=True)
 class Images:
-    """The images that this manager was asked for, in a folder of its own.
+    """The manager's on-disk image cache.
 
     Attributes:
-        folder: Manifests, programs and bundles of signatures, by digest.
-        registry: Where they come from.
-        session: Where they are offered.
-        fetcher: Looks at what the broker has.
-        clock: Seconds, as in the events.
+        folder: Holds manifests, programs and signature bundles, named by digest.
+        registry: Client for pulling images.
+        session: Connection on which images are published.
+        fetcher: Checks which blobs the broker already has.
+        clock: Returns the time in seconds, on the same clock as events.
     """
 
     folder: Path
@@ -50,16 +50,16 @@ class Images:
     clock: Callable[[], float]
 
     def sweep(self) -> None:
-        """Remove what a fetch left that was killed."""
-        for left in self.folder.glob(f"{_FETCHING}*"):
-            shutil.rmtree(left)
+        """Remove temporary directories left by interrupted pulls."""
+        for leftover in self.folder.glob(f"{_FETCHING}*"):
+            shutil.rmtree(leftover)
 
     def resolve(self, effect: ResolveImage) -> tuple[ImageResolved | ImageUnresolved]:
-        """Ask what a reference stands for now."""
+        """Resolve an image reference to its current digest."""
         try:
-            where = parse(effect.image)
-            with self.registry.visit(where) as visit:
-                pinned = where.pinned(visit.manifest().sha256)
+            reference = parse(effect.image)
+            with self.registry.visit(reference) as visit:
+                pinned = reference.pinned(visit.manifest().sha256)
         except ImageError as error:
             message = f"the manager cannot learn the digest of {effect.image}: {error}"
             if isinstance(error, ImageUnavailable):
@@ -68,17 +68,17 @@ class Images:
         return (ImageResolved(self.clock(), effect.id, str(pinned)),)
 
     def offer(self, effect: OfferImage) -> tuple[ImageOffered | ImageNotOffered]:
-        """See to it that the broker has an image, with its signatures of now.
+        """Ensure that the broker has an image and its current signatures.
 
         Raises:
-            BrokerAway: there is no broker to offer it at; the effect is tried again.
-            OSError: the disk is full; likewise.
+            BrokerAway: If the broker is unreachable; the effect is retried.
+            OSError: If the disk is full; the effect is retried.
         """
         try:
             reference = parse(effect.image)
-            kept = self._kept(reference)
-            manifest = self._have(reference, kept)
-            self._publish(manifest, look=kept is not None)
+            cached = self._kept(reference)
+            manifest = self._have(reference, cached)
+            self._publish(manifest, look=cached is not None)
         except (ImageError, OSError) as error:
             if is_temporary(error):
                 raise
@@ -88,10 +88,10 @@ class Images:
         return (ImageOffered(self.clock(), effect.image, blobs),)
 
     def withdraw(self, effect: WithdrawImage) -> None:
-        """Clear blobs, here and at the broker.
+        """Delete an image's blobs from the cache and the broker.
 
         Raises:
-            BrokerAway: there is no broker; the effect is tried again.
+            BrokerAway: If the broker is unreachable; the effect is retried.
         """
         for sha256 in effect.blobs:
             with self._files(sha256) as files:
@@ -101,7 +101,7 @@ class Images:
                 send_all(self.session, messages, SEND_TIMEOUT_S)
 
     def _have(self, reference: Reference, kept: Manifest | None) -> Manifest:
-        """Return the manifest of an image that is here whole, pulling what is not."""
+        """Pull the image unless it is cached, refresh its signatures, and return its manifest."""
         self.folder.mkdir(parents=True, exist_ok=True)
         try:
             with self.registry.visit(reference) as visit:
@@ -109,10 +109,10 @@ class Images:
         except ImageUnavailable:
             if kept is None:
                 raise
-            return kept  # with the signatures that it had
+            return kept  # fall back to the cached signatures
 
     def _kept(self, reference: Reference) -> Manifest | None:
-        """Return the manifest of an image that is here whole."""
+        """Return an image's manifest if the image is cached and intact, else None."""
         try:
             body = self._path(f"{reference.digest}.manifest").read_bytes()
             if sha256_of(body) != reference.digest:
@@ -132,13 +132,13 @@ class Images:
                 part.replace(self._path(f"{manifest.layer.sha256}.wasm"))
             part.write_bytes(write_bundle(visit.signatures(manifest.sha256)))
             part.replace(self._path(f"{manifest.sha256}.signatures"))
-            # Last: with it, the image is here.
+            # Write the manifest last: it marks the image as complete.
             part.write_bytes(manifest.body)
             part.replace(self._path(f"{manifest.sha256}.manifest"))
         return manifest
 
     def _publish(self, manifest: Manifest, *, look: bool) -> None:
-        """Publish what the broker has not; what was not here before it cannot have."""
+        """Publish an image and its signatures; with ``look``, skip blobs that the broker has."""
         program = self._path(f"{manifest.layer.sha256}.wasm")
         head = self._path(f"{manifest.sha256}.manifest")
         try:
@@ -153,7 +153,7 @@ class Images:
             raise ImageUnavailable(f"the broker does not take it: {error}") from error
 
     def _is_offered(self, sha256: str) -> bool:
-        """Ask the broker whether it has a blob; the manifest is what was published last of it."""
+        """Return whether the broker has a blob, judging by its manifest, which is sent last."""
         try:
             self.fetcher.fetch_manifest(IMAGE_OWNER, sha256, _LOOK_S)
         except (ChassisError, Refused):
@@ -161,7 +161,7 @@ class Images:
         return True
 
     def _signatures(self, sha256: str) -> Iterable[Publish]:
-        """Say who signed it; that nobody did is said, too, so that no reader waits for it."""
+        """Yield the signature bundle, even an empty one, so that readers do not wait for it."""
         bundle = self._path(f"{sha256}.signatures").read_bytes()
         topic = BLOB_SIGNATURES.format(owner=IMAGE_OWNER, sha256=sha256)
         yield Publish(topic, bundle, retain=True, durable=False)
@@ -172,8 +172,8 @@ class Images:
     @contextlib.contextmanager
     def _files(self, sha256: str) -> Iterator[list[Path]]:
         """Yield the files of a digest, and remove them afterwards."""
-        ends = ("wasm", "manifest")
-        files = [file for end in ends if (file := self._path(f"{sha256}.{end}")).exists()]
+        suffixes = ("wasm", "manifest")
+        files = [file for suffix in suffixes if (file := self._path(f"{sha256}.{suffix}")).exists()]
         yield files
         for file in (*files, self._path(f"{sha256}.signatures")):
             file.unlink(missing_ok=True)

@@ -6,7 +6,7 @@ from roost.chassis.ports import SessionPort
 
 
 class LaunchSubscriptions:
-    """Makes the connection's subscriptions follow the launch rules in force."""
+    """The subscriptions for the active launch rules."""
 
     def __init__(
         self,
@@ -14,18 +14,18 @@ class LaunchSubscriptions:
         take_orders: Callable[[Sequence[str]], None],
         topics: Iterable[str] = (),
     ) -> None:
-        """Begin with the filters that are subscribed to already.
+        """Start from the existing subscriptions.
 
         Args:
-            session: The connection.
-            take_orders: Subscribes to filters whose messages are orders to the core.
-            topics: Filters that it need not subscribe to any more.
+            session: The broker connection.
+            take_orders: Subscribes to filters whose messages are passed to the core as requests.
+            topics: Filters that are already subscribed to.
         """
         self._session, self._take_orders = session, take_orders
         self._topics = set(topics)
 
     def apply(self, topics: Iterable[str], gone: Iterable[str] = ()) -> None:
-        """Subscribe to these filters, and no longer to those that are gone."""
+        """Subscribe to ``topics``; unsubscribe from other launch filters and those in ``gone``."""
         wanted = set(topics)
         unwanted = sorted((self._topics | set(gone)) - wanted)
         if unwanted:

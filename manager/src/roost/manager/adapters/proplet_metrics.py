@@ -1,6 +1,6 @@
-"""Who is there and who is away, for ``/metrics``: read from the state when somebody asks.
+"""Proplet availability gauges for ``/metrics``, read from the state file on each scrape.
 
-So a monitor needs to reach the manager alone, and no port of any board.
+A monitoring system therefore needs access to the manager only, not to any device.
 """
 
 import json
@@ -23,26 +23,26 @@ GAUGES: Final = {
 
 
 def read_proplets(state: Path, clock: Callable[[], float]) -> Mapping[str, Mapping[str, float]]:
-    """Return the gauges of each proplet that ever joined.
+    """Return the gauges of every known proplet, by id.
 
     Args:
-        state: The manager's state file, which is only read.
-        clock: The manager's own.
+        state: The manager's state file, opened read-only.
+        clock: The manager's clock.
     """
     try:
         with reading(state) as database:
             rows = database.execute("SELECT id, body FROM entities WHERE kind=?", (KNOWN,))
             return {id_: _gauges(json.loads(body), clock()) for id_, body in rows}
-    except sqlite3.Error:  # it is being made, or the disk is ill: others tell of that
+    except sqlite3.Error:  # still being created, or a disk fault that is reported elsewhere
         return {}
 
 
 def _gauges(known: Mapping[str, object], now: float) -> Mapping[str, float]:
-    card, since = known["card"], known.get("since")
-    assert isinstance(card, dict)
-    found = {ONLINE: float(card["status"] == PresenceStatus.ONLINE.value), AWAY: 0.0}
-    if card["status"] == PresenceStatus.OFFLINE.value:
-        del found[AWAY]
-        if isinstance(since, int | float):  # else it was away before the manager knew of it
-            found[AWAY] = max(0.0, now - since)
-    return found
+    presence, since = known["card"], known.get("since")
+    assert isinstance(presence, dict)
+    gauges = {ONLINE: float(presence["status"] == PresenceStatus.ONLINE.value), AWAY: 0.0}
+    if presence["status"] == PresenceStatus.OFFLINE.value:
+        del gauges[AWAY]
+        if isinstance(since, int | float):  # None if it was already offline when first seen
+            gauges[AWAY] = max(0.0, now - since)
+    return gauges

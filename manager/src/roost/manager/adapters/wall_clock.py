@@ -1,4 +1,4 @@
-"""Reads the wall clock, by which schedules go."""
+"""The wall clock that drives schedules."""
 
 import time
 from collections.abc import Callable
@@ -8,12 +8,12 @@ from roost.manager.core.events import ClockRead
 
 
 class WallClock:
-    """Tells the core what time it is for people."""
+    """The source of wall-clock time for the core."""
 
     def __init__(self, clock: Callable[[], float], wall: Callable[[], float] | None = None) -> None:
-        """Take the service's own clock, and what shows the time of day."""
+        """Use the service's clock and a wall clock, by default ``time.time``."""
         self._clock, self._wall = clock, wall or time.time
 
     def read(self, _effect: ReadClock) -> tuple[ClockRead]:
-        """Read both clocks at once."""
+        """Read both clocks together."""
         return (ClockRead(self._clock(), self._wall()),)

@@ -1,4 +1,4 @@
-"""Puts the manager together."""
+"""Assembly of the manager's core and adapters."""
 
 import random
 from typing import Final
@@ -30,11 +30,11 @@ from roost.manager.core.handle import ManagerCore
 from roost.manager.settings import ManagerSettings
 
 _FORWARDS_KEPT_S: Final = 7 * 86_400
-"""So long the broker keeps what is to be forwarded while the manager is away."""
+"""How long the broker queues messages to forward while the manager is offline."""
 
 
 class _Beside(Background):
-    """Hands the bindings to the core, and runs the forwarder beside it."""
+    """A background component that posts the initial bindings and runs the forwarder."""
 
     def __init__(
         self, context: Context, bindings: Bindings, folders: tuple[str, ...], forwarder: Forwarder
@@ -54,7 +54,7 @@ class _Beside(Background):
 
 
 def forwarding_user(settings: ManagerSettings) -> BrokerSettings:
-    """Return the settings of the forwarding connection: one user per connection."""
+    """Return the broker settings for the forwarding connection, which has its own user."""
     username = settings.forwarder_username
     if username is None and settings.username is not None:
         username = f"{settings.username}-fwd"
@@ -65,37 +65,37 @@ def forwarding_user(settings: ManagerSettings) -> BrokerSettings:
 def forwarding_session(
     settings: BrokerSettings, rng: random.Random, client_id: str = CLIENT_ID
 ) -> Session:
-    """Return the connection of the forwards."""
+    """Create the forwarding connection."""
     return Session(settings, client_id, rng=rng, expiry_s=_FORWARDS_KEPT_S, resends=False)
 
 
 def _counted_from(settings: ManagerSettings, now: float) -> int:
-    """Return more than the number of any attempt so far: the state may be a copy of an older one.
+    """Return a base for attempt numbers that exceeds any used so far, or 0 on a first start.
 
-    Nothing in it tells: it may have been restored, copied back, or be in a machine that was.
+    The stored state cannot provide one: it may come from a backup or a machine snapshot.
     """
-    begins_anew = not (settings.state_dir / STORE_NAME).exists()
-    return 0 if begins_anew else int(now * 1000)
+    is_first_start = not (settings.state_dir / STORE_NAME).exists()
+    return 0 if is_first_start else int(now * 1000)
 
 
 def _alert_after_s(settings: ManagerSettings) -> float | None:
-    """Return how long a board is away before somebody is told, if anybody wants that."""
+    """Return the seconds offline that trigger an alert, or None if alerts are not configured."""
     if settings.alert_command is None and settings.alert_url is None:
         return None
     return 60 * settings.alert_after_min
 
 
 def build(context: Context, settings: ManagerSettings, bindings: Bindings) -> Wiring:
-    """Return the manager's parts."""
+    """Create the manager's components and connect them."""
     session = forwarding_session(forwarding_user(settings), context.rng)
-    # Looked up when it is needed: the process sets it after this.
+    # Late binding: the process sets this callback after ``build`` returns.
     session.on_fatal = lambda reason: context.session.on_fatal(reason)  # noqa: PLW0108
     forwarder = Forwarder(
         session,
-        lambda name, why: context.post(ForwardDropped(context.clock(), name, why)),
+        lambda name, message: context.post(ForwardDropped(context.clock(), name, message)),
         settings.state_dir,
     )
-    # Before anything connects: what waits in a session must find its rule, or it is dropped.
+    # Apply the rules before connecting: queued messages without a matching rule are dropped.
     forwarder.apply([(rule.source, rule.to) for rule in bindings.forwards])
     topics = [rule.topic for rule in bindings.launches]
     launches = LaunchSubscriptions(context.session, context.take_orders, topics)

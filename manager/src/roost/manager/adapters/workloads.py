@@ -1,4 +1,4 @@
-"""Performs the reading and the applying of workload bindings."""
+"""Effects that read and apply workload bindings."""
 
 from collections.abc import Callable
 
@@ -10,7 +10,7 @@ from roost.manager.ports import Forwards, LaunchTopics
 
 
 class WorkloadsFolder:
-    """Keeps the bindings that were read last, and makes the subscriptions follow them."""
+    """The most recently read bindings, and the subscriptions that depend on them."""
 
     def __init__(
         self,
@@ -20,7 +20,7 @@ class WorkloadsFolder:
         forwards: Forwards,
         clock: Callable[[], float],
     ) -> None:
-        """Begin with the bindings that the process started with."""
+        """Start with the bindings loaded at process startup."""
         self._layers, self._latest = layers, bindings
         self._launches, self._forwards, self._clock = launches, forwards, clock
 
@@ -33,9 +33,9 @@ class WorkloadsFolder:
         return (BindingsRead(self._clock(), self._latest, effect.reload_id, self._layers.paths),)
 
     def apply(self, effect: ApplyBindings) -> tuple[BindingsApplied]:
-        """Subscribe to what the bindings read last name, and to no more.
+        """Update the subscriptions to match the most recently read bindings.
 
-        An effect that an earlier process left to do is done with today's bindings.
+        An effect left pending by an earlier process also uses the current bindings.
         """
         latest = self._latest
         self._launches.apply([rule.topic for rule in latest.launches], effect.launches_gone)

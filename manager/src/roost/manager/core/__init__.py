@@ -1,1 +1,1 @@
-"""Everything the manager decides, without I/O, clock, randomness or logging."""
+"""The manager's decision logic, free of I/O, clocks, randomness and logging."""

@@ -1,4 +1,4 @@
-"""What a person is told at once: a board is away for long or has trouble, and is well again."""
+"""Alerts for devices that stay offline, report a fault or recover."""
 
 from dataclasses import replace
 from typing import Final
@@ -20,7 +20,7 @@ _CURES: Final = {
 
 
 def look(changes: Changes, at: float) -> None:
-    """Tell what is news since the last look, if anybody wants to be told."""
+    """Emit alerts for problems that began or ended since the last check, if alerts are enabled."""
     after_s = changes.alert_after_s
     if after_s is None:
         return
@@ -36,27 +36,27 @@ def look(changes: Changes, at: float) -> None:
 
 
 def on_connected(changes: Changes, at: float) -> None:
-    """Tell that boards can be heard again, if it was told that they could not."""
+    """Emit a recovery alert if the loss of the broker connection was alerted."""
     if changes.link.alerted:
         changes.emit(Alert(_MANAGER, "has its broker again", at))
 
 
 def _miss_broker(changes: Changes, before: float) -> None:
-    """Tell that nobody knows how boards do."""
+    """Alert once that the broker connection has been down since ``before`` or earlier."""
     link = changes.link
     if not link.alerted and link.since <= before:
-        what, cure = "has no connection to the broker", "`roost doctor` says what is wrong"
-        changes.emit(Alert(_MANAGER, what, link.since, cure=cure))
+        problem, fix = "has no connection to the broker", "`roost doctor` says what is wrong"
+        changes.emit(Alert(_MANAGER, problem, link.since, cure=fix))
         changes.put(LINK, THE, replace(link, alerted=True))
 
 
 def _problem(known: KnownProplet, before: float, heard_since: float) -> str | None:
-    """Return what is the matter with a board; who was drained is away on purpose."""
+    """Return a device's current problem, or None. A drained device is offline on purpose."""
     is_away = known.card.status is PresenceStatus.OFFLINE
     if is_away and known.alerted == _AWAY:
         return _AWAY
-    # After a start of the site boards need time to come back. And of one that was away before the
-    # manager knew of it there is no news.
+    # Devices need time to reconnect after the site starts. A device that was already offline when
+    # the manager first saw it causes no alert.
     is_long = is_away and known.since is not None and max(known.since, heard_since) <= before
     if is_long and not known.card.draining:
         return _AWAY
@@ -68,17 +68,17 @@ def _problem(known: KnownProplet, before: float, heard_since: float) -> str | No
 
 
 def _alert(id_: str, known: KnownProplet, problem: str) -> Alert:
-    since, why = {
+    since, cause = {
         _AWAY: (known.since, known.why),
         _TROUBLE: (known.trouble_since, known.trouble),
         _RIVALS: (known.rivals_at, "as after a memory card was copied"),
     }[problem]
     if problem == _AWAY and known.trouble is not None:
-        why = f"{why}; before that it said: {known.trouble}"
-    return Alert(id_, problem, since, why, _CURES[problem].format(id=id_))
+        cause = f"{cause}; before that it said: {known.trouble}"
+    return Alert(id_, problem, since, cause, _CURES[problem].format(id=id_))
 
 
 def _well_again(id_: str, known: KnownProplet) -> Alert:
-    was_away = known.alerted == _AWAY
-    why = f"it was away, because {known.why}" if was_away and known.why else None
-    return Alert(id_, "is well again", known.since if was_away else None, why)
+    was_offline = known.alerted == _AWAY
+    cause = f"it was away, because {known.why}" if was_offline and known.why else None
+    return Alert(id_, "is well again", known.since if was_offline else None, cause)

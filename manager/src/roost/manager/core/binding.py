@@ -1,13 +1,13 @@
-"""Workload bindings: which topic launches which tasks, and which topics go where.
+"""Workload bindings: rules that launch tasks from topics and forward messages between topics.
 
-A binding is data: TOML with templates (``binding_templates``), no code. All bindings of a folder
-are one set that is taken over or refused as a whole, each problem named with its file and line.
+A binding is TOML with templates (``binding_templates``) and contains no code. The bindings in a
+folder are accepted or rejected as a set, and each problem is reported with its file and line.
 
-Error tree of this package::
+Exceptions used in this package::
 
-    BindingsInvalid        a set of binding files breaks a rule; carries every problem found
-    TemplateError          a template is not well formed (``binding_templates``)
-    Refused                a message broke a rule (``roost.wire``)
+    BindingsInvalid        a set of binding files is invalid; lists every problem found
+    TemplateError          a template is malformed (``binding_templates``)
+    Refused                a message is invalid (``roost.wire``)
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,12 +22,12 @@ from roost.wire.topic import matches
 
 @dataclass(frozen=True, slots=True, order=True)
 class Problem:
-    """Something wrong in a binding file.
+    """A validation error in a binding file.
 
     Attributes:
-        file: Name of the file.
-        line: Line, counted from 1.
-        text: What is wrong and what would be right.
+        file: The file name.
+        line: The line number, starting at 1.
+        text: The error and how to fix it.
     """
 
     file: str
@@ -39,10 +39,10 @@ class Problem:
 
 
 class BindingsInvalid(Exception):  # noqa: N818 - it names the files' state
-    """A set of binding files is refused as a whole.
+    """A set of binding files failed validation.
 
     Attributes:
-        problems: All that was found, by file and line.
+        problems: Every problem found, sorted by file and line.
     """
 
     def __init__(self, problems: Iterable[Problem]) -> None:
@@ -52,7 +52,7 @@ class BindingsInvalid(Exception):  # noqa: N818 - it names the files' state
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """A text, or a number written as text, of the task request."""
+    """A string or number in a task request template."""
 
     template: Template
     number: bool = False
@@ -60,19 +60,19 @@ class Leaf:
 
 @dataclass(frozen=True, slots=True)
 class Sequence:
-    """A list of the task request."""
+    """A list in a task request template."""
 
     items: "tuple[Node, ...]"
 
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """Whether a part of a task request is there: if a field of the message has this text.
+    """A comparison with a message field that decides whether part of a template is included.
 
     Attributes:
         field: The field, as a template.
-        text: What it is compared with.
-        equal: Whether the part is there if they are equal, or if they are not.
+        text: The value to compare it with.
+        equal: True to include the part on a match, False to include it on a mismatch.
     """
 
     field: Template
@@ -82,18 +82,18 @@ class Condition:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """An object of the task request, in the file's order.
+    """An object in a task request template.
 
     Attributes:
-        items: Its fields.
-        conditions: All must hold, or it is left out of its list.
+        items: Its fields, in file order.
+        conditions: Unless all of these hold, the object is omitted from its list.
     """
 
     items: "tuple[tuple[str, Node], ...]"
     conditions: tuple[Condition, ...] = ()
 
     def get(self, name: str) -> "Node | None":
-        """Return the node of that name."""
+        """Return the named field, or None."""
         return dict(self.items).get(name)
 
 
@@ -101,7 +101,7 @@ Node: TypeAlias = Leaf | Sequence | Table
 
 
 def topics_read(task: Table) -> Iterator[Leaf]:
-    """Yield the topics that a task gets its inputs from, and those that it reads as they come."""
+    """Yield a task template's input topics and stream source topics."""
     yield from _topics_of_files(task, "inputs")
     stream = task.get("stream")
     topics = stream.get("topics") if isinstance(stream, Table) else None
@@ -111,26 +111,26 @@ def topics_read(task: Table) -> Iterator[Leaf]:
 
 
 def topics_written(task: Table) -> Iterator[Leaf]:
-    """Yield the topics that a task's outputs go to, and what it prints."""
+    """Yield a task template's output topics and stream destination topic."""
     yield from _topics_of_files(task, "outputs")
     stream = task.get("stream")
-    printed = stream.get("to") if isinstance(stream, Table) else None
-    if isinstance(printed, Leaf):
-        yield printed
+    destination = stream.get("to") if isinstance(stream, Table) else None
+    if isinstance(destination, Leaf):
+        yield destination
 
 
 def totals_written(task: Table) -> Iterator[Leaf]:
-    """Yield the topics that get the sum of what devices put out, and nothing of one of them."""
-    found = task.get("outputs")
-    for item in found.items if isinstance(found, Sequence) else ():
+    """Yield the output topics that receive only a secure sum, never one device's output."""
+    outputs = task.get("outputs")
+    for item in outputs.items if isinstance(outputs, Sequence) else ():
         topic = item.get("topic") if isinstance(item, Table) and item.get("sum") else None
         if isinstance(topic, Leaf):
             yield topic
 
 
 def _topics_of_files(task: Table, name: str) -> Iterator[Leaf]:
-    found = task.get(name)
-    for item in found.items if isinstance(found, Sequence) else ():
+    files = task.get(name)
+    for item in files.items if isinstance(files, Sequence) else ():
         topic = item.get("topic") if isinstance(item, Table) else None
         if isinstance(topic, Leaf):
             yield topic
@@ -151,16 +151,16 @@ class Rejection:
 
 @dataclass(frozen=True, slots=True)
 class LaunchRule:
-    """Messages on a topic launch tasks.
+    """A rule that launches tasks for messages on a topic.
 
     Attributes:
-        topic: The topic; levels may be ``+``.
-        key: Names the launch: the same key launches once, for ever.
-        for_each: Field that holds a list of ids: one task for each; None: one task.
-        defaults: Text of fields that the message may lack.
-        task: The task request's template.
+        topic: The topic filter; levels may be ``+``.
+        key: The idempotency key: each key launches only once, ever.
+        for_each: A field with a list of ids, to launch one task per id; None for a single task.
+        defaults: Default values of optional message fields.
+        task: The task request template.
         where: ``file:line`` of the rule.
-        rejections: The messages that it refuses.
+        rejections: Conditions under which a message is rejected.
     """
 
     topic: str
@@ -174,11 +174,11 @@ class LaunchRule:
 
 @dataclass(frozen=True, slots=True)
 class ForwardRule:
-    """Messages on the topics of a filter are sent on, byte for byte.
+    """A rule that forwards matching messages verbatim.
 
     Attributes:
-        source: The filter.
-        to: The topic that they are sent on to.
+        source: The topic filter to match.
+        to: The destination topic.
         where: ``file:line`` of the rule.
     """
 
@@ -192,10 +192,10 @@ class ForwardRule:
 
 @dataclass(frozen=True, slots=True)
 class ScheduleRule:
-    """A task that is launched by the clock.
+    """A rule that launches a task on a schedule.
 
     Attributes:
-        schedule: As an order would set it.
+        schedule: The schedule, in the same form as in a request.
         where: ``file:line`` of the rule.
     """
 
@@ -210,12 +210,12 @@ class ScheduleRule:
 
 @dataclass(frozen=True, slots=True)
 class ServiceRule:
-    """A task that stays up.
+    """A rule that declares a long-running task.
 
     Attributes:
-        name: Its id.
-        payload: The order that launches it, or updates it.
-        request: What that says.
+        name: The task id.
+        payload: The encoded request that launches or updates the task.
+        request: The decoded payload.
         where: ``file:line`` of the rule.
     """
 
@@ -227,15 +227,15 @@ class ServiceRule:
 
 @dataclass(frozen=True, slots=True)
 class Binding:
-    """One file.
+    """The rules of one binding file.
 
     Attributes:
-        file: Its name.
-        sha256: Digest of its bytes.
+        file: The file name.
+        sha256: Digest of the file's contents.
         launches: Its launch rules.
         forwards: Its forward rules.
-        schedules: What it has launched by the clock.
-        services: What it keeps up.
+        schedules: Its scheduled tasks.
+        services: Its long-running tasks.
     """
 
     file: str
@@ -248,7 +248,7 @@ class Binding:
 
 @dataclass(frozen=True, slots=True)
 class Bindings:
-    """All bindings in force."""
+    """A set of binding files that are active together."""
 
     files: tuple[Binding, ...] = ()
 
@@ -273,7 +273,7 @@ class Bindings:
         return tuple(rule for binding in self.files for rule in binding.services)
 
     def launch_of(self, topic: str) -> LaunchRule | None:
-        """Return the rule that a message on this topic obeys; there is at most one."""
+        """Return the launch rule that matches a topic, or None. At most one can match."""
         for rule in self.launches:
             if matches(rule.topic, topic):
                 return rule

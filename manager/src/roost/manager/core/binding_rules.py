@@ -1,8 +1,8 @@
-"""What a set of binding files must keep, beyond being well formed.
+"""Semantic validation of a set of binding files.
 
-Topics are checked so that no message is delivered twice (an MQTT 5 broker sends one copy for each
-overlapping subscription), no forward feeds itself, and nothing is forwarded into the topics by
-which Roost is controlled.
+The topic checks ensure that no message is delivered twice (an MQTT 5 broker sends one copy per
+overlapping subscription), that forwards form no loop, and that nothing is forwarded to Roost's
+control topics.
 """
 
 from collections.abc import Iterable, Iterator
@@ -32,15 +32,15 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.message import complaint
 from roost.wire.topic import filter_problem, matches, overlaps
 
-# Stands for a field's text when a task template is tried out: an id, a number and a file name.
+# Placeholder for fields when validating a task template: valid as an id, number and file name.
 _SAMPLE: Final = "1"
 
 
 def check(files: Iterable[Binding]) -> Bindings:
-    """Join files to one set.
+    """Validate binding files and combine them into one set.
 
     Raises:
-        BindingsInvalid: with every problem found.
+        BindingsInvalid: If there are problems; lists all of them.
     """
     bindings = Bindings(tuple(files))
     problems = [
@@ -97,7 +97,7 @@ def _forward_problems(rule: ForwardRule) -> Iterator[Problem]:
 
 
 def _filter_problems(topic_filter: str) -> Iterator[str]:
-    """What MQTT 5.0, section 4.7.1 forbids, and the broker's own topics."""
+    """Yield an error if a filter violates MQTT 5.0, section 4.7.1, or names a ``$`` topic."""
     if topic_filter.startswith("$"):
         yield "topics that begin with $ are the broker's own"
     problem = filter_problem(topic_filter)
@@ -132,29 +132,29 @@ def _same_names(
 
 
 def _loops(rules: tuple[ForwardRule, ...]) -> Iterator[Problem]:
-    """Forwards that feed themselves, by themselves or through others."""
+    """Yield a problem for each forward that loops back to itself, directly or indirectly."""
     feeds = {a: [b for b in rules if matches(b.source, a.to)] for a in rules}
     for start in rules:
-        way = _way_back(start, feeds)
-        if way:
-            text = "; ".join(str(rule) for rule in way)
+        cycle = _way_back(start, feeds)
+        if cycle:
+            text = "; ".join(str(rule) for rule in cycle)
             yield _problem(start.where, f"this forward feeds itself: {text}")
 
 
 def _way_back(
     start: ForwardRule, feeds: dict[ForwardRule, list[ForwardRule]]
 ) -> tuple[ForwardRule, ...]:
-    """Return the shortest chain of forwards from this one to itself, or nothing."""
-    ways: list[tuple[ForwardRule, ...]] = [(start,)]
+    """Return the shortest cycle of forwards through ``start``; empty if there is none."""
+    paths: list[tuple[ForwardRule, ...]] = [(start,)]
     seen: set[ForwardRule] = set()
-    while ways:
-        way = ways.pop(0)
-        for rule in feeds[way[-1]]:
+    while paths:
+        path = paths.pop(0)
+        for rule in feeds[path[-1]]:
             if rule == start:
-                return way
+                return path
             if rule not in seen:
                 seen.add(rule)
-                ways.append((*way, rule))
+                paths.append((*path, rule))
     return ()
 
 
@@ -171,15 +171,15 @@ def _templates(node: Node) -> Iterator[Template]:
 
 
 def _task_problems(rule: LaunchRule) -> Iterator[Problem]:
-    """Try the task template out, and report what no message could make right."""
+    """Validate the task template with sample values; yield errors that no message could avoid."""
     try:
         TaskRequest.model_validate({"task_id": _SAMPLE, **_sample(rule.task)})
     except ValidationError as error:
         for problem in error.errors(include_url=False):
             where = _culprit(rule, problem["loc"])
             if where is not None:
-                place = ".".join(str(part) for part in problem["loc"])
-                yield _problem(where, f"task.{place}: {complaint(problem)}")
+                field_path = ".".join(str(part) for part in problem["loc"])
+                yield _problem(where, f"task.{field_path}: {complaint(problem)}")
     for output in topics_written(rule.task):
         first = output.template.parts[0] if output.template.parts else ""
         if isinstance(first, str) and is_control(first):
@@ -198,7 +198,7 @@ def _sample(node: Node) -> Any:
 
 
 def _culprit(rule: LaunchRule, place: tuple[int | str, ...]) -> str | None:
-    """Return the line of the text that is wrong whatever the message says, if it is such."""
+    """Return the ``file:line`` of a validation error, or None if it depends on the message."""
     node: Node | None = rule.task
     where = rule.where
     for part in place:

@@ -1,8 +1,8 @@
 """Templates of workload bindings: ``text {field} {a.b} {table[each]} {list[count]} {{literal}}``.
 
-There is no code in a template: a field is looked up in the launching message, else among the
-binding's defaults, and written as text (``roost.wire.json.as_text``). Anything else is refused when
-the binding is read, or when the message lacks the field.
+Templates contain no code. A field is looked up in the triggering message, then in the binding's
+defaults, and formatted with ``roost.wire.json.as_text``. Other syntax is rejected when the binding
+is read, and a missing field when the message arrives.
 """
 
 import re
@@ -23,12 +23,12 @@ _TOKEN: Final = re.compile(r"\{\{|\}\}|\{[^{}]*\}|[{}]|[^{}]+")
 
 
 class TemplateError(ValueError):
-    """A template is not well formed."""
+    """A template is malformed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ref:
-    """A place where a field's text goes."""
+    """A placeholder for a field's value."""
 
     field: str
 
@@ -47,18 +47,18 @@ class Template:
 
     @property
     def fields(self) -> tuple[str, ...]:
-        """Names of the fields that it needs."""
+        """The names of the fields that the template references."""
         return tuple(part.field for part in self.parts if isinstance(part, Ref))
 
     @property
     def needs_each(self) -> bool:
-        """Whether it names the present element, or looks something up by it."""
+        """Whether the template uses the current ``for_each`` element, as a value or as a key."""
         return any(name == EACH or name.endswith(_OF_EACH) for name in self.fields)
 
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What templates are filled from: a message, the binding's defaults, the present element."""
+    """The values for a template: a message, the binding's defaults and the current element."""
 
     message: Mapping[str, Json]
     defaults: Mapping[str, str]
@@ -66,10 +66,10 @@ class Source:
 
 
 def parse(text: str, where: str) -> Template:
-    """Read a template.
+    """Parse a template.
 
     Raises:
-        TemplateError: a brace has no partner, or the text between two is no field name.
+        TemplateError: If a brace is unmatched or a placeholder is not a field name.
     """
     parts: list[str | Ref] = []
     for token in _TOKEN.findall(text):
@@ -85,7 +85,7 @@ def parse(text: str, where: str) -> Template:
 
 
 def is_field(name: str) -> bool:
-    """Tell whether this could name a field: ``a``, ``a.b``."""
+    """Return whether ``name`` is a valid field name, such as ``a`` or ``a.b``."""
     return _FIELD.fullmatch(name) is not None
 
 
@@ -97,10 +97,10 @@ def _field_name(token: str) -> str:
 
 
 def fill(template: Template, source: Source) -> str:
-    """Write the template with the fields' text.
+    """Render a template with the values from ``source``.
 
     Raises:
-        Refused: launch_field, naming the field and the binding's line.
+        Refused: If a field is missing or invalid (``launch_field``); names the field and line.
     """
     return "".join(
         part if isinstance(part, str) else _text_of(part.field, template, source)
@@ -128,7 +128,7 @@ def _text_of(field: str, template: Template, source: Source) -> str:
 
 
 def look_up(message: Mapping[str, Json], field: str) -> tuple[bool, Json]:
-    """Follow a dotted field name; return whether it is there, and its value."""
+    """Look up a dotted field name; return whether it exists, and its value."""
     value: Json = message
     for name in field.split("."):
         if not isinstance(value, Mapping) or name not in value:

@@ -1,6 +1,6 @@
-"""Which proplets have room for another task, by how many they run and by their free memory.
+"""Tracking of which proplets can take another task, based on load and free memory.
 
-Nothing of this is stored.
+None of this state is persisted.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -17,105 +17,107 @@ from roost.protocol.task.state import TaskStatus
 
 MANY: Final = 64
 FELT_EVERY_S: Final = 10.0
-"""So often devices say how much memory they have."""
+"""The interval at which devices report their free memory."""
 
 
 class States(ranking.Entities, Protocol):
-    """The same, with tasks and proplets."""
+    """An entity store that also provides task and proplet lookups."""
 
     def tasks_at(self, place: str) -> Iterable[Task]:
-        """Return the open tasks that are at a proplet or wait for it alone."""
+        """Return the open tasks that are assigned to a proplet or queued for it alone."""
 
     def proplet(self, proplet_id: str) -> Proplet | None:
-        """Return what is known of a proplet."""
+        """Return a proplet's state, or None if it is unknown."""
 
 
 def load(states: States, proplet_id: str) -> int:
-    """Return how many tasks are at a proplet."""
+    """Return the number of a proplet's run slots that are in use."""
     return states.get(LOAD, proplet_id) or 0
 
 
 def count(states: States, proplet_id: str, change: int) -> None:
-    """Count a task that came to a proplet, or left it."""
+    """Add ``change`` to a proplet's load and update its rank."""
     states.put(LOAD, proplet_id, load(states, proplet_id) + change or None)
     look_at(states, proplet_id)
 
 
 def look_at(states: States, proplet_id: str) -> None:
-    """Follow what is known of a proplet."""
+    """Recompute a proplet's rank, or unrank it if it cannot take another task."""
     proplet, tasks, rank = states.proplet(proplet_id), load(states, proplet_id), None
-    takes = proplet is not None and proplet.takes_tasks and not (proplet.silent or proplet.rests)
-    if proplet is not None and takes and tasks < proplet.slots:
+    is_available = (
+        proplet is not None and proplet.takes_tasks and not (proplet.silent or proplet.rests)
+    )
+    if proplet is not None and is_available and tasks < proplet.slots:
         rank = ranking.rank_of(proplet, tasks)
     ranking.follow(states, proplet_id, rank)
 
 
 def follow_slow(states: States, before: Task | None, task: Task) -> None:
-    """Count a task while it is long in preparation."""
-    places = [None if each is None else _slow_at(each) for each in (before, task)]
-    if places[0] != places[1]:
-        for place, change in zip(places, (-1, 1), strict=True):
-            if place is not None:
-                states.put(SLOW, place, (states.get(SLOW, place) or 0) + change or None)
+    """Update the count of slow-to-prepare tasks per proplet and image after a task changes."""
+    keys = [None if version is None else _slow_at(version) for version in (before, task)]
+    if keys[0] != keys[1]:
+        for key, change in zip(keys, (-1, 1), strict=True):
+            if key is not None:
+                states.put(SLOW, key, (states.get(SLOW, key) or 0) + change or None)
 
 
 def _slow_at(task: Task) -> str | None:
-    waits = task.preparing and task.status is TaskStatus.DISPATCHED
-    return f"{task.proplet} {task.image}" if waits else None
+    is_preparing = task.preparing and task.status is TaskStatus.DISPATCHED
+    return f"{task.proplet} {task.image}" if is_preparing else None
 
 
 def may_begin(states: States, proplet: Proplet, request: TaskRequest) -> bool:
-    """Tell whether a task is likely to get its image on a proplet that has room for it.
+    """Return whether a proplet is likely to obtain a task's image.
 
-    Not if as many others as run there at once wait for that: a device that cannot reach a registry
-    always has room, and would get every task.
+    False if as many tasks as it has slots are already waiting for that image. Without this check, a
+    device that cannot reach the registry would always look idle and attract every task.
     """
-    place = f"{proplet.id} {proplet.pick(request.images)}"
-    return (states.get(SLOW, place) or 0) < proplet.slots
+    key = f"{proplet.id} {proplet.pick(request.images)}"
+    return (states.get(SLOW, key) or 0) < proplet.slots
 
 
 def slow_to_get(states: States, images: Collection[str]) -> list[str]:
-    """Return the proplets on which tasks are long without one of these images."""
-    places = (place.partition(" ") for place in states.all(SLOW))
-    return sorted({proplet_id for proplet_id, _, image in places if image in images})
+    """Return the ids of the proplets on which tasks are slow to obtain one of these images."""
+    keys = (key.partition(" ") for key in states.all(SLOW))
+    return sorted({proplet_id for proplet_id, _, image in keys if image in images})
 
 
 def choose(
     states: States, request: TaskRequest, tried: Collection[str | None], at: float
 ) -> Proplet | None:
-    """Return the online proplet of the best rank that has room for a task, if there is one.
+    """Return the best-ranked online proplet with capacity for a task, or None.
 
-    One on which the task was before comes last.
+    Proplets in ``tried`` are chosen only as a last resort.
     """
-    spare: Proplet | None = None
+    fallback: Proplet | None = None
     for proplet in _fitting(states, request):
-        if not proplet.online(at):  # it is found again when it speaks
+        if not proplet.online(at):  # its next message ranks it again
             states.put(PROPLET, proplet.id, replace(proplet, silent=True))
         elif may_begin(states, proplet, request) and _has_memory(proplet, request, states.tasks_at):
             if proplet.id not in tried:
                 return proplet
-            spare = spare or proplet
-    return spare
+            fallback = fallback or proplet
+    return fallback
 
 
 def _fitting(states: States, request: TaskRequest) -> Iterator[Proplet]:
-    """Yield the proplets with room that have what a task wants, best first; some may come again.
+    """Yield the suitable proplets that have a free slot, best first, possibly with repeats.
 
-    Where many must be passed over, those that fit are noted. The next such task passes over no
-    more than there are of these, and then looks at them alone.
+    If many must be skipped, the ids of the suitable ones are cached. Later searches skip at most as
+    many proplets as the cache holds, then consider only the cached ones.
     """
-    wanted, passed = repr(wanted_by(request)), 0
-    noted: tuple[str, ...] | None = states.get(FITTING, wanted)
+    cache_key, skipped = repr(wanted_by(request)), 0
+    cached_ids: tuple[str, ...] | None = states.get(FITTING, cache_key)
     for proplet_id in _with_hardware(states, request):
         proplet: Proplet = states.get(PROPLET, proplet_id)
         if proplet.fits(request):
             yield proplet
             continue
-        passed += 1
-        if noted is None and passed >= MANY:
-            noted = _note_fitting(states, wanted, request)
-        if noted is not None and passed >= len(noted):
-            yield from (states.get(PROPLET, each) for each in ranking.in_order(states, noted))
+        skipped += 1
+        if cached_ids is None and skipped >= MANY:
+            cached_ids = _note_fitting(states, cache_key, request)
+        if cached_ids is not None and skipped >= len(cached_ids):
+            yield from (states.get(PROPLET, id_) for id_ in ranking.in_order(states, cached_ids))
             return
 
 
@@ -128,33 +130,35 @@ def _with_hardware(states: States, request: TaskRequest) -> Iterator[str]:
 def _note_fitting(states: States, wanted: str, request: TaskRequest) -> tuple[str, ...]:
     if len(states.all(FITTING)) >= MANY:
         forget_fitting(states)
-    found = tuple(id_ for id_, each in states.all(PROPLET).items() if each.fits(request))
-    states.put(FITTING, wanted, found)
-    return found
+    fitting_ids = tuple(
+        id_ for id_, proplet in states.all(PROPLET).items() if proplet.fits(request)
+    )
+    states.put(FITTING, wanted, fitting_ids)
+    return fitting_ids
 
 
 def forget_fitting(states: States) -> None:
-    """Drop what was noted of who fits: a proplet has told something new."""
-    for wanted in states.all(FITTING):
-        states.put(FITTING, wanted, None)
+    """Clear the cache of suitable proplets, after a proplet's capabilities change."""
+    for cache_key in states.all(FITTING):
+        states.put(FITTING, cache_key, None)
 
 
 def free_mb(proplet: Proplet, tasks: Iterable[Task]) -> int:
-    """Return the memory that a device has left for one more task; 0 if it never said.
+    """Return a device's memory available for another task, in MB; 0 if it never reported any.
 
     Args:
-        proplet: The device's.
-        tasks: Those that it has. What the newest ones take is not in its telemetry yet.
+        proplet: The device's proplet.
+        tasks: Its tasks. Memory requested by those newer than its telemetry is subtracted.
     """
-    promised = sum(
+    reserved_mb = sum(
         task.request.memory_free_mb or 0 for task in tasks if task.since >= proplet.felt_at
     )
-    return max(0, (proplet.memory_free_mb or 0) - promised)
+    return max(0, (proplet.memory_free_mb or 0) - reserved_mb)
 
 
 def _has_memory(
     proplet: Proplet, request: TaskRequest, tasks_at: Callable[[str], Iterable[Task]]
 ) -> bool:
-    """Tell whether a device has the free memory that a task wishes."""
-    wanted = request.memory_free_mb
-    return wanted is None or free_mb(proplet, tasks_at(proplet.id)) >= wanted
+    """Return whether a device has the free memory that a task requests."""
+    required_mb = request.memory_free_mb
+    return required_mb is None or free_mb(proplet, tasks_at(proplet.id)) >= required_mb

@@ -1,4 +1,4 @@
-"""The changes that the manager gathers while it decides about one event."""
+"""The state changes and effects that accumulate while the manager handles one event."""
 
 from collections import defaultdict
 from dataclasses import replace
@@ -31,19 +31,19 @@ from roost.protocol.task.state import TaskStatus
 START_TIMER: Final = "start "
 MAX_TASKS: Final = 100_000
 GROUPS: Final = " groups"
-"""The place of the tasks that stand for several, which themselves run nowhere."""
+"""The pseudo-proplet under which group tasks are indexed, since they do not run anywhere."""
 _NOT_CONNECTED: Final = Link(up=False, since=0.0)
 
 
 class Changes(changes.Changes):
-    """New states and effects of one event, with tasks in their places and queues.
+    """The new states and effects of one event; also maintains the task indexes and queues.
 
     Attributes:
-        max_tasks: How many tasks may be open at once.
-        counted_from: What attempts are counted from that begin now.
-        alert_after_s: How long a board is away before a person is told; None: nobody is told.
+        max_tasks: The maximum number of open tasks.
+        counted_from: The base for the numbers of attempts that start now.
+        alert_after_s: Seconds a device is offline before an alert; None disables alerts.
         generated_acl: Whether the broker enforces the ACL that Roost generates.
-        freed: Proplets that may have room for tasks that wait, and since when.
+        freed: Proplets that may have capacity for queued tasks, and since when.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class Changes(changes.Changes):
         self._all_proplets: AllProplets | None = None
 
     def put(self, kind: str, id_: str, state: Any) -> None:
-        """Change or, with None, delete one entity."""
+        """Store an entity, or delete it if ``state`` is None."""
         super().put(kind, id_, state)
         if kind == PROPLET:
             self._all_proplets = None
@@ -70,23 +70,23 @@ class Changes(changes.Changes):
 
     @property
     def bindings(self) -> Bindings:
-        """The workload bindings in force."""
-        found = self.get(BINDINGS, THE)
-        return found if found is not None else Bindings()
+        """The active workload bindings."""
+        bindings = self.get(BINDINGS, THE)
+        return bindings if bindings is not None else Bindings()
 
     @property
     def link(self) -> Link:
-        """The manager's connection."""
-        found = self.get(LINK, THE)
-        return found if found is not None else _NOT_CONNECTED
+        """The state of the manager's broker connection."""
+        link = self.get(LINK, THE)
+        return link if link is not None else _NOT_CONNECTED
 
     def proplet(self, proplet_id: str) -> Proplet | None:
-        """Return what is known of a proplet."""
-        found: Proplet | None = self.get(PROPLET, proplet_id)
-        return found
+        """Return a proplet's state, or None if it is unknown."""
+        proplet: Proplet | None = self.get(PROPLET, proplet_id)
+        return proplet
 
     def all_proplets(self, at: float) -> AllProplets:
-        """Return all proplets as they are now, at the event's time."""
+        """Return a snapshot of all proplets at the event's time."""
         if self._all_proplets is None:
             self._all_proplets = AllProplets(self.all(PROPLET).values(), at)
         return self._all_proplets
@@ -96,28 +96,28 @@ class Changes(changes.Changes):
         return len(self._view.all(kind))
 
     def ended(self) -> list[Task]:
-        """Return the tasks that have ended by this event so far."""
+        """Return the tasks that this event has ended so far."""
         return [state for state in self._puts.get(ENDED, {}).values() if state is not None]
 
     def changed_tasks(self) -> list[tuple[Task, Task | None]]:
-        """Return the tasks that were open before this event and are not as they were; None: ended.
+        """Return (before, after) for each previously open task that this event changed.
 
-        Each with what it was before.
+        ``after`` is None if the task ended.
         """
-        found = [(self._view.get(TASK, id_), state) for id_, state in self._puts[TASK].items()]
-        return [(before, after) for before, after in found if before is not None]
+        pairs = [(self._view.get(TASK, id_), state) for id_, state in self._puts[TASK].items()]
+        return [(before, after) for before, after in pairs if before is not None]
 
     def open_tasks(self) -> list[Task]:
         """Return the tasks that have not ended, oldest first."""
         return list(self.all(TASK).values())
 
     def tasks_at(self, place: str) -> list[Task]:
-        """Return the open tasks that are at a proplet or wait for it alone."""
+        """Return the open tasks that are assigned to a proplet or queued for it alone."""
         ids: tuple[str, ...] = self.get(PLACE, place) or ()
         return [self.get(TASK, id_) for id_ in ids]
 
     def find_places(self) -> None:
-        """Learn anew which open tasks are where; that is not stored."""
+        """Rebuild the indexes of open tasks, which are not persisted."""
         places: defaultdict[str, list[str]] = defaultdict(list)
         for task in self.open_tasks():
             place = _place(task)
@@ -131,18 +131,18 @@ class Changes(changes.Changes):
             self.put(PLACE, place, tuple(ids))
 
     def task(self, task_id: str) -> Task | None:
-        """Return a task, whether it is open, has ended or waits for others."""
-        found: Task | None = self.get(TASK, task_id) or self.get(ENDED, task_id)
-        if found is None and (waiting := self.get(WAITING, task_id)) is not None:
-            found = waiting.task
-        return found
+        """Return an open, ended or dependency-blocked task by id, or None."""
+        task: Task | None = self.get(TASK, task_id) or self.get(ENDED, task_id)
+        if task is None and (waiting := self.get(WAITING, task_id)) is not None:
+            task = waiting.task
+        return task
 
     def load(self, proplet: str) -> int:
         """Return the number of tasks that a proplet has now; services take no slot (TASK-172)."""
         return capacity.load(self, proplet)
 
     def advance(self, task: Task, event: TaskEvent) -> Task:
-        """Apply an event to a task, keep what became of it and have the effects carried out."""
+        """Apply an event to a task, store and return the result, and emit its effects."""
         after, effects = advance(task, event)
         self.emit(*effects)
         if after is not task:
@@ -157,22 +157,22 @@ class Changes(changes.Changes):
     def _tell_group(self, group_id: str, ended: Task, at: float) -> None:
         group: Task | None = self.get(TASK, group_id)
         if group is not None:
-            assert ended.request.proplet is not None  # each is for one of them
-            news = MemberEnded(at, ended.request.proplet, ended.status, ended.reason)
-            self.advance(group, news)
+            assert ended.request.proplet is not None  # every member is pinned to a proplet
+            event = MemberEnded(at, ended.request.proplet, ended.status, ended.reason)
+            self.advance(group, event)
 
     def members(self, group: Task) -> list[Task]:
-        """Return the open tasks that one for several proplets stands for."""
+        """Return the open member tasks of a group task."""
         return [task for task in self.open_tasks() if task.group == group.id]
 
     def ended_members(self, group: Task) -> list[Task]:
-        """Return those of them that have ended."""
+        """Return the ended member tasks of a group task."""
         return [task for task in self.all(ENDED).values() if task.group == group.id]
 
     def follow_on(self, task: Task) -> Task:
-        """Let a service go on counting attempts where the one that had its id has stopped.
+        """Continue a service's attempt numbering from the ended task with the same id.
 
-        Its proplet remembers them, and ignores an order for one that it knows.
+        The proplet remembers attempts and ignores a start request for one that it has seen.
         """
         earlier: Task | None = self.get(ENDED, task.id)
         if earlier is None:
@@ -182,7 +182,7 @@ class Changes(changes.Changes):
         return replace(task, attempt=earlier.attempt, counted_from=earlier.counted_from)
 
     def keep(self, task: Task) -> None:
-        """Keep a task, among the open ones or those that have ended."""
+        """Store a task as open or ended, and update the indexes."""
         before: Task | None = self.get(TASK, task.id)
         self._move(before, task)
         if task.status.final:
@@ -199,7 +199,7 @@ class Changes(changes.Changes):
             self.emit(ClearTimer(START_TIMER + task.id))
 
     def _move(self, before: Task | None, task: Task) -> None:
-        """Follow a task to another place."""
+        """Update the queues, load counts and location index after a task changes."""
         task_queues.follow(self, task)
         capacity.follow_slow(self, before, task)
         slots = (None if before is None else _in_slot(before), _in_slot(task))
@@ -220,12 +220,12 @@ class Changes(changes.Changes):
 
 
 def _place(task: Task) -> str | None:
-    """Return the proplet that an open task is at or waits for; None: any may take it."""
+    """Return the proplet that an open task is assigned or pinned to; None if any may take it."""
     return GROUPS if task.tally is not None else _holder(task) or task.request.proplet
 
 
 def _in_slot(task: Task) -> str | None:
-    """Return the proplet of which a task takes a run slot."""
+    """Return the proplet on which a task occupies a run slot, or None."""
     return None if task.request.stays_up or task.preparing else _holder(task)
 
 

@@ -1,4 +1,4 @@
-"""Which topics Roost is controlled by: no task may write or read them, no forward go there."""
+"""Roost's control topics, which tasks may not read or write and forwards may not target."""
 
 from typing import Final
 
@@ -12,7 +12,7 @@ from roost.wire.topic import overlaps
 
 _TABLES: Final = (*TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _BRIDGED: Final = ("ios", "phones")
-"""First levels of the phone protocol, whose bridge is steered by them."""
+"""Top-level topics of the phone protocol, which control its bridge."""
 CONTROL_FILTERS: Final = (
     *(topic.filter for topic in _TABLES),
     *(f"{level}/#" for level in _BRIDGED),
@@ -21,15 +21,15 @@ CONTROL_LEVELS: Final = frozenset(text.split("/", 1)[0] for text in CONTROL_FILT
 
 
 def is_control(topic: str) -> bool:
-    """Tell whether a topic's first level belongs to Roost's own control topics."""
+    """Return whether a topic's first level is reserved for Roost's control topics."""
     return topic.split("/", 1)[0] in CONTROL_LEVELS
 
 
 def refuse_control_outputs(request: TaskRequest) -> None:
-    """Keep a guest from giving orders through its outputs, and from reading those of others.
+    """Reject a task that would publish to control topics or stream from them.
 
     Raises:
-        Refused: launch_task.
+        Refused: If an output or stream uses a control topic (``launch_task``).
     """
     for output in request.outputs:
         _refuse_control(request, f"its output '{output.file}'", output.topic)

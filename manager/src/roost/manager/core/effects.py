@@ -1,12 +1,12 @@
-"""What the manager wants done; the adapters do it. Doing any of it twice does no harm.
+"""Effects that the core requests and the adapters perform. Each is safe to repeat.
 
-``lane`` is a field of each, and stored with it.
+Every effect has a ``lane`` field, which is stored with it.
 """
 
 from dataclasses import dataclass
 from typing import Final
 
-# Offers share blobs, so one is not cleared while another one is being published.
+# Images share blobs, so a single lane keeps a withdrawal from overlapping with an offer.
 _OFFERS: Final = "image offers"
 
 
@@ -20,13 +20,13 @@ class ReadBindings:
 
 @dataclass(frozen=True, slots=True)
 class ApplyBindings:
-    """Subscribe to what the bindings read last name, and to no more.
+    """Update the subscriptions to match the most recently read bindings.
 
     Attributes:
-        launches_gone: Filters of launch rules that are no longer in force.
-        forwards_gone: Filters of forward rules that are no longer in force.
-        reload_id: The reload that brought them.
-        lane: Bindings are read and applied one after the other.
+        launches_gone: Filters of removed launch rules.
+        forwards_gone: Filters of removed forward rules.
+        reload_id: The id of the reload request that caused the update.
+        lane: Shared with ``ReadBindings``, so that the two run in sequence.
     """
 
     launches_gone: tuple[str, ...] = ()
@@ -37,7 +37,7 @@ class ApplyBindings:
 
 @dataclass(frozen=True, slots=True)
 class ResolveImage:
-    """Ask the registry what a reference stands for."""
+    """Resolve an image reference to a digest at its registry."""
 
     id: str
     image: str
@@ -70,15 +70,15 @@ class ReadClock:
 
 @dataclass(frozen=True, slots=True)
 class Alert:
-    """Tell a person about a board.
+    """Send an alert about a device.
 
     Attributes:
-        proplet: The board's id.
-        what: What is the matter, to be read after the id.
-        since: When that began; None: nobody knows.
-        why: What is behind it, as far as known.
-        cure: What helps, with a command.
-        lane: One after the other.
+        proplet: The device's id.
+        what: The problem, phrased to follow the id.
+        since: When the problem began; None if unknown.
+        why: The cause, if known.
+        cure: The suggested fix, including a command.
+        lane: Alerts share one lane and are sent in sequence.
     """
 
     proplet: str

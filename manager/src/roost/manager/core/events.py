@@ -1,4 +1,4 @@
-"""What can happen to the manager, beside the chassis' own events."""
+"""Events that the manager handles in addition to those of the chassis."""
 
 from dataclasses import dataclass
 
@@ -10,15 +10,15 @@ from roost.protocol.task.report import FailureReason, Report
 
 @dataclass(frozen=True, slots=True)
 class Ordered:
-    """A message came on a topic of orders, or on one that a workload binding names.
+    """A message arrived on a request topic or on the topic of a launch rule.
 
     Attributes:
-        at: When.
-        topic: Where.
-        payload: Its bytes.
-        retain: Whether the broker had kept it.
-        response_topic: Where an answer is wanted.
-        correlation: What the answer must carry.
+        at: The time of arrival.
+        topic: The message's topic.
+        payload: The undecoded payload.
+        retain: Whether it is a retained message.
+        response_topic: The topic on which the sender expects a reply.
+        correlation: The correlation data to include in the reply.
     """
 
     at: float
@@ -41,7 +41,7 @@ class ReportArrived:
 
 @dataclass(frozen=True, slots=True)
 class PresenceArrived:
-    """A proplet's presence, just sent or (``retained``) kept by the broker."""
+    """A proplet's presence arrived, either live or as a retained message."""
 
     at: float
     presence: Presence
@@ -50,7 +50,7 @@ class PresenceArrived:
 
 @dataclass(frozen=True, slots=True)
 class PresenceCleared:
-    """Somebody cleared the presence that the broker kept of a proplet."""
+    """A proplet's retained presence was cleared."""
 
     at: float
     proplet: str
@@ -58,7 +58,7 @@ class PresenceCleared:
 
 @dataclass(frozen=True, slots=True)
 class LifeSign:
-    """A proplet's telemetry, just sent."""
+    """A heartbeat: live telemetry from a proplet."""
 
     at: float
     proplet: str
@@ -82,7 +82,7 @@ class BindingsRead:
 
 @dataclass(frozen=True, slots=True)
 class BindingsRefused:
-    """The workload bindings were read and break a rule; those in force stay."""
+    """The workload bindings were read but are invalid; the previous ones stay active."""
 
     at: float
     why: str
@@ -91,7 +91,7 @@ class BindingsRefused:
 
 @dataclass(frozen=True, slots=True)
 class BindingsApplied:
-    """The subscriptions are those of the bindings in force; or ``problem`` says what is not."""
+    """The subscriptions were updated to match the bindings; ``problem`` describes any failure."""
 
     at: float
     reload_id: str | None = None
@@ -109,7 +109,7 @@ class ForwardDropped:
 
 @dataclass(frozen=True, slots=True)
 class ImageResolved:
-    """A registry said what a reference stands for; ``image`` names its digest."""
+    """A registry resolved an image reference; ``image`` is pinned to the digest."""
 
     at: float
     id: str
@@ -118,7 +118,7 @@ class ImageResolved:
 
 @dataclass(frozen=True, slots=True)
 class ImageUnresolved:
-    """It did not, and will not."""
+    """An image reference could not be resolved, and the lookup will not be retried."""
 
     at: float
     id: str
@@ -128,7 +128,7 @@ class ImageUnresolved:
 
 @dataclass(frozen=True, slots=True)
 class ImageOffered:
-    """The broker has an image, in these blobs."""
+    """An image is available from the broker as the listed blobs."""
 
     at: float
     image: str
@@ -137,7 +137,7 @@ class ImageOffered:
 
 @dataclass(frozen=True, slots=True)
 class ImageNotOffered:
-    """It has not, and will not have."""
+    """An image could not be published to the broker, and the offer will not be retried."""
 
     at: float
     image: str
@@ -150,8 +150,8 @@ class ClockRead:
     """The wall clock was read.
 
     Attributes:
-        at: When, on the manager's own clock.
-        wall: What it showed, in Unix seconds.
+        at: The time of the reading on the manager's clock.
+        wall: The wall-clock time in Unix seconds.
     """
 
     at: float

@@ -1,4 +1,4 @@
-"""Which proplets are remembered: whoever may name ids could else fill the memory with them."""
+"""Eviction of proplets, so that a client that invents ids cannot exhaust memory."""
 
 from typing import Final
 
@@ -12,11 +12,11 @@ from roost.manager.core.states import PROPLET
 UNSEEN_KEPT_S: Final = 3600.0
 MAX_KNOWN: Final = 20_000
 SPARE_KNOWN: Final = 1_000
-"""So many more may be known before the longest silent go, without waiting for the hour."""
+"""The excess over ``MAX_KNOWN`` that triggers eviction before the hourly cleanup."""
 
 
 def on_cleared(changes: Changes, event: PresenceCleared) -> None:
-    """Forget a proplet that an operator gave up, unless it shows life or a task is at it."""
+    """Evict a proplet whose presence was cleared, unless it is online or has tasks."""
     known = changes.proplet(event.proplet)
     if known is not None and known.online(event.at):
         return
@@ -26,23 +26,24 @@ def on_cleared(changes: Changes, event: PresenceCleared) -> None:
 
 
 def make_room(changes: Changes, at: float) -> None:
-    """Before one more is remembered: forget the surplus, seldom and then many at once."""
+    """Evict a batch of proplets if the limit is reached; call this before adding one."""
     if changes.count(PROPLET) >= MAX_KNOWN + SPARE_KNOWN:
         forget_silent(changes, at)
 
 
 def forget_silent(changes: Changes, at: float) -> None:
-    """Forget who never said what he is, and of too many those who were silent for longest."""
+    """Evict the longest-silent idle proplets over the limit, and stale ones without a presence."""
     known: list[Proplet] = [*changes.all(PROPLET).values()]
     idle = sorted(
-        (each for each in known if not changes.tasks_at(each.id)), key=lambda each: each.heard_at
+        (proplet for proplet in known if not changes.tasks_at(proplet.id)),
+        key=lambda proplet: proplet.heard_at,
     )
     surplus = len(known) - MAX_KNOWN
-    for index, each in enumerate(idle):
+    for index, proplet in enumerate(idle):
         if index < surplus:
-            _forget(changes, each, "too_many")
-        elif each.presence is None and each.heard_at + UNSEEN_KEPT_S <= at:
-            _forget(changes, each, "silent")
+            _forget(changes, proplet, "too_many")
+        elif proplet.presence is None and proplet.heard_at + UNSEEN_KEPT_S <= at:
+            _forget(changes, proplet, "silent")
 
 
 def _forget(changes: Changes, proplet: Proplet, reason: str) -> None:

@@ -1,8 +1,8 @@
-"""Forwarding as data: where a message goes, and the MQTT properties it carries there.
+"""Routing of forwarded messages, and the MQTT properties that they carry.
 
-Payload bytes are nobody's business here. Of the properties only content type, correlation data,
-remaining expiry and user properties go along; every ``source-topic`` that came in is removed,
-then one is added, so that the receiver can trust it.
+Payloads are never inspected. Only the content type, correlation data, remaining expiry and user
+properties are forwarded. Any incoming ``source-topic`` property is replaced with the real source
+topic, so that the receiver can trust it.
 """
 
 from collections.abc import Iterable
@@ -18,10 +18,10 @@ _CACHED_LENGTH: Final = 512
 
 
 class Plan:
-    """Forward rules, ready for lookup.
+    """Forward rules with a lookup cache.
 
     Attributes:
-        sources: The filters to subscribe to, each once.
+        sources: The distinct filters to subscribe to.
     """
 
     def __init__(self, pairs: Iterable[tuple[str, str]] = ()) -> None:
@@ -32,19 +32,19 @@ class Plan:
 
     def targets(self, topic: str) -> tuple[str, ...]:
         """Return the destinations of a message on this topic, in the rules' order."""
-        known = self._known.get(topic)
-        if known is not None:
-            return known
+        cached = self._known.get(topic)
+        if cached is not None:
+            return cached
         if len(self._known) >= _CACHED_TOPICS:
             self._known.clear()
-        found = tuple(to for source, to in self._pairs if matches(source, topic))
-        if len(topic) <= _CACHED_LENGTH:  # its sender chose it, and it may have 64 KiB
-            self._known[topic] = found
-        return found
+        destinations = tuple(to for source, to in self._pairs if matches(source, topic))
+        if len(topic) <= _CACHED_LENGTH:  # the sender chooses the topic, which can be 64 KiB
+            self._known[topic] = destinations
+        return destinations
 
 
 def onward(received: Received, to: str) -> Publish:
-    """Return the copy of a message that goes to a destination."""
+    """Return a copy of a message to publish on the topic ``to``."""
     others = (pair for pair in received.properties if pair[0] != SOURCE_TOPIC)
     return Publish(
         to,

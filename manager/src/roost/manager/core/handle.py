@@ -1,4 +1,4 @@
-"""The manager's core: every event and what it leads to."""
+"""The manager's core, which routes each event to its handler."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -56,13 +56,13 @@ from roost.protocol.task.topics import STATE
 
 MAX_ENDED: Final = 20_000
 SPARE_ENDED: Final = 1_000
-"""So many more may there be before the oldest go, without waiting for the hour."""
+"""The excess over ``MAX_ENDED`` that triggers pruning before the hourly cleanup."""
 PRUNE_EVERY_S: Final = 3600.0
 _PRUNE: Final = "prune"
 
 
 class ManagerCore:
-    """All decisions of the manager. Pure: time comes with the events."""
+    """The manager's decision logic. It is pure: events carry the time."""
 
     kinds = STORED
     volatile = LEARNT_AGAIN
@@ -78,20 +78,20 @@ class ManagerCore:
         *,
         generated_acl: bool = False,
     ) -> None:
-        """Begin a process.
+        """Configure the core.
 
         Args:
-            max_tasks: How many tasks may be open at once.
-            counted_from: More than any earlier process reached: proplets remember attempts that
-                this manager may not, since its state is a copy of an older one, or lost.
-            alert_after_s: How long a board is away before a person is told; None: nobody is told.
+            max_tasks: The maximum number of open tasks.
+            counted_from: A base for attempt numbers that exceeds any used before. Proplets may
+                remember attempts that are missing from a restored or lost state.
+            alert_after_s: Seconds a device is offline before an alert; None disables alerts.
             generated_acl: Whether the broker enforces the ACL that Roost generates.
         """
         self._settings = max_tasks, counted_from, alert_after_s
         self._generated_acl = generated_acl
 
     def handle(self, event: Any, view: View) -> Decision:
-        """Decide what one event changes."""
+        """Return the state changes and effects that an event causes."""
         changes = Changes(view, *self._settings, generated_acl=self._generated_acl)
         rollouts.cancel_if_outdated(changes, event)
         _HANDLERS[type(event)](changes, event)
@@ -105,11 +105,11 @@ class ManagerCore:
 
 
 def _tell_ends(changes: Changes, at: float) -> None:
-    """Tell schedules and waiting tasks of ends, which may end further tasks."""
-    told: set[str] = set()
-    while ended := [task for task in changes.ended() if task.id not in told]:
+    """Notify schedules and dependent tasks of ended tasks, which may end further tasks."""
+    notified: set[str] = set()
+    while ended := [task for task in changes.ended() if task.id not in notified]:
         for task in ended:
-            told.add(task.id)
+            notified.add(task.id)
             schedules.on_end(changes, task)
             task_dependencies.on_end(changes, task, at)
 
@@ -169,7 +169,7 @@ def _on_timer(changes: Changes, event: TimerFired) -> None:
 
 
 def _prune(changes: Changes, at: float) -> None:
-    """Forget tasks that ended long ago, or that are too many; launches are never forgotten."""
+    """Delete old or surplus ended tasks, silent proplets and unused images, but never launches."""
     ended = changes.all(ENDED)
     surplus = len(ended) - MAX_ENDED
     for index, task in enumerate(ended.values()):

@@ -1,4 +1,4 @@
-"""What follows when an image's digest is known, or the broker has it; or not."""
+"""Handlers for the results of resolving images and offering them through the broker."""
 
 from collections.abc import Iterator
 
@@ -14,20 +14,20 @@ from roost.protocol.task.state import TaskStatus
 
 
 def on_resolved(changes: Changes, event: ImageResolved) -> None:
-    """Let a launch's tasks run the digest that its reference had."""
+    """Pin the waiting tasks to the resolved digest and try to dispatch them."""
     for task, reference in _waiting(changes, event.id):
-        known = changes.advance(task, ImageKnown(event.at, reference, event.image))
-        place_or_wait(changes, known, event.at)
+        resolved = changes.advance(task, ImageKnown(event.at, reference, event.image))
+        place_or_wait(changes, resolved, event.at)
     _tell_update(changes, event.id, event.image, "", event.at)
     changes.put(RESOLVING, event.id, None)
     changes.emit(note("image.resolved", image=event.image))
 
 
 def on_unresolved(changes: Changes, event: ImageUnresolved) -> None:
-    """End the tasks of a launch whose image nobody can name."""
+    """Fail the queued tasks that need an unresolvable image; drop the image from the others."""
     for task, reference in _waiting(changes, event.id):
-        named = reference in task.request.images  # else it was replaced meanwhile
-        if named and task.status is TaskStatus.QUEUED and may_run(changes, task, reference):
+        is_requested = reference in task.request.images  # False if it was replaced since
+        if is_requested and task.status is TaskStatus.QUEUED and may_run(changes, task, reference):
             changes.advance(task, ImageMissing(event.at, event.reason, event.message))
         else:
             changes.advance(task, ImageKnown(event.at, reference, None))
@@ -36,28 +36,28 @@ def on_unresolved(changes: Changes, event: ImageUnresolved) -> None:
 
 
 def _tell_update(changes: Changes, id_: str, image: str | None, why: str, at: float) -> None:
-    found: Resolving | None = changes.get(RESOLVING, id_)
-    if found is not None and found.update is not None:
-        service_updates.on_image(changes, found, image, why, at)
+    lookup: Resolving | None = changes.get(RESOLVING, id_)
+    if lookup is not None and lookup.update is not None:
+        service_updates.on_image(changes, lookup, image, why, at)
 
 
 def _waiting(changes: Changes, id_: str) -> Iterator[tuple[Task, str]]:
-    """Yield the open tasks with an image whose digest was asked for, and that image.
+    """Yield each open task that waits for a digest lookup, with the image reference.
 
-    The answer may come twice, or late.
+    The result of a lookup may arrive twice, or late.
     """
-    found: Resolving | None = changes.get(RESOLVING, id_)
-    for task_id in found.tasks if found is not None else ():
+    lookup: Resolving | None = changes.get(RESOLVING, id_)
+    for task_id in lookup.tasks if lookup is not None else ():
         task: Task | None = changes.get(TASK, task_id)
-        if found is not None and task is not None:
-            yield task, found.image
+        if lookup is not None and task is not None:
+            yield task, lookup.image
 
 
 def on_offered(changes: Changes, event: ImageOffered) -> None:
-    """Give out the tasks that waited for an image."""
+    """Mark an image as available from the broker and dispatch the tasks that waited for it."""
     before: OfferedImage | None = changes.get(OFFERED, event.image)
     if before is None:
-        return  # withdrawn meanwhile, or not offered by this manager's state
+        return  # withdrawn since, or missing from this manager's state
     changes.put(OFFERED, event.image, OfferedImage(event.at, ready=True, blobs=event.blobs))
     if before.ready:
         return
@@ -67,7 +67,7 @@ def on_offered(changes: Changes, event: ImageOffered) -> None:
 
 
 def on_not_offered(changes: Changes, event: ImageNotOffered) -> None:
-    """End the tasks that waited for an image; the next one that wants it tries anew."""
+    """Fail the tasks that waited for an image; the next task that needs it triggers a new offer."""
     for task in _queued(changes, event.image):
         if wants_offer(changes, task, event.image):
             changes.advance(task, ImageMissing(event.at, event.reason, event.message))

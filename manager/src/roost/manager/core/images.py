@@ -1,8 +1,8 @@
-"""Which bytes a launch runs, and how they come to devices that reach only the broker.
+"""Digest pinning, and image delivery to devices that can reach only the broker.
 
-The manager knows of an image that it has a reference, and that the same digest means the same
-bytes. A reference without a digest is looked up once for each launch, so that all its tasks run
-the same. Fetching and offering are effects.
+The manager treats an image as an opaque reference, and equal digests as equal content. A reference
+without a digest is resolved once per launch, so that all its tasks run the same image. Fetching
+and offering are effects.
 """
 
 from collections.abc import Iterable
@@ -22,7 +22,7 @@ from roost.protocol.task.request import TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 
 OFFER_KEPT_S: Final = 3600.0
-# After that it is looked at again before it is used: it may have been signed meanwhile.
+# An older offer is refreshed before use, because the image may have been signed since.
 FRESH_S: Final = 60.0
 _TROUBLE: Final = (FailureReason.IMAGE_REFUSED.value, FailureReason.IMAGE_UNAVAILABLE.value)
 _OCI: Final = "oci://"
@@ -30,17 +30,17 @@ _PIN: Final = "@sha256:"
 
 
 def may_move(image: str) -> bool:
-    """Tell whether a reference may stand for other bytes tomorrow."""
+    """Return whether a reference is a mutable OCI tag, not pinned to a digest."""
     return image.startswith(_OCI) and _PIN not in image
 
 
 def look_up(changes: Changes, launch: str, requests: Iterable[TaskRequest]) -> None:
-    """Ask for the digest of each reference of a launch that may move.
+    """Request the digest of each mutable image reference in a launch.
 
     Args:
-        changes: What is decided so far.
-        launch: Names the launch.
-        requests: Its tasks.
+        changes: The changes of the current event.
+        launch: The launch's identifier.
+        requests: The launch's task requests.
     """
     waiting: dict[str, list[str]] = {}
     for request in requests:
@@ -53,13 +53,13 @@ def look_up(changes: Changes, launch: str, requests: Iterable[TaskRequest]) -> N
 def ask(changes: Changes, id_: str, wanted: Resolving) -> None:
     """Ask a registry for the digest of one reference."""
     changes.put(RESOLVING, id_, wanted)
-    # One lane for each registry: one that is away holds up nobody else.
+    # Use one lane per registry, so that an unreachable one does not block the others.
     host = wanted.image.removeprefix(_OCI).partition("/")[0]
     changes.emit(ResolveImage(id_, wanted.image, f"images of {host}"))
 
 
 def reaches(changes: Changes, image: str, proplet_id: str, at: float) -> bool:
-    """Tell whether a proplet can fetch an image now; if not, see to it that it will."""
+    """Return whether a proplet can fetch an image now; if not, offer it through the broker."""
     if not _over_broker(changes, image, proplet_id):
         return True
     offer: OfferedImage | None = changes.get(OFFERED, image)
@@ -75,9 +75,9 @@ def reaches(changes: Changes, image: str, proplet_id: str, at: float) -> bool:
 
 
 def look_again(changes: Changes, task: Task, at: float) -> None:
-    """Look after an offer before its next use if a proplet could not use the image.
+    """Mark an offer for a refresh before its next use if a proplet could not use the image.
 
-    It may lack a signature, which whoever reads that will make at once, or be gone at the broker.
+    The user may be about to add a missing signature, or the broker may have lost the image.
     """
     image = task.image or task.request.image
     offer: OfferedImage | None = changes.get(OFFERED, image)
@@ -87,13 +87,13 @@ def look_again(changes: Changes, task: Task, at: float) -> None:
 
 def _over_broker(changes: Changes, image: str, proplet_id: str) -> bool:
     proplet = changes.proplet(proplet_id)
-    card = proplet.presence if proplet is not None else None
-    source = card.image_source if card is not None else ImageSource.REGISTRY
+    presence = proplet.presence if proplet is not None else None
+    source = presence.image_source if presence is not None else ImageSource.REGISTRY
     return source is ImageSource.BROKER and image.startswith(_OCI)
 
 
 def why_waiting(changes: Changes, task: Task) -> str | None:
-    """Say what of its image a task waits for, if it does."""
+    """Describe the image lookup or offer that a task is waiting for, or return None."""
     for image in task.request.images:
         if may_run(changes, task, image) and may_move(image):
             return f"the registry is being asked which digest '{image}' has"
@@ -113,20 +113,20 @@ def choose_image(task: Task, proplet: Proplet) -> str | None:
 
 
 def _is_forbidden(task: Task, proplet: Proplet, image: str) -> bool:
-    card = proplet.presence
-    return card is not None and any(
-        card.may_read(mount.removesuffix("?"), image) is False for mount in task.request.mounts
+    presence = proplet.presence
+    return presence is not None and any(
+        presence.may_read(mount.removesuffix("?"), image) is False for mount in task.request.mounts
     )
 
 
 def may_run(changes: Changes, task: Task, image: str) -> bool:
-    """Tell whether a queued task may come to run this one of its images, as far as is known."""
+    """Return whether a queued task could end up running this one of its images."""
     pinned = changes.proplet(task.request.proplet or "")
     return pinned is None or choose_image(task, pinned) in (None, image)
 
 
 def wants_offer(changes: Changes, task: Task, image: str) -> bool:
-    """Tell whether a queued task may be waiting for this image to be offered."""
+    """Return whether a queued task may be waiting for this image to be offered."""
     pinned = task.request.proplet
     return pinned is None or (
         _over_broker(changes, image, pinned) and may_run(changes, task, image)
@@ -134,18 +134,18 @@ def wants_offer(changes: Changes, task: Task, image: str) -> bool:
 
 
 def offer_again(changes: Changes) -> None:
-    """Look, after a connect, whether the broker still has what it should have."""
+    """Offer all ready images again after connecting, in case the broker lost them."""
     for image, offer in changes.all(OFFERED).items():
         if offer.ready:
             changes.emit(OfferImage(image))
 
 
 def withdraw_unused(changes: Changes, at: float) -> None:
-    """Clear the images that no task wanted for an hour."""
+    """Withdraw the images that no task has needed for an hour."""
     offers: dict[str, OfferedImage] = dict(changes.all(OFFERED))
-    named = {image for task in changes.open_tasks() for image in task.request.images}
+    in_use = {image for task in changes.open_tasks() for image in task.request.images}
     for image, offer in list(offers.items()):
-        if image in named or at - offer.used_at < OFFER_KEPT_S:
+        if image in in_use or at - offer.used_at < OFFER_KEPT_S:
             continue
         del offers[image]
         shared = {sha256 for other in offers.values() for sha256 in other.blobs}

@@ -1,4 +1,4 @@
-"""From a launching message to task requests, by the rule of a workload binding."""
+"""Expansion of a launch message into task requests, using a workload binding's rule."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -27,11 +27,11 @@ _NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,30})(?:\.[0-9]{1,30})?(?:[eE][
 
 @dataclass(frozen=True, slots=True)
 class LaunchMessage:
-    """A launching message that was read as far as its key.
+    """A parsed launch message.
 
     Attributes:
-        key: Names the launch.
-        fields: All of them.
+        key: The launch's idempotency key.
+        fields: All fields of the message.
     """
 
     key: str
@@ -39,10 +39,10 @@ class LaunchMessage:
 
 
 def read_launch_message(rule: LaunchRule, payload: bytes) -> LaunchMessage:
-    """Read a launching message's key, which tells whether it is worth expanding.
+    """Parse a launch message and compute its key, so that repeats need not be expanded.
 
     Raises:
-        Refused: malformed, launch_field or launch_task.
+        Refused: If the message or key is invalid (malformed, launch_field or launch_task).
     """
     message = read_object(payload)
     _refuse_empty_key(rule.key, message)
@@ -53,19 +53,19 @@ def read_launch_message(rule: LaunchRule, payload: bytes) -> LaunchMessage:
 
 
 def _refuse_empty_key(key: Template, message: dict[str, Any]) -> None:
-    """Refuse null, true and false where the key is one field: their text would be an id."""
+    """Reject a single-field key that is not text: null, true and false would pass as ids."""
     if len(key.parts) == 1 and key.fields:
         found, value = look_up(message, key.fields[0])
-        if found and not isinstance(value, str):  # numbers are texts here
+        if found and not isinstance(value, str):  # numbers are parsed as strings here
             text = f"the key '{key.fields[0]}' ({key.where}) is {compact(value)[:80]}"
             raise Refused(LAUNCH_TASK, f"{text}, which is not a valid id")
 
 
 def expand(rule: LaunchRule, message: LaunchMessage) -> Iterator[TaskRequest]:
-    """Yield a message's tasks by a rule's templates, in the order of its list.
+    """Yield a message's task requests, in the order of its ``for_each`` list.
 
     Raises:
-        Refused: too_large, launch_field, launch_list or launch_task.
+        Refused: If expansion fails (too_large, launch_field, launch_list or launch_task).
     """
     try:
         yield from _bounded(_requests(rule, message.key, message.fields))
@@ -81,8 +81,8 @@ def _requests(rule: LaunchRule, key: str, message: dict[str, Any]) -> Iterator[T
     if rule.for_each is None:
         yield _request(rule, key, Source(message, defaults))
         return
-    for each in _elements(rule, message):
-        yield _request(rule, derive(key, each), Source(message, defaults, each))
+    for element in _elements(rule, message):
+        yield _request(rule, derive(key, element), Source(message, defaults, element))
 
 
 def _matches(message: dict[str, Any], name: str, patterns: tuple[str, ...]) -> bool:
@@ -94,15 +94,15 @@ def _matches(message: dict[str, Any], name: str, patterns: tuple[str, ...]) -> b
 
 
 def service_order(name: str, task: Mapping[str, Any]) -> bytes:
-    """Return the message that would launch the service of a binding file, or update it.
+    """Return the encoded request that launches or updates a binding file's service.
 
     Raises:
-        Refused: malformed or launch_task.
+        Refused: If the task is invalid (malformed or launch_task).
     """
     always = Restart.ALWAYS.value
-    order = compact({"update": {}, **task, "restart": always, "task_id": name}).encode()
-    refuse_control_outputs(TaskRequest.decode(order))
-    return order
+    payload = compact({"update": {}, **task, "restart": always, "task_id": name}).encode()
+    refuse_control_outputs(TaskRequest.decode(payload))
+    return payload
 
 
 def _elements(rule: LaunchRule, message: dict[str, Any]) -> list[str]:
@@ -116,7 +116,7 @@ def _elements(rule: LaunchRule, message: dict[str, Any]) -> list[str]:
         raise Refused(LAUNCH_LIST, f"'{name}' has {len(value)} elements, at most {MAX_TASKS}")
     seen: set[str] = set()
     for element in value:
-        # A JSON number is read as its text, but only a text is an id.
+        # JSON numbers are parsed as a str subclass, but only a real string is an id.
         if type(element) is not str or _ID.fullmatch(element) is None:
             raise Refused(LAUNCH_LIST, f"{str(element)[:80]!r} in '{name}' is not a valid id")
         if element in seen:
@@ -126,7 +126,7 @@ def _elements(rule: LaunchRule, message: dict[str, Any]) -> list[str]:
 
 
 def _bounded(requests: Iterator[TaskRequest]) -> Iterator[TaskRequest]:
-    """Pass requests on until they are too much for one launch."""
+    """Yield requests, raising ``Refused`` once their inputs and env exceed the size limit."""
     size = 0
     for request in requests:
         inputs = (item.text or item.base64 or "" for item in request.inputs)
@@ -148,10 +148,10 @@ def _request(rule: LaunchRule, task_id: str, source: Source) -> TaskRequest:
 
 
 def render(node: Node, source: Source) -> Any:
-    """Fill a template of a task request.
+    """Render a node of a task request template.
 
     Raises:
-        Refused: launch_field, or launch_task where a number is wanted.
+        Refused: If a field is missing (launch_field) or is not a number (launch_task).
     """
     match node:
         case Table(items=pairs):
@@ -164,7 +164,10 @@ def render(node: Node, source: Source) -> Any:
 
 def _is_there(item: Node, source: Source) -> bool:
     conditions = item.conditions if isinstance(item, Table) else ()
-    return all((fill(each.field, source) == each.text) is each.equal for each in conditions)
+    return all(
+        (fill(condition.field, source) == condition.text) is condition.equal
+        for condition in conditions
+    )
 
 
 def _render_leaf(leaf: Leaf, source: Source) -> str | int | float:
@@ -178,7 +181,7 @@ def _render_leaf(leaf: Leaf, source: Source) -> str | int | float:
 
 
 def number(text: str) -> int | float | None:
-    """Read a JSON number; None if it is none."""
+    """Parse a JSON number; return None if the text is not a number."""
     if _INTEGER.fullmatch(text):
         return int(text)
     return float(text) if _NUMBER.fullmatch(text) else None

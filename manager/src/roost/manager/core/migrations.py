@@ -1,6 +1,6 @@
-"""What makes the manager's stored states of each earlier form those of the next; never shortened.
+"""Migrations of the manager's stored state. Entries are only ever appended.
 
-Version 1: the first that was recorded (tests/upgrade/states).
+Version 1 is the first recorded format (tests/upgrade/states).
 """
 
 from typing import Any, Final
@@ -21,4 +21,4 @@ MIGRATIONS: Final = (
         {TASK: _without_starts, ENDED: _without_starts},
     ),
 )
-"""The first makes version 2 of version 1, and so on."""
+"""The first entry migrates version 1 to version 2, and so on."""

@@ -1,4 +1,4 @@
-"""Orders: launching, cancelling, sending again, reloading. Each is obeyed or refused."""
+"""Request handling: launch, cancel, resend, discard, rerun and reload."""
 
 from collections.abc import Iterable
 from dataclasses import replace
@@ -47,7 +47,7 @@ _REPLY_EXPIRY_S = 60.0
 
 
 def on_order(changes: Changes, order: Ordered) -> None:
-    """Obey an order, or refuse it where its sender can see that."""
+    """Execute a request, or reject it in a way that its sender can see."""
     if order.topic == LAUNCH.template:
         _on_launch(changes, order)
         return
@@ -66,16 +66,16 @@ def _obey(changes: Changes, order: Ordered) -> None:
     rule = changes.bindings.launch_of(order.topic)
     if order.topic == WORKLOADS_RELOAD.template:
         changes.emit(ReadBindings(ReloadWorkloads.decode(order.payload).reload_id))
-    elif cancelled := CANCEL.match(order.topic):
-        _cancel(changes, order, _known(changes, cancelled["task_id"]))
-    elif wanted := RESEND.match(order.topic):
-        _resend(changes, _known(changes, wanted["task_id"]), order.at)
-    elif used := DISCARD.match(order.topic):
-        _discard(changes, _known(changes, used["task_id"]), order.at)
-    elif wanted := RERUN.match(order.topic):
-        _rerun(changes, order, _known(changes, wanted["task_id"]))
-    elif wanted := SCHEDULE_RUN.match(order.topic):
-        _run_schedule(changes, order, schedules.known(changes, wanted["schedule_id"]))
+    elif cancel_ids := CANCEL.match(order.topic):
+        _cancel(changes, order, _known(changes, cancel_ids["task_id"]))
+    elif ids := RESEND.match(order.topic):
+        _resend(changes, _known(changes, ids["task_id"]), order.at)
+    elif discard_ids := DISCARD.match(order.topic):
+        _discard(changes, _known(changes, discard_ids["task_id"]), order.at)
+    elif ids := RERUN.match(order.topic):
+        _rerun(changes, order, _known(changes, ids["task_id"]))
+    elif ids := SCHEDULE_RUN.match(order.topic):
+        _run_schedule(changes, order, schedules.known(changes, ids["schedule_id"]))
     elif schedules.is_order(order.topic):
         schedules.on_order(changes, order)
     elif rule is not None:
@@ -97,21 +97,21 @@ def _known(changes: Changes, task_id: str) -> Task:
 
 
 def _cancel(changes: Changes, order: Ordered, task: Task) -> None:
-    asked = CancelTask.decode(order.payload) if order.payload else CancelTask()
+    request = CancelTask.decode(order.payload) if order.payload else CancelTask()
     if task.status.final:
         changes.emit(note("cancel.ignored", "info", "task_ended", task_id=task.id))
         return
-    cancel(changes, task, asked.reason, order.at)
+    cancel(changes, task, request.reason, order.at)
 
 
 def cancel(changes: Changes, task: Task, reason: str, at: float) -> None:
-    """End an open task, on all its proplets if it is for several."""
+    """Cancel an open task, including all its members if it is a group task."""
     members = []
     if task.tally is not None:
         members = changes.members(task)
         sums.forget(changes, task.id, task.request)
-    for each in (task, *members):
-        changes.advance(each, CancelAsked(at, reason))
+    for target in (task, *members):
+        changes.advance(target, CancelAsked(at, reason))
 
 
 def _resend(changes: Changes, task: Task, at: float) -> None:
@@ -122,14 +122,14 @@ def _resend(changes: Changes, task: Task, at: float) -> None:
                 f"those of '{task.id}' are deleted"
             )
             raise Refused(OUTPUTS_GONE, text)
-        for each in _parts(changes, task):
-            changes.emit(resend_order(each), note("task.resend_passed_on", "info", task_id=each.id))
+        for part in _parts(changes, task):
+            changes.emit(resend_order(part), note("task.resend_passed_on", "info", task_id=part.id))
     else:
         changes.emit(note("resend.ignored", "info", task.status.value, task_id=task.id))
 
 
 def _discard(changes: Changes, task: Task, at: float) -> None:
-    """Have outputs deleted as if the deadline had come, which it does if the order is lost."""
+    """Delete a task's outputs early. If the request is lost, they still expire at the deadline."""
     if task.status is not TaskStatus.SUCCEEDED:
         changes.emit(note("discard.ignored", "debug", task.status.value, task_id=task.id))
         return
@@ -140,29 +140,37 @@ def _discard(changes: Changes, task: Task, at: float) -> None:
 
 
 def _parts(changes: Changes, task: Task) -> list[Task]:
-    """Return what ran for an ended task: itself, or one for each of its proplets."""
+    """Return the members of an ended group task, or else the task itself."""
     return changes.ended_members(task) if task.tally is not None else [task]
 
 
 def _rerun(changes: Changes, order: Ordered, task: Task) -> None:
-    """Launch what a task ran, as a new one; its image is the one whose digest was found then."""
-    new = RerunTask.decode(order.payload).task_id
-    kept: str | None = changes.get(REQUEST, task.id) if task.status.final else kept_request(task)
-    if kept is None:
+    """Launch a copy of a task under a new id, with the image digest that it resolved to."""
+    new_id = RerunTask.decode(order.payload).task_id
+    request_json: str | None = (
+        changes.get(REQUEST, task.id) if task.status.final else kept_request(task)
+    )
+    if request_json is None:
         raise Refused(
             REQUEST_GONE,
-            f"'{new}' cannot be what '{task.id}' was: only requests of up to "
+            f"'{new_id}' cannot be what '{task.id}' was: only requests of up to "
             f"{REQUEST_BYTES // 1024} KiB are kept",
         )
-    request = TaskRequest.model_validate_json(kept).model_copy(update={"task_id": new, "after": ()})
-    launch(changes, order, order.topic, new, (request,))
+    request = TaskRequest.model_validate_json(request_json).model_copy(
+        update={"task_id": new_id, "after": ()}
+    )
+    launch(changes, order, order.topic, new_id, (request,))
 
 
 def _run_schedule(changes: Changes, order: Ordered, schedule: Schedule) -> None:
-    """Launch a schedule's task beside its planned runs, so that nobody waits for the night."""
-    new = RerunTask.decode(order.payload).task_id
+    """Launch a schedule's task immediately, in addition to its planned runs."""
+    new_id = RerunTask.decode(order.payload).task_id
     launch(
-        changes, order, order.topic, new, (schedule.request.model_copy(update={"task_id": new}),)
+        changes,
+        order,
+        order.topic,
+        new_id,
+        (schedule.request.model_copy(update={"task_id": new_id}),),
     )
 
 
@@ -172,7 +180,7 @@ def _launch_by_rule(changes: Changes, order: Ordered, rule: LaunchRule) -> None:
 
 
 def _on_launch(changes: Changes, order: Ordered) -> None:
-    """Launch one task by ``tasks/launch`` and answer."""
+    """Launch one task from a ``tasks/launch`` request and reply to the sender."""
     request: TaskRequest | None = None
     try:
         _refuse_retained(order)
@@ -221,17 +229,17 @@ def _reply(changes: Changes, order: Ordered, message: LaunchReply) -> None:
 def launch(
     changes: Changes, order: Ordered, topic: str, key: str, requests: Iterable[TaskRequest]
 ) -> None:
-    """Launch tasks unless this key was launched before; a service that has ended starts again.
+    """Launch tasks unless the key was used before. A service is updated or restarted instead.
 
     Args:
-        changes: What is decided so far.
-        order: The launching message.
-        topic: The rule's, or the order's own.
-        key: Names the launch.
-        requests: Looked at only if the key is new: a repeated launch of thousands costs little.
+        changes: The changes of the current event.
+        order: The launch message.
+        topic: The rule's topic filter, or else the message's topic.
+        key: The launch's idempotency key.
+        requests: The tasks. Not consumed for a repeat, so that repeating a large launch is cheap.
 
     Raises:
-        Refused: launch_key_reused.
+        Refused: If the key was used with different content (launch_key_reused).
     """
     digest = sha256(order.payload).hexdigest()
     record = f"{topic} {key}"
@@ -280,19 +288,19 @@ def _launched_before(changes: Changes, order: Ordered, key: str, *, same: bool) 
     if not same:
         task: Task | None = changes.get(TASK, key)
         is_service = task is not None and task.request.stays_up
-        cure = "; to replace that service, give `update`" if is_service else ""
-        raise Refused(LAUNCH_KEY_REUSED, f"'{key}' was launched before, with other content{cure}")
+        hint = "; to replace that service, give `update`" if is_service else ""
+        raise Refused(LAUNCH_KEY_REUSED, f"'{key}' was launched before, with other content{hint}")
     changes.emit(note("launch.repeated", "info", "same_bytes", topic=order.topic, key=key))
 
 
 def has_ended(changes: Changes, task_id: str) -> bool:
-    """Tell whether a task that was launched is not open any more."""
+    """Return whether a launched task has ended or was already pruned."""
     task = changes.task(task_id)
     return task is None or task.status.final
 
 
 def _refuse_taken(changes: Changes, request: TaskRequest) -> None:
-    """Keep launches on different topics from meeting in one task."""
+    """Reject a request whose task id is already used by a launch on another topic."""
     task = changes.task(request.task_id)
     if task is not None and not (request.stays_up and is_free(task)):
         topic = task.launch.topic if task.launch else "another topic"

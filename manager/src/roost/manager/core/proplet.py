@@ -1,8 +1,8 @@
-"""What the manager knows of proplets: kept in memory, learnt again after a start.
+"""The manager's in-memory view of proplets, rebuilt after each start.
 
-A proplet is online while its presence or telemetry came, not as a retained message, within the
-last 30 s. A retained presence only tells that it exists; that is enough to send a start order to
-the one proplet a task is pinned to, for orders are repeated, but not to choose it for a task.
+A proplet is online if a live (not retained) presence or telemetry message arrived in the last 30 s.
+A retained presence only shows that it exists. That is enough to send it a task pinned to it, since
+start requests are repeated, but not to select it for an unpinned task.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,13 +24,13 @@ ONLINE_S: Final = LEASE_S
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """The manager's own connection: without it nobody else's silence means anything.
+    """The state of the manager's broker connection. While it is down, silence means nothing.
 
     Attributes:
-        up: Whether it stands.
-        since: Since when.
-        settled: Whether all was taken in that the broker tells of proplets after a connect.
-        alerted: Whether a person was told that there is none.
+        up: Whether it is connected.
+        since: When ``up`` last changed.
+        settled: Whether the retained presences have been processed since connecting.
+        alerted: Whether an alert about the lost connection was sent.
     """
 
     up: bool
@@ -41,19 +41,19 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Proplet:
-    """One proplet.
+    """The current state of one proplet.
 
     Attributes:
-        id: Its id.
-        presence: Its last presence, retained or not; None: only telemetry or reports came.
-        seen_at: When it last showed life itself.
-        hinted_at: When a retained presence last said that it was online.
-        heard_at: When anything of it came last, be it kept by the broker or a last will.
-        memory_free_mb: What its device had free when it said so last.
-        felt_at: When that was.
-        silent: Whether it was found to show no life for 30 s, and has shown none since.
-        rests: Why it gets no task now that others could take; None: it does.
-        strain: What speaks against it, though it does.
+        id: The proplet's id.
+        presence: Its last presence, retained or not; None if it sent only telemetry or reports.
+        seen_at: When its last live message arrived.
+        hinted_at: When a retained presence last showed it as online.
+        heard_at: When any message last arrived, including retained ones and last wills.
+        memory_free_mb: The free memory that it last reported.
+        felt_at: When it reported that.
+        silent: Whether it was found silent for 30 s and has sent nothing since.
+        rests: Why it is paused and gets no unpinned tasks; None if it is not.
+        strain: Its resource pressure, which lowers its rank.
     """
 
     id: str
@@ -69,35 +69,35 @@ class Proplet:
 
     @property
     def online_status(self) -> bool:
-        """Whether its last presence does not say otherwise."""
+        """Whether its last presence, if any, has the status online."""
         return self.presence is None or self.presence.status is PresenceStatus.ONLINE
 
     @property
     def draining(self) -> bool:
-        """Whether it said that it takes no new tasks."""
+        """Whether it has announced that it takes no new tasks."""
         return self.presence is not None and self.presence.draining
 
     @property
     def slots(self) -> float:
-        """How many tasks it runs at once; without limit if it has not said so."""
-        said = self.presence.slots if self.presence is not None else None
-        return inf if said is None else said
+        """The number of tasks that it can run concurrently; infinite if not announced."""
+        announced = self.presence.slots if self.presence is not None else None
+        return inf if announced is None else announced
 
     @property
     def version(self) -> int:
-        """Which version of the task protocol it speaks."""
+        """The version of the task protocol that it implements."""
         return versions.version_of(self.presence.protocols if self.presence is not None else {})
 
     @property
     def takes_tasks(self) -> bool:
-        """Whether it may be given new tasks, as far as it has said."""
+        """Whether it can be given new tasks: it is compatible and not draining."""
         if self.presence is None:
             return True
         return not self.draining and versions.work_together(versions.VERSION, self.version)
 
     @property
     def why_not(self) -> str:
-        """Why it takes no tasks, if so."""
+        """The reason that it takes no tasks; only meaningful if ``takes_tasks`` is False."""
         if not versions.work_together(versions.VERSION, self.version):
             text = (
                 f"proplet '{self.id}' speaks version {self.version} of the task protocol, "
@@ -107,52 +107,55 @@ class Proplet:
         return f"proplet '{self.id}' is being drained and takes no new task"
 
     def online(self, at: float) -> bool:
-        """Whether it showed life itself within the last 30 s."""
+        """Return whether it is online, with a live message in the last 30 s."""
         return self.online_status and not self.silent and _recent(self.seen_at, at)
 
     def serves_now(self, at: float) -> bool:
-        """Whether it may be chosen for a task."""
+        """Return whether it can be selected for a task now."""
         return self.takes_tasks and not self.rests and self.online(at)
 
     def reachable(self, at: float) -> bool:
-        """Whether a start order sent now has a chance."""
+        """Return whether a start request sent now could be accepted."""
         if not self.takes_tasks:
             return False
         return self.online(at) or (self.online_status and _recent(self.hinted_at, at))
 
     def alive(self, at: float) -> "Proplet":
-        """Return what it is after a life sign: a last will that came before was an old one's."""
-        card = self.presence
-        if card is not None and card.status is PresenceStatus.OFFLINE:
-            card = card.model_copy(update={"status": PresenceStatus.ONLINE, "stopped": False})
-        return replace(self, presence=card, seen_at=at, silent=False)
+        """Return its state after a heartbeat, which overrides any earlier last will."""
+        presence = self.presence
+        if presence is not None and presence.status is PresenceStatus.OFFLINE:
+            presence = presence.model_copy(
+                update={"status": PresenceStatus.ONLINE, "stopped": False}
+            )
+        return replace(self, presence=presence, seen_at=at, silent=False)
 
     @property
     def abilities(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """Its runtimes and the names of its programs, as far as it has said."""
-        card = self.presence
-        return (card.runtimes, card.programs) if card is not None else ((), ())
+        """The runtimes and program names that it has announced."""
+        presence = self.presence
+        return (presence.runtimes, presence.programs) if presence is not None else ((), ())
 
     def differs(self, before: "Proplet") -> bool:
-        """Whether it has told something new that tasks may ask for."""
-        cards = [each.presence for each in (self, before)]
-        told = [
-            c and (c.runtimes, c.programs, c.mounts, c.labels, c.resources, c.slots) for c in cards
+        """Return whether any capability that affects placement differs from ``before``."""
+        presences = [proplet.presence for proplet in (self, before)]
+        traits = [
+            p and (p.runtimes, p.programs, p.mounts, p.labels, p.resources, p.slots)
+            for p in presences
         ]
-        return told[0] != told[1]
+        return traits[0] != traits[1]
 
     def pick(self, images: Sequence[str]) -> str | None:
-        """Return the first of these images that it can run, if there is one."""
+        """Return the first of these images that it can run, or None."""
         return next((image for image in images if can_run(image, *self.abilities)), None)
 
     def refuses(self, images: Sequence[str], at: float) -> bool:
-        """Whether it can run none of these images, and is there, or asleep, to say so."""
+        """Return whether it is online or asleep and is known to run none of these images."""
         if self.presence is None or not self.takes_tasks or self.pick(images) is not None:
             return False
         return self.online(at) or self.presence.status is PresenceStatus.ASLEEP
 
     def fits(self, request: TaskRequest) -> bool:
-        """Whether it has what a task wants: labels, hardware, data, and what runs its image."""
+        """Return whether it has the labels, hardware, data and runtime that a task needs."""
         return (
             self.presence is not None
             and self.serves(request.selector)
@@ -163,7 +166,7 @@ class Proplet:
         )
 
     def serves(self, selector: Mapping[str, str]) -> bool:
-        """Whether its labels are what a task asks for."""
+        """Return whether its labels match a selector."""
         return not selector or (self.presence is not None and self.presence.has_labels(selector))
 
 
@@ -172,11 +175,11 @@ def _recent(moment: float | None, at: float) -> bool:
 
 
 def quiet_since(proplet: Proplet | None, link: Link) -> float:
-    """Return the moment of the last life sign that the manager could have heard of."""
+    """Return the start of a proplet's silence, counting only since the last connection change."""
     seen = proplet.seen_at if proplet is not None else None
     return max(link.since, seen) if seen is not None else link.since
 
 
 def is_away(proplet: Proplet | None, link: Link, at: float) -> bool:
-    """Whether it has shown no life for 30 s in which the manager could have heard of it."""
+    """Return whether a proplet has been silent for 30 s since the last connection change."""
     return quiet_since(proplet, link) + ONLINE_S <= at

@@ -1,7 +1,7 @@
-"""The proplets that have room, best first, without a look at each of them.
+"""An index of the proplets that have a free slot, ordered best first.
 
-Those of one rank stand in a list in which each names its neighbours. There are as many ranks as
-kinds of hardware, strains and loads, however large the fleet is. Nothing of this is stored.
+Proplets of equal rank form a doubly linked list. The number of ranks depends on the variety of
+hardware, strain and load, not on the size of the fleet. None of this state is persisted.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,27 +13,27 @@ from roost.manager.core.states import RANK, RANKED
 
 
 class Entities(Protocol):
-    """What a decision sees and changes."""
+    """The entity store that a decision reads and changes."""
 
     def get(self, kind: str, id_: str) -> Any:
         """Return the state of one entity, or None."""
 
     def put(self, kind: str, id_: str, state: Any) -> None:
-        """Change or, with None, delete one entity."""
+        """Store an entity, or delete it if ``state`` is None."""
 
     def all(self, kind: str) -> Mapping[str, Any]:
         """Return all entities of a kind by id."""
 
 
 class Rank(NamedTuple):
-    """The smaller, the sooner a proplet is chosen.
+    """The sort key for placement; proplets with a smaller rank are chosen first.
 
     Attributes:
-        strain: What battery, heat and free memory say against it.
-        tasks: How many it runs.
-        minus_cores: Its cores, negative.
-        minus_memory: Binary digits of its memory, negative: a few MB more are no other rank.
-        gpu: Whether it has one; then it is kept for tasks that need it.
+        strain: The pressure from battery, heat and low memory.
+        tasks: The number of tasks that it runs.
+        minus_cores: Its core count, negated.
+        minus_memory: The bit length of its memory in MB, negated, so that similar sizes tie.
+        gpu: Whether it has a GPU, which is saved for tasks that need one.
     """
 
     strain: int
@@ -58,32 +58,34 @@ class _Place:
 
 
 def rank_of(proplet: Proplet, tasks: int) -> Rank:
-    """Return the rank of a proplet that runs so many tasks."""
-    card = proplet.presence
-    if card is None:
+    """Return a proplet's rank when it runs the given number of tasks."""
+    presence = proplet.presence
+    if presence is None:
         return Rank(int(proplet.strain), tasks, 0, 0, gpu=False)
-    memory_mb = 0 if card.resources is None else card.resources.memory_mb
-    return Rank(int(proplet.strain), tasks, -card.cores, -memory_mb.bit_length(), card.has_gpu)
+    memory_mb = 0 if presence.resources is None else presence.resources.memory_mb
+    return Rank(
+        int(proplet.strain), tasks, -presence.cores, -memory_mb.bit_length(), presence.has_gpu
+    )
 
 
 def follow(states: Entities, proplet_id: str, rank: Rank | None) -> None:
-    """Put a proplet behind the others of its rank, if that is a new one; None: it has no room."""
-    place: _Place | None = states.get(RANKED, proplet_id)
-    if (None if place is None else place.rank) == rank:
+    """Move a proplet to the end of its new rank, or unrank it if ``rank`` is None."""
+    node: _Place | None = states.get(RANKED, proplet_id)
+    if (None if node is None else node.rank) == rank:
         return
-    if place is not None:
-        _leave(states, proplet_id, place)
+    if node is not None:
+        _leave(states, proplet_id, node)
     if rank is not None:
         _enter(states, proplet_id, rank)
 
 
 def ranks(states: Entities) -> list[Rank]:
-    """Return those that some proplet has, best first."""
+    """Return the occupied ranks, best first."""
     return sorted(ends.rank for ends in states.all(RANK).values())
 
 
 def of_rank(states: Entities, rank: Rank) -> Iterator[str]:
-    """Yield who has a rank, who has had it longest first; each may leave when it is yielded."""
+    """Yield the proplet ids of a rank, oldest first. A yielded proplet may safely be removed."""
     proplet_id: str | None = states.get(RANK, _id(rank)).first
     while proplet_id is not None:
         after = states.get(RANKED, proplet_id).after
@@ -92,9 +94,9 @@ def of_rank(states: Entities, rank: Rank) -> Iterator[str]:
 
 
 def in_order(states: Entities, proplet_ids: Iterable[str]) -> list[str]:
-    """Return those of these that have room, best first."""
-    places = ((states.get(RANKED, each), each) for each in proplet_ids)
-    return [each for _, each in sorted((place.rank, each) for place, each in places if place)]
+    """Return the given proplets that have a free slot, best first."""
+    nodes = ((states.get(RANKED, id_), id_) for id_ in proplet_ids)
+    return [id_ for _, id_ in sorted((node.rank, id_) for node, id_ in nodes if node)]
 
 
 def _id(rank: Rank) -> str:
@@ -119,5 +121,5 @@ def _leave(states: Entities, proplet_id: str, place: _Place) -> None:
         states.put(RANKED, after, replace(states.get(RANKED, after), before=before))
     first = after if before is None else ends.first
     last = before if after is None else ends.last
-    left = None if first is None or last is None else _Ends(place.rank, first, last)
-    states.put(RANK, _id(place.rank), left)
+    remaining = None if first is None or last is None else _Ends(place.rank, first, last)
+    states.put(RANK, _id(place.rank), remaining)

@@ -1,4 +1,4 @@
-"""Reads one binding file: TOML to frozen rules, every problem with its line."""
+"""Parsing of one TOML binding file into immutable rules, with line numbers for errors."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -35,12 +35,12 @@ _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
 _LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject")
 _FORWARD_KEYS: Final = ("from", "to")
 _REPLACED: Final = ("task_id", "v")
-"""Fields of a task request that its table's name and the manager's own version stand for."""
+"""Task request fields that are overridden by the rule's name and the manager's version."""
 
 TEXT, NUMBER = "text", "number"
 _SUM: Final = {"at_least": NUMBER, "enough": NUMBER, "limit": NUMBER, "extension_factor": NUMBER}
 _OUTPUT: Final = {"file": TEXT, "topic": TEXT, "keep_s": NUMBER, "sum": _SUM}
-# The task request as templates; a test compares it with the request's own fields.
+# The schema of a task request template. A test checks it against the request's fields.
 SHAPE: Final[Mapping[str, Any]] = {
     "image": TEXT,
     "proplet": TEXT,
@@ -73,7 +73,7 @@ SHAPE: Final[Mapping[str, Any]] = {
 }
 
 _CONDITIONS: Final = {"only_if": True, "unless": False}
-"""What an output may have beside its fields, and whether texts must be equal then."""
+"""Condition keys allowed on an output, and whether each requires a match or a mismatch."""
 
 _WANTED: Final[Mapping[str, str]] = {
     "str": "a text or a number, in quotes if it has fields",
@@ -83,24 +83,24 @@ _WANTED: Final[Mapping[str, str]] = {
 
 
 def read_binding(file: str, content: bytes) -> Binding:
-    """Read a binding file.
+    """Parse a binding file.
 
     Args:
-        file: Its name, for messages.
-        content: Its bytes.
+        file: The file name, for error messages.
+        content: The file's contents.
 
     Raises:
-        BindingsInvalid: with every problem of this file, except those that ``binding_rules`` finds.
+        BindingsInvalid: If the file has problems; omits those that ``binding_rules`` checks.
     """
     try:
         document, lines = read_toml(content)
     except TomlInvalid as error:
         raise BindingsInvalid([Problem(file, error.line, error.text)]) from None
     reader = _Reader(file, lines)
-    launches = tuple(reader.launch(*found) for found in reader.tables(document, "launch"))
-    forwards = tuple(reader.forward(*found) for found in reader.tables(document, "forward"))
-    schedules = [reader.schedule(*found) for found in reader.tables(document, "schedule")]
-    services = [reader.service(*found) for found in reader.tables(document, "service")]
+    launches = tuple(reader.launch(*entry) for entry in reader.tables(document, "launch"))
+    forwards = tuple(reader.forward(*entry) for entry in reader.tables(document, "forward"))
+    schedules = [reader.schedule(*entry) for entry in reader.tables(document, "schedule")]
+    services = [reader.service(*entry) for entry in reader.tables(document, "service")]
     reader.unknown_keys(document, _FILE_KEYS, ())
     if reader.problems:
         raise BindingsInvalid(reader.problems)
@@ -139,15 +139,15 @@ class _Reader:
 
     def tables(self, document: Mapping[str, Any], name: str) -> Iterator[tuple[Path, Any]]:
         """Yield the path and content of each ``[[name]]``."""
-        found = document.get(name, [])
-        if not isinstance(found, list) or not all(isinstance(item, dict) for item in found):
+        entries = document.get(name, [])
+        if not isinstance(entries, list) or not all(isinstance(item, dict) for item in entries):
             self.complain((name,), f"write it as [[{name}]]")
             return
-        for index, item in enumerate(found):
+        for index, item in enumerate(entries):
             yield (name, index), item
 
     def unknown_fields(self, found: Any, shape: Any, path: Path) -> None:
-        """Complain of what a task request without templates has no field for."""
+        """Record a problem for each unknown field in an untemplated task request."""
         if isinstance(found, list) and isinstance(shape, list):
             for index, item in enumerate(found):
                 self.unknown_fields(item, shape[0], (*path, index))
@@ -159,13 +159,13 @@ class _Reader:
     def plain_task(self, table: Mapping[str, Any], path: Path) -> dict[str, Any]:
         """Return the task request of a table that has no templates."""
         task = table.get("task")
-        kept = task if isinstance(task, dict) else {}
-        told = {name: value for name, value in kept.items() if name not in _REPLACED}
-        self.unknown_fields(told, SHAPE, (*path, "task"))
-        return kept
+        request = task if isinstance(task, dict) else {}
+        checked = {name: value for name, value in request.items() if name not in _REPLACED}
+        self.unknown_fields(checked, SHAPE, (*path, "task"))
+        return request
 
     def text(self, table: Mapping[str, Any], name: str, path: Path) -> str:
-        """Return a required text, or complain and return nothing."""
+        """Return a required string, or record a problem and return ''."""
         value = table.get(name)
         if isinstance(value, str) and value:
             return value
@@ -219,7 +219,7 @@ class _Reader:
         )
 
     def schedule(self, path: Path, table: Mapping[str, Any]) -> ScheduleRule | None:
-        """Read one that is as a message would set it; its task has no templates."""
+        """Parse a ``[[schedule]]`` table, whose task has no templates; return None if invalid."""
         self.unknown_keys(table, _SCHEDULE_KEYS, path)
         self.plain_task(table, path)
         if not (name := self.name(table, path)):
@@ -236,7 +236,7 @@ class _Reader:
         return None
 
     def service(self, path: Path, table: Mapping[str, Any]) -> ServiceRule | None:
-        """Read one whose task has no templates."""
+        """Parse a ``[[service]]`` table, whose task has no templates; return None if invalid."""
         self.unknown_keys(table, ("name", "task"), path)
         name, task = self.name(table, path), self.plain_task(table, path)
         if not name:
@@ -282,8 +282,8 @@ class _Reader:
         if shape is _OUTPUT:
             found = dict(found)
             for name, equal in _CONDITIONS.items():
-                wanted = found.pop(name, {})
-                conditions += self._conditions(wanted, (*path, name), equal=equal)
+                expected = found.pop(name, {})
+                conditions += self._conditions(expected, (*path, name), equal=equal)
         if "*" not in shape:
             self.unknown_keys(found, shape, path)
         items: list[tuple[str, Node]] = []

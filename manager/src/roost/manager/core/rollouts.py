@@ -1,4 +1,4 @@
-"""Keeps state from the past from changing the release of Roost on devices (RELEASE-012).
+"""Protection against outdated state changing the Roost release on devices (RELEASE-012).
 
 A rollout is a service that pins each device to one release. Once it is cancelled, every device
 keeps the release that it runs.

@@ -1,7 +1,7 @@
-"""A schedule and its plan: which run is due, and when the next one is.
+"""Schedule state and planning: which run is due, and when the next one is.
 
-The plan follows the wall clock, which may be set forth and back, or be wrong for a while after a
-machine started. So it is made anew after each jump, and what has run tells it what not to repeat.
+Plans follow the wall clock, which can jump in either direction or be wrong for a while after boot.
+The plan is therefore recomputed after each jump, and the last run is used to avoid repeats.
 """
 
 from dataclasses import dataclass, replace
@@ -24,16 +24,16 @@ from roost.wire.json import compact
 from roost.wire.refusal import Refused
 
 ON_TIME_S: Final = 300.0
-"""A run that is so late is not missed: a machine may have been restarted."""
+"""How late a run can start without counting as missed; allows for a reboot."""
 
 
 @dataclass(frozen=True, slots=True)
 class Now:
-    """The time by both clocks.
+    """The current time on both clocks.
 
     Attributes:
-        at: On the manager's own clock, which never jumps.
-        wall: On the wall clock.
+        at: The time on the manager's own clock, which never jumps.
+        wall: The wall-clock time.
     """
 
     at: float
@@ -45,11 +45,11 @@ class Run:
     """The last run of a schedule.
 
     Attributes:
-        planned: For when, on the wall clock.
+        planned: The wall-clock time for which it was planned.
         at: When it was launched, on the manager's own clock.
-        task_id: Its task.
-        outcome: How that ended; None: it has not.
-        reason: Why, if it did not succeed.
+        task_id: The id of its task.
+        outcome: The task's final status; None while it is open.
+        reason: The reason, if it did not succeed.
     """
 
     planned: float
@@ -61,21 +61,21 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """Everything the manager keeps of a schedule.
+    """The stored state of a schedule.
 
     Attributes:
-        request: What each run launches; its task id is the schedule's own.
-        cron: When.
-        zone: Where it is that time.
-        missed: What becomes of times that passed.
-        sha256: Digest of the order that set it.
-        paused: Whether it launches nothing now.
-        planned: The next run, on the wall clock; None: not planned yet.
+        request: The task that each run launches; its task id is the schedule's id.
+        cron: The cron expression.
+        zone: The time zone of the cron expression.
+        missed: The policy for missed runs.
+        sha256: Digest of the request that set the schedule.
+        paused: Whether the schedule is paused.
+        planned: The wall-clock time of the next run; None if not planned yet.
         last: The last run.
-        skipped: The last planned time without a run, and why.
-        problem: Why it cannot be planned.
-        file: The binding file that has it; None: somebody set it by a message.
-        paused_at: When it was paused; None: it is not, or an earlier Roost did that.
+        skipped: The planned time of the last skipped run, and the reason.
+        problem: The reason that the next run cannot be planned.
+        file: The binding file that defines it; None if it was set by a message.
+        paused_at: When it was paused; None if it is active or an older release paused it.
     """
 
     request: TaskRequest
@@ -97,7 +97,7 @@ class Schedule:
         return self.request.task_id
 
     def state(self) -> ScheduleState:
-        """Return what people see of it."""
+        """Return the schedule's published state."""
         last, skipped = self.last, self.skipped
         return ScheduleState(
             schedule_id=self.id,
@@ -127,32 +127,32 @@ class Schedule:
 
 
 def read_schedule(schedule_id: str, payload: bytes) -> Schedule:
-    """Return a new schedule as an order describes it.
+    """Parse a request into a new schedule.
 
     Raises:
-        Refused: malformed, launch_task or schedule_invalid.
+        Refused: If the request is invalid (malformed, launch_task or schedule_invalid).
     """
-    wanted = SetSchedule.decode(payload)
-    request = TaskRequest.decode(compact({**wanted.task, "task_id": schedule_id}).encode())
+    message = SetSchedule.decode(payload)
+    request = TaskRequest.decode(compact({**message.task, "task_id": schedule_id}).encode())
     refuse_control_outputs(request)
     if request.after or request.stays_up:
         text = "a scheduled task cannot run after others; let a binding launch what follows it"
         if request.stays_up:
             text = "a scheduled task cannot have restart 'always'; launch it once"
         raise Refused(SCHEDULE_INVALID, f"'{schedule_id}': {text}")
-    calendar.first_after(wanted.cron, wanted.zone, calendar.NOT_SET)
+    calendar.first_after(message.cron, message.zone, calendar.NOT_SET)
     digest = sha256(payload).hexdigest()
-    return Schedule(request, wanted.cron, wanted.zone, wanted.missed, digest)
+    return Schedule(request, message.cron, message.zone, message.missed, digest)
 
 
 def due(schedule: Schedule, now: Now) -> float | None:
-    """Return the planned time that is to be run now; None: it was missed, and is skipped.
+    """Return the planned time of the run to launch now, or None to skip a missed run.
 
     Args:
-        schedule: Its planned time has come.
-        now: The present.
+        schedule: A schedule whose planned time has been reached.
+        now: The current time.
     """
-    assert schedule.planned is not None  # it has come
+    assert schedule.planned is not None  # the schedule is due
     since = max(schedule.planned - 1.0, now.wall - ON_TIME_S)
     on_time = calendar.last_until(schedule.cron, schedule.zone, since, now.wall)
     if on_time is None and schedule.missed is MissedRule.ONCE:
@@ -161,16 +161,16 @@ def due(schedule: Schedule, now: Now) -> float | None:
 
 
 def plan(schedule: Schedule, now: Now) -> Schedule:
-    """Return a schedule with its next planned time.
+    """Return the schedule with its next run planned.
 
     Raises:
-        Refused: schedule_invalid; the time zone is no longer known, for example.
+        Refused: If planning fails (schedule_invalid), e.g. for a time zone that no longer exists.
     """
     planned = calendar.first_after(schedule.cron, schedule.zone, now.wall)
     last = schedule.last
     if last is not None and planned <= last.planned:
-        # The clock was set back. What ran an hour ago is not repeated because it is that time
-        # again, but what runs every minute does not pause for an hour either.
+        # The clock was set back. Do not repeat a run just because its time comes again, but do not
+        # pause a frequent schedule until the clock catches up either.
         following = calendar.first_after(schedule.cron, schedule.zone, planned)
         since_last = now.at - last.at + planned - now.wall
         if since_last < (following - planned) / 2:

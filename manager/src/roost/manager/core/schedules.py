@@ -1,7 +1,7 @@
-"""Tasks that are launched by the clock: setting, pausing and removing schedules, and their runs.
+"""Scheduled tasks: setting, pausing and removing schedules, and launching their runs.
 
-The schedule's next time moves on in the decision that launches its run, so a manager that is
-killed launches it once: either both are stored or neither.
+A run is launched and the schedule is advanced in a single atomic decision, so the run is launched
+exactly once even if the manager is killed.
 """
 
 from collections.abc import Iterable
@@ -31,26 +31,26 @@ from roost.wire.refusal import Refused
 TIMER: Final = "schedules"
 MAX_SCHEDULES: Final = 1000
 LOOK_EVERY_S: Final = 60.0
-"""So soon a jump of the wall clock is noticed."""
+"""The longest interval between clock readings, and so the delay in noticing a jump."""
 JUMP_S: Final = 1.0
 MOMENT_S: Final = 1.0
 _SOON_S: Final = 0.05
 
 
 def is_order(topic: str) -> bool:
-    """Tell whether a topic carries orders about schedules."""
-    return any(each.match(topic) is not None for each in _ORDERS)
+    """Return whether a topic carries requests to set, pause or remove a schedule."""
+    return any(pattern.match(topic) is not None for pattern in _ORDERS)
 
 
 def on_order(changes: Changes, order: Ordered) -> None:
-    """Obey an order about a schedule.
+    """Execute a request to set, pause or remove a schedule.
 
     Raises:
-        Refused: malformed, launch_task, schedule_invalid or unknown_schedule.
+        Refused: If it is invalid (malformed, launch_task, schedule_invalid or unknown_schedule).
     """
-    for topic, obey in _ORDERS.items():
-        if found := topic.match(order.topic):
-            obey(changes, order, found["schedule_id"])
+    for topic, handler in _ORDERS.items():
+        if ids := topic.match(order.topic):
+            handler(changes, order, ids["schedule_id"])
 
 
 def _set(changes: Changes, order: Ordered, schedule_id: str) -> None:
@@ -78,7 +78,7 @@ def _keep(changes: Changes, schedule: Schedule) -> None:
 
 
 def follow_files(changes: Changes, rules: Iterable[ScheduleRule]) -> None:
-    """Let there be the schedules that binding files have, and none that they no longer have."""
+    """Create, update and remove file-defined schedules to match the binding files."""
     wanted = {rule.name: rule for rule in rules}
     for schedule in list(changes.all(SCHEDULE).values()):
         if schedule.file is not None and schedule.id not in wanted:
@@ -86,18 +86,18 @@ def follow_files(changes: Changes, rules: Iterable[ScheduleRule]) -> None:
     for rule in wanted.values():
         try:
             _keep(changes, rule.schedule)
-        except Refused as error:  # there are too many
+        except Refused as error:  # the schedule limit is reached
             changes.emit(note("schedule.refused", "error", error.refusal.name, why=str(error)))
 
 
 def _pause(changes: Changes, order: Ordered, schedule_id: str) -> None:
     schedule = known(changes, schedule_id)
-    asked = PauseSchedule.decode(order.payload) if order.payload else PauseSchedule()
-    if asked.pause != schedule.paused:
-        since = order.at if asked.pause else None
-        schedule = replace(schedule, paused=asked.pause, paused_at=since, planned=None)
+    request = PauseSchedule.decode(order.payload) if order.payload else PauseSchedule()
+    if request.pause != schedule.paused:
+        since = order.at if request.pause else None
+        schedule = replace(schedule, paused=request.pause, paused_at=since, planned=None)
         changes.put(SCHEDULE, schedule_id, schedule)
-        event = "schedule.paused" if asked.pause else "schedule.resumed"
+        event = "schedule.paused" if request.pause else "schedule.resumed"
         changes.emit(note(event, schedule_id=schedule_id))
     _show(changes, schedule)
 
@@ -114,10 +114,10 @@ def _forget(changes: Changes, schedule_id: str) -> None:
 
 
 def known(changes: Changes, schedule_id: str) -> Schedule:
-    """Return a schedule.
+    """Return a schedule by id.
 
     Raises:
-        Refused: unknown_schedule.
+        Refused: If it does not exist (unknown_schedule).
     """
     schedule: Schedule | None = changes.get(SCHEDULE, schedule_id)
     if schedule is None:
@@ -134,7 +134,7 @@ def _state(schedule: Schedule) -> Publish:
 
 
 def _show(changes: Changes, schedule: Schedule) -> None:
-    """Publish a schedule's state; one that is to be planned first is shown when it is."""
+    """Publish a schedule's state, or first request a clock reading if it needs planning."""
     if schedule.paused or schedule.planned is not None:
         changes.emit(_state(schedule))
     else:
@@ -142,36 +142,40 @@ def _show(changes: Changes, schedule: Schedule) -> None:
 
 
 def look(changes: Changes) -> None:
-    """Have the wall clock read, if anything is planned by it."""
+    """Request a wall-clock reading if there are any schedules."""
     if changes.all(SCHEDULE):
         changes.emit(ReadClock())
 
 
 def on_clock(changes: Changes, event: ClockRead) -> None:
-    """Launch what is due, plan what comes next, and have the clock read again in time."""
+    """Launch due runs, plan the next ones, and set a timer for the next clock reading."""
     now, before = Now(event.at, event.wall), changes.get(CLOCK, THE)
     changes.put(CLOCK, THE, now)
-    passed = 0.0 if before is None else (now.wall - before.wall) - (now.at - before.at)
-    jumped = before is None or abs(passed) > JUMP_S
-    active: list[Schedule] = [each for each in changes.all(SCHEDULE).values() if not each.paused]
-    times = [_follow(changes, each, now, jumped=jumped) for each in active]
+    drift_s = 0.0 if before is None else (now.wall - before.wall) - (now.at - before.at)
+    jumped = before is None or abs(drift_s) > JUMP_S
+    active: list[Schedule] = [
+        schedule for schedule in changes.all(SCHEDULE).values() if not schedule.paused
+    ]
+    times = [_follow(changes, schedule, now, jumped=jumped) for schedule in active]
     if not times:
         changes.emit(ClearTimer(TIMER))
         return
-    left = min((each for each in times if each is not None), default=now.wall + LOOK_EVERY_S)
-    wait = min(max(left - now.wall, _SOON_S), LOOK_EVERY_S)
+    next_at = min(
+        (due_at for due_at in times if due_at is not None), default=now.wall + LOOK_EVERY_S
+    )
+    wait = min(max(next_at - now.wall, _SOON_S), LOOK_EVERY_S)
     changes.emit(SetTimer(TIMER, now.at + wait, durable=False))
 
 
 def _follow(changes: Changes, schedule: Schedule, now: Now, *, jumped: bool) -> float | None:
-    """Do what the time means to one schedule; return its next planned time."""
-    came = schedule.planned is not None and schedule.planned <= now.wall
-    if not (came or jumped or schedule.planned is None) or (
-        came and _ends_now(changes, schedule, now)
+    """Run a schedule if due, replan it if needed, and return its next planned time."""
+    is_due = schedule.planned is not None and schedule.planned <= now.wall
+    if not (is_due or jumped or schedule.planned is None) or (
+        is_due and _ends_now(changes, schedule, now)
     ):
         return schedule.planned
     try:
-        after = _plan(changes, schedule, now, came=came)
+        after = _plan(changes, schedule, now, came=is_due)
     except Refused as error:
         after = replace(schedule, planned=None, problem=str(error))
     if after != schedule:
@@ -181,14 +185,14 @@ def _follow(changes: Changes, schedule: Schedule, now: Now, *, jumped: bool) -> 
 
 
 def _ends_now(changes: Changes, schedule: Schedule, now: Now) -> bool:
-    """Tell whether the run before expires at this moment: it must not cost the next one."""
+    """Return whether the previous run is just expiring, and so must not cause a skip."""
     last: Task | None = changes.get(TASK, schedule.last.task_id) if schedule.last else None
     return last is not None and abs(last.deadline_at - now.at) < MOMENT_S
 
 
 def _plan(changes: Changes, schedule: Schedule, now: Now, *, came: bool) -> Schedule:
     if now.wall < calendar.NOT_SET:
-        # What was planned stays: the clock will most likely be set to a time close to it.
+        # Keep the plan: the clock will probably be corrected to a time close to it.
         text = "this machine's clock shows a date before 2025; runs wait until it is set"
         return replace(schedule, problem=text)
     if came:
@@ -212,9 +216,9 @@ def _run(changes: Changes, schedule: Schedule, now: Now) -> Schedule:
 
 
 def _make_way(changes: Changes, task_id: str, at: float) -> bool:
-    """Tell whether the run before has ended; end it if it only waits for devices that take none.
+    """Return whether the previous run has ended; cancel it if only unavailable devices remain.
 
-    One board that is off for a week must not cost all others their runs.
+    Otherwise one device that is off for a week would block the runs on all other devices.
     """
     run: Task | None = changes.get(TASK, task_id)
     if run is None:
@@ -228,7 +232,7 @@ def _make_way(changes: Changes, task_id: str, at: float) -> bool:
 
 
 def _is_held_up(changes: Changes, task: Task, at: float) -> bool:
-    """Tell whether the only device that may run a task is away, or is being drained."""
+    """Return whether a task is pinned to a device that is offline or draining."""
     name = task.request.proplet
     if name is None or not changes.link.up:
         return False
@@ -238,27 +242,27 @@ def _is_held_up(changes: Changes, task: Task, at: float) -> bool:
 
 
 def _skip(changes: Changes, schedule: Schedule, why: str) -> Schedule:
-    assert schedule.planned is not None  # it has come
+    assert schedule.planned is not None  # the schedule is due
     changes.emit(note("schedule.skipped", "warning", schedule_id=schedule.id, why=why))
     return replace(schedule, skipped=(schedule.planned, why))
 
 
 def _new_id(changes: Changes, wanted: str) -> str:
-    """Return an id that no task has: a time that the clock shows once more may be run again."""
-    task_id, again = wanted, 1
+    """Return an unused task id, adding a suffix if a clock change repeats a planned time."""
+    task_id, suffix = wanted, 1
     while changes.task(task_id) is not None:
-        again += 1
-        task_id = f"{wanted}-{again}"
+        suffix += 1
+        task_id = f"{wanted}-{suffix}"
     return task_id
 
 
 def on_end(changes: Changes, task: Task) -> None:
-    """Show how the last run of a schedule ended."""
-    found = SCHEDULE_SET.match(task.launch.topic) if task.launch is not None else None
-    schedule: Schedule | None = changes.get(SCHEDULE, found["schedule_id"]) if found else None
+    """Record and publish the outcome if a task was a schedule's latest run."""
+    ids = SCHEDULE_SET.match(task.launch.topic) if task.launch is not None else None
+    schedule: Schedule | None = changes.get(SCHEDULE, ids["schedule_id"]) if ids else None
     if schedule is None or schedule.last is None or schedule.last.task_id != task.id:
         return
     ended = replace(schedule.last, outcome=task.status, reason=task.reason)
-    shown = replace(schedule, last=ended)
-    changes.put(SCHEDULE, schedule.id, shown)
-    changes.emit(_state(shown))
+    updated = replace(schedule, last=ended)
+    changes.put(SCHEDULE, schedule.id, updated)
+    changes.emit(_state(updated))

@@ -1,8 +1,8 @@
-"""What comes next when a service gets a new version, device by device.
+"""The decision logic of a service's rolling update.
 
-Only devices on which the new version has proven itself let the next ones get it. The first failure
-ends the update, and the version before goes back to all. Who is away holds up nobody: once all
-others have the new version, it is alone in getting it when it is back, and in going back.
+Further devices get the new version only after it has proven healthy on the earlier ones. The first
+failure ends the update and rolls all devices back. Offline devices do not block it: once all others
+are updated, each is updated on its return, and rolled back alone if that fails.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,23 +15,22 @@ from roost.protocol.task.state import Launch
 from roost.protocol.task.update import UpdatePolicy
 
 LOOK_EVERY_S: Final = 10.0
-"""So often a device is looked for that can get the new version."""
+"""The interval between checks for a device that can be updated."""
 SIGN_EVERY_S: Final = 2.0
-"""So often one is looked at that has only to show life."""
+"""The interval between checks of a device that needs only a heartbeat to be proven."""
 
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """A device that has got the new version.
+    """The update status of a device that was given the new version.
 
     Attributes:
-        at: When.
-        restarts: How often the version had ended there by then; it ran there before, if that is
-            not 0.
-        well_since: Since when it does well; None: it does not.
-        proven: Whether it has done well for long enough.
-        failed: Why it got the version before again, alone.
-        away: Whether it fell silent with the version, of which others have proven that it does.
+        at: When it was given the version.
+        restarts: Its restart count at that time; nonzero only if it already ran this version.
+        well_since: Since when it has been healthy; None if it is not.
+        proven: Whether it has been healthy for the whole monitoring period.
+        failed: The reason that this device alone was rolled back.
+        away: Whether it went silent after other devices had proven the version.
     """
 
     at: float
@@ -44,16 +43,16 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class Update:
-    """Everything the manager keeps of an update that goes on.
+    """The stored state of an update in progress.
 
     Attributes:
         request: The new version.
-        launch: Which message asked for it.
-        before: The version to go back to.
-        before_launch: Which message asked for that.
-        tasks: The service's task on each of its devices.
-        given: Those that have got the new version.
-        awaits: Whether it is over but for devices that were away.
+        launch: The message that requested the new version.
+        before: The version to roll back to.
+        before_launch: The message that requested that version.
+        tasks: The ids of the service's tasks, one per device.
+        given: The status of each task that was given the new version.
+        awaits: Whether the update is complete except for offline devices.
     """
 
     request: TaskRequest
@@ -66,27 +65,27 @@ class Update:
 
     @property
     def policy(self) -> UpdatePolicy:
-        """How it goes on."""
+        """The update policy of the new version, or the default one."""
         return self.request.update or UpdatePolicy()
 
     @property
     def updated(self) -> int:
-        """How many devices have shown that they do well with the new version."""
-        return sum(each.proven for each in self.given.values())
+        """The number of devices on which the new version is proven."""
+        return sum(status.proven for status in self.given.values())
 
 
 @dataclass(frozen=True, slots=True)
 class Device:
-    """One device of a service, as an update sees it.
+    """The state of one device of a service, as input to an update decision.
 
     Attributes:
-        task: The service's task there.
-        name: The device's.
+        task: The id of the service's task on the device.
+        name: The device's name.
         can_get: Whether it could start the new version now.
-        is_away: Whether it has been silent for long, or takes no tasks.
-        is_well: Whether the version that it has did well when it was heard of last.
-        heard_at: When it last showed life.
-        problem: Why the new version will not do there; None: nothing is known against it.
+        is_away: Whether it is offline or takes no tasks.
+        is_well: Whether its current version was healthy at the last report.
+        heard_at: When its last live message arrived.
+        problem: Why the new version failed or cannot run there; None if nothing is known.
     """
 
     task: str
@@ -100,16 +99,16 @@ class Device:
 
 @dataclass(frozen=True, slots=True)
 class Next:
-    """What an update does now.
+    """The next step of an update.
 
     Attributes:
-        given: The devices that have the new version, with what was seen of them.
-        give: The tasks that get the new version now.
-        failure: Why all get the version before; None: it goes on.
-        failed: The task on the device that this is about.
-        done: Whether all have the new version.
-        awaits: Whether all have it but devices that are away.
-        look_at: When to look again.
+        given: The current status of each task that has the new version.
+        give: The tasks to update now.
+        failure: The reason to roll back; None to continue.
+        failed: The task that caused the failure.
+        done: Whether all devices have the new version.
+        awaits: Whether all devices have it except offline ones.
+        look_at: When to check again.
     """
 
     given: dict[str, Given]
@@ -122,27 +121,27 @@ class Next:
 
 
 def go_on(update: Update, devices: Sequence[Device], at: float, heard_since: float) -> Next:
-    """Decide what an update does now.
+    """Decide the next step of an update.
 
     Args:
-        update: The update.
+        update: The update in progress.
         devices: All devices of the service.
-        at: The present.
-        heard_since: Since when devices can be heard: what failed before may not be known yet.
+        at: The current time.
+        heard_since: When the manager connected; earlier failures may not be reported yet.
     """
     policy = update.policy
     given = _seen(update, devices, at, heard_since)
-    devices = [each for each in devices if not _is_over(given.get(each.task), update)]
-    problem = next((each for each in devices if each.problem is not None), None)
+    devices = [device for device in devices if not _is_over(given.get(device.task), update)]
+    problem = next((device for device in devices if device.problem is not None), None)
     if problem is not None:
         return Next(given, failure=f"{problem.name}: {problem.problem}", failed=problem.task)
     proving, look_at = 0, at + LOOK_EVERY_S
     for device in devices:
-        found = given.get(device.task)
-        if found is None or found.proven or found.away:
+        status = given.get(device.task)
+        if status is None or status.proven or status.away:
             continue
-        well_since = found.well_since
-        if well_since is None and at >= max(found.at, heard_since) + policy.timeout_s:
+        well_since = status.well_since
+        if well_since is None and at >= max(status.at, heard_since) + policy.timeout_s:
             text = f"{device.name}: not well within {policy.timeout_s:g} s"
             return Next(given, failure=text, failed=device.task)
         if well_since is not None:
@@ -152,48 +151,49 @@ def go_on(update: Update, devices: Sequence[Device], at: float, heard_since: flo
                 return Next(given, failure=text, failed=device.task)
             look_at = min(look_at, max(proven_at, at + SIGN_EVERY_S))
         proving += 1
-    left = [each for each in devices if each.task not in given]
-    ready = tuple(each.task for each in left if each.can_get)
-    room = _at_once(policy, given) - proving
-    if ready and room > 0:
-        return Next(given, give=ready[:room])
-    is_over = not proving and all(each.is_away for each in left)
-    has_all = is_over and not left and not any(each.away for each in given.values())
+    pending = [device for device in devices if device.task not in given]
+    ready = tuple(device.task for device in pending if device.can_get)
+    free_slots = _at_once(policy, given) - proving
+    if ready and free_slots > 0:
+        return Next(given, give=ready[:free_slots])
+    is_over = not proving and all(device.is_away for device in pending)
+    has_all = is_over and not pending and not any(entry.away for entry in given.values())
     return Next(given, done=has_all, awaits=is_over and bool(given), look_at=look_at)
 
 
 def _at_once(policy: UpdatePolicy, given: Mapping[str, Given]) -> int:
-    """Return how many devices may be proving the version now."""
-    if policy.then_at_once is None or not any(each.proven for each in given.values()):
+    """Return how many devices may test the new version concurrently."""
+    if policy.then_at_once is None or not any(status.proven for status in given.values()):
         return policy.at_once
     return policy.then_at_once
 
 
 def _is_over(given: Given | None, update: Update) -> bool:
-    """Whether a device is left alone: it went back, or all had the new version and it was well."""
+    """Return whether a device is finished: rolled back, or proven in a completed update."""
     return given is not None and (given.failed is not None or (update.awaits and given.proven))
 
 
 def _seen(
     update: Update, devices: Iterable[Device], at: float, heard_since: float
 ) -> dict[str, Given]:
-    """Note how each device does with the new version.
+    """Return the current status of each device that has the new version.
 
-    It has proven that only if it showed life at the end: a version may cut it off from the network.
+    A device is proven only by a message at the end of the monitoring period, because a bad version
+    can disconnect it from the network.
     """
-    found = {}
+    statuses = {}
     may_fall_silent = update.policy.then_at_once is not None and update.updated > 0
     for device in devices:
         given = update.given.get(device.task)
         if given is not None and may_fall_silent and not given.proven and device.is_away:
-            found[device.task] = replace(given, well_since=None, away=True)
+            statuses[device.task] = replace(given, well_since=None, away=True)
         elif given is not None:
-            if given.away:  # it is back, and begins anew
+            if given.away:  # it has returned, so monitoring starts over
                 given = replace(given, at=at, away=False)
             since = (given.well_since or at) if device.is_well else None
             long_enough = since is not None and (
                 device.heard_at >= max(since, heard_since) + update.policy.monitor_s
             )
             proven = given.proven or long_enough
-            found[device.task] = replace(given, well_since=since, proven=proven)
-    return found
+            statuses[device.task] = replace(given, well_since=since, proven=proven)
+    return statuses

@@ -1,7 +1,7 @@
-"""Updates of services: who runs which version, and who gets the new one now.
+"""Execution of rolling updates of services.
 
-A device gets another version as the next attempt of its task. So the order for it is repeated until
-it has come, also after the device was away or the manager was killed.
+A device receives a new version as the next attempt of its task. The start request is therefore
+repeated until it arrives, even if the device goes offline or the manager is killed.
 """
 
 from dataclasses import replace
@@ -27,7 +27,7 @@ from roost.wire.refusal import Refused
 
 TIMER: Final = "update "
 AWAITS_TIMER: Final = "awaits "
-"""For devices that may be away for weeks: it costs no commit."""
+"""Prefix of the non-durable timer that waits, possibly for weeks, for offline devices."""
 RESTART_S: Final = 600.0
 """Seconds to wait for a device that exited to start another release of Roost."""
 _NAMED: Final = 20
@@ -35,10 +35,10 @@ _PLACES: Final = ("proplet", "proplets", "selector")
 
 
 def begin(changes: Changes, service: Task, request: TaskRequest, launch: Launch, at: float) -> None:
-    """Replace a service that runs.
+    """Start a rolling update of a running service.
 
     Raises:
-        Refused: launch_task.
+        Refused: If the request changes the service's devices (launch_task).
     """
     if any(getattr(request, name) != getattr(service.request, name) for name in _PLACES):
         text = (
@@ -46,10 +46,10 @@ def begin(changes: Changes, service: Task, request: TaskRequest, launch: Launch,
             "cancel it first"
         )
         raise Refused(LAUNCH_TASK, text)
-    going: Update | None = changes.get(UPDATE, service.id)
+    ongoing: Update | None = changes.get(UPDATE, service.id)
     before = (service.request, service.launch)
-    if going is not None and not going.awaits:
-        before = (going.before, going.before_launch)
+    if ongoing is not None and not ongoing.awaits:
+        before = (ongoing.before, ongoing.before_launch)
     tasks = [service] if service.request.proplets is None else changes.members(service)
     update = Update(request, launch, *before, tuple(task.id for task in tasks))
     changes.put(UPDATE, service.id, update)
@@ -61,13 +61,15 @@ def begin(changes: Changes, service: Task, request: TaskRequest, launch: Launch,
 
 
 def on_image(changes: Changes, wanted: Resolving, image: str | None, why: str, at: float) -> None:
-    """Go on with an update whose image has a digest now, or end it: it cannot be had."""
+    """Continue an update after a digest lookup, or roll it back if no image is left."""
     update: Update | None = changes.get(UPDATE, wanted.update or "")
     if update is None or wanted.image not in update.request.images:
-        return  # it is over, or there is a newer one
-    images = [each for each in update.request.images if each != wanted.image]
+        return  # the update has ended or was superseded
+    images = [reference for reference in update.request.images if reference != wanted.image]
     if image is not None:
-        images = [image if each == wanted.image else each for each in update.request.images]
+        images = [
+            image if reference == wanted.image else reference for reference in update.request.images
+        ]
     if not images:
         _go_back(changes, update, why, at)
         return
@@ -77,33 +79,33 @@ def on_image(changes: Changes, wanted: Resolving, image: str | None, why: str, a
 
 
 def on_not_offered(changes: Changes, image: str, why: str, at: float) -> None:
-    """End the updates whose image devices cannot get from the broker."""
+    """Roll back the updates whose image could not be offered through the broker."""
     for update in list(changes.all(UPDATE).values()):
         if image in update.request.images and not update.awaits:
             _go_back(changes, update, why, at)
 
 
 def on_connected(changes: Changes, at: float) -> None:
-    """Go on once devices can be heard again."""
+    """Schedule a check of each update for when devices have had time to report."""
     for id_ in changes.all(UPDATE):
         changes.emit(SetTimer(TIMER + id_, at + ONLINE_S))
 
 
 def follow(changes: Changes, at: float) -> None:
-    """Go on with the updates of services that do otherwise than before this event."""
+    """Advance the updates of services whose status this event changed."""
     if not changes.count(UPDATE):
         return
-    concerned: dict[str, None] = {}
+    affected: dict[str, None] = {}
     for before, after in changes.changed_tasks():
-        told = None if after is None else (after.status, after.service)
-        if told != (before.status, before.service):
-            concerned[before.group or before.id] = None
-    for id_ in concerned:
+        status = None if after is None else (after.status, after.service)
+        if status != (before.status, before.service):
+            affected[before.group or before.id] = None
+    for id_ in affected:
         look(changes, id_, at)
 
 
 def look(changes: Changes, id_: str, at: float) -> None:
-    """Do what is due for an update."""
+    """Advance an update: update more devices, roll back, complete it, or check again later."""
     update: Update | None = changes.get(UPDATE, id_)
     if update is None:
         return
@@ -111,25 +113,25 @@ def look(changes: Changes, id_: str, at: float) -> None:
         _forget(changes, id_)
         return
     if not changes.link.up or any(map(may_move, update.request.images)):
-        return  # it goes on when that has changed
-    before, found = update, _step(changes, update, at)
-    while found.give or (update.awaits and found.failure is not None):
-        do = _give if found.failure is None else _take_back
-        update = replace(update, given=do(changes, update, found, at))
-        found = _step(changes, update, at)
-    update = replace(update, given=found.given)
-    if found.failure is not None:
-        _go_back(changes, update, found.failure, at)
-    elif found.done or found.awaits or update.awaits:
-        _complete(changes, before, replace(update, awaits=True), found, at)
+        return  # resumes after reconnecting or resolving the image
+    before, next_step = update, _step(changes, update, at)
+    while next_step.give or (update.awaits and next_step.failure is not None):
+        action = _give if next_step.failure is None else _take_back
+        update = replace(update, given=action(changes, update, next_step, at))
+        next_step = _step(changes, update, at)
+    update = replace(update, given=next_step.given)
+    if next_step.failure is not None:
+        _go_back(changes, update, next_step.failure, at)
+    elif next_step.done or next_step.awaits or update.awaits:
+        _complete(changes, before, replace(update, awaits=True), next_step, at)
     else:
         changes.put(UPDATE, id_, update)
-        changes.emit(SetTimer(TIMER + id_, found.look_at))
+        changes.emit(SetTimer(TIMER + id_, next_step.look_at))
         _show(changes, id_, update, UpdateState.UPDATING, at)
 
 
 def _take_back(changes: Changes, update: Update, found: Next, at: float) -> dict[str, Given]:
-    """Give one device the version before: the others have shown that the new one does well."""
+    """Roll back a single device, since the new version is proven on the others."""
     task: Task = changes.get(TASK, found.failed)
     _replace(changes, task, update.before, update.before_launch, at)
     changes.emit(note("update.taken_back", "warning", task_id=task.id, why=found.failure))
@@ -152,15 +154,15 @@ def _device(changes: Changes, update: Update, task: Task, at: float) -> Device:
         )
         problem = end_reason(task.message or "it has ended") if ended else None
         heard_at = (proplet.seen_at if proplet is not None else None) or 0.0
-        gone = proplet is None or (
+        is_offline = proplet is None or (
             is_away(proplet, changes.link, at) and not _is_restarting(changes, task, proplet, at)
         )
         return Device(
-            task.id, name, is_away=gone, is_well=is_well, heard_at=heard_at, problem=problem
+            task.id, name, is_away=is_offline, is_well=is_well, heard_at=heard_at, problem=problem
         )
     if proplet is None or not proplet.takes_tasks or not proplet.online(at):
-        gone = proplet is None or not proplet.takes_tasks
-        return Device(task.id, name, is_away=gone or is_away(proplet, changes.link, at))
+        is_offline = proplet is None or not proplet.takes_tasks
+        return Device(task.id, name, is_away=is_offline or is_away(proplet, changes.link, at))
     image = proplet.pick(update.request.images)
     return Device(
         task.id,
@@ -177,7 +179,7 @@ def _is_restarting(changes: Changes, task: Task, proplet: Proplet, at: float) ->
 
 
 def _give(changes: Changes, update: Update, found: Next, at: float) -> dict[str, Given]:
-    """Give devices the new version; where it runs already it goes on."""
+    """Give the next devices the new version, without restarting any that already run it."""
     given = dict(found.given)
     for id_ in found.give:
         task: Task = changes.get(TASK, id_)
@@ -191,9 +193,9 @@ def _give(changes: Changes, update: Update, found: Next, at: float) -> dict[str,
 def _replace(
     changes: Changes, task: Task, request: TaskRequest, launch: Launch | None, at: float
 ) -> bool:
-    """Let a device run another version; False: it is the one that it has."""
-    own = {name: getattr(task.request, name) for name in ("task_id", "proplet", "proplets")}
-    request = request.model_copy(update=own)
+    """Switch a task to another version; return False if it already runs that version."""
+    identity = {name: getattr(task.request, name) for name in ("task_id", "proplet", "proplets")}
+    request = request.model_copy(update=identity)
     if (request.image, request.spec()) == (task.request.image, task.request.spec()):
         return False
     place_or_wait(changes, changes.advance(task, Replaced(at, request, launch)), at)
@@ -201,11 +203,11 @@ def _replace(
 
 
 def _go_back(changes: Changes, update: Update, why: str, at: float) -> None:
-    """Give all devices the version before, and say why."""
+    """Roll all devices back to the previous version and publish the reason."""
     id_ = update.request.task_id
     _forget(changes, id_)
-    for each in update.tasks:
-        task: Task | None = changes.get(TASK, each)
+    for task_id in update.tasks:
+        task: Task | None = changes.get(TASK, task_id)
         if task is not None:
             _replace(changes, task, update.before, update.before_launch, at)
     _show(changes, id_, replace(update, given={}), UpdateState.ROLLED_BACK, at, why)
@@ -213,12 +215,12 @@ def _go_back(changes: Changes, update: Update, why: str, at: float) -> None:
 
 
 def _complete(changes: Changes, before: Update, update: Update, found: Next, at: float) -> None:
-    """End an update, but for devices that are away: they get the new version when they are back."""
+    """Complete an update. Offline devices get the new version when they return."""
     id_ = update.request.task_id
     if not before.awaits:
         _forget(changes, id_)
         service: Task = changes.get(TASK, id_)
-        if service.request.proplets is not None:  # else it was replaced itself
+        if service.request.proplets is not None:  # a single task was already replaced
             changes.keep(replace(service, request=update.request, launch=update.launch))
         changes.emit(note("update.completed", task_id=id_))
     if found.done:
@@ -231,19 +233,19 @@ def _complete(changes: Changes, before: Update, update: Update, found: Next, at:
 
 
 def _left_out(changes: Changes, update: Update) -> str | None:
-    """Name the devices without the new version, and say why; the first ones are enough."""
+    """Describe the first few devices that lack the new version and why, or return None."""
     tasks = {id_: changes.get(TASK, id_) for id_ in update.tasks if id_ not in update.given}
-    away = [task.request.proplet or "" for task in tasks.values() if task is not None]
-    failed = [each.failed for each in update.given.values() if each.failed is not None]
-    told = [f"{why}: it has the version before" for why in failed[:_NAMED]]
-    told += [f"{name} gets it when it is back" for name in away[:_NAMED]]
+    offline = [task.request.proplet or "" for task in tasks.values() if task is not None]
+    failed = [status.failed for status in update.given.values() if status.failed is not None]
+    lines = [f"{reason}: it has the version before" for reason in failed[:_NAMED]]
+    lines += [f"{name} gets it when it is back" for name in offline[:_NAMED]]
     lost = [id_.rpartition(":")[2] for id_, given in update.given.items() if given.away]
-    told += [
+    lines += [
         f"{name} went offline during the update, and is checked when it is back"
         for name in lost[:_NAMED]
     ]
-    left = len(away) + len(failed) + len(lost) - len(told)
-    return "; ".join([*told, *([f"and {left} more"] if left else [])]) or None
+    omitted = len(offline) + len(failed) + len(lost) - len(lines)
+    return "; ".join([*lines, *([f"and {omitted} more"] if omitted else [])]) or None
 
 
 def _forget(changes: Changes, id_: str) -> None:
@@ -259,19 +261,19 @@ def _show(
     at: float,
     why: str | None = None,
 ) -> None:
-    """Tell how an update stands, if that is news."""
+    """Publish an update's status if it changed."""
     service: Task = changes.get(TASK, id_)
     last = service.update
-    goes_on = last is not None and (last.state, last.id) == (state, update.policy.id)
+    same_phase = last is not None and (last.state, last.id) == (state, update.policy.id)
     status = UpdateStatus(
         state=state,
         id=update.policy.id,
         devices=len(update.tasks),
         updated=update.updated,
         message=why,
-        since=last.since if last is not None and goes_on else in_words(at, "UTC"),
+        since=last.since if last is not None and same_phase else in_words(at, "UTC"),
     )
     if status != last:
-        shown = replace(service, update=status)
-        changes.keep(shown)
-        changes.emit(state_of(shown, at))
+        updated = replace(service, update=status)
+        changes.keep(updated)
+        changes.emit(state_of(updated, at))

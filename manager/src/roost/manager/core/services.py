@@ -1,4 +1,4 @@
-"""Services of binding files: those that run are those that the files have."""
+"""Reconciliation of running services with those declared in binding files."""
 
 from collections.abc import Iterable
 from hashlib import sha256
@@ -18,10 +18,10 @@ GONE = "no binding file has its [[service]] table any more"
 
 
 def follow_files(changes: Changes, event: BindingsRead) -> None:
-    """Launch the services that binding files have, update those that run otherwise, end others.
+    """Launch or update the services that binding files declare, and cancel removed ones.
 
-    One that was cancelled stays so when the manager starts again, but not when somebody has the
-    files read again.
+    A cancelled service stays cancelled when the manager restarts, but an explicit reload launches
+    it again.
     """
     rules = event.bindings.services
     _end_others(changes, {rule.name for rule in rules}, event.at)
@@ -36,7 +36,7 @@ def follow_files(changes: Changes, event: BindingsRead) -> None:
 
 
 def _end_others(changes: Changes, names: Iterable[str], at: float) -> None:
-    waiting: list[Task] = [each.task for each in changes.all(WAITING).values()]
+    waiting: list[Task] = [entry.task for entry in changes.all(WAITING).values()]
     for task in (*changes.open_tasks(), *waiting):
         is_of_file = task.request.stays_up and task.launch and task.launch.topic == _TOPIC
         if is_of_file and task.group is None and task.id not in names:
@@ -44,7 +44,7 @@ def _end_others(changes: Changes, names: Iterable[str], at: float) -> None:
 
 
 def _was_launched(changes: Changes, rule: ServiceRule) -> bool:
-    """Tell whether this version was launched, whatever has become of it."""
+    """Return whether this exact version was already launched and has ended."""
     before: Launched | None = changes.get(LAUNCH, f"{_TOPIC} {rule.name}")
     is_same = before is not None and before.sha256 == sha256(rule.payload).hexdigest()
     return is_same and has_ended(changes, rule.name)

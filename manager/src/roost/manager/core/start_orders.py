@@ -1,9 +1,9 @@
-"""Start orders on their way: each is repeated until its proplet has accepted the attempt.
+"""Retransmission of start requests until the proplet accepts the attempt.
 
-Nothing of this is stored. It begins with the broker's answer to an order, and ends with the
-process: the next one gives every order again that was not accepted, for it cannot know which of
-them were still in the queue of the one before. So it is after every connect, for the broker may
-have forgotten what it took. A proplet takes the same order twice.
+None of this state is persisted. Timing starts when the broker acknowledges a request. A new process
+resends every unaccepted request, since it cannot know which ones its predecessor had yet to send.
+The same happens after each reconnect, since the broker may have lost them. Proplets tolerate
+duplicate requests.
 """
 
 from dataclasses import dataclass, replace
@@ -20,19 +20,19 @@ from roost.wire.backoff import backoff
 START_BACKOFF_S: Final = (2.0, 30.0)
 QUIET_S: Final = 2.0
 EACH_S: Final = 0.02
-"""What each acceptance that is waited for may take: those of thousands are not read in 2 s."""
+"""Extra wait per pending request, since thousands of acceptances take over 2 s to process."""
 LONGEST_S: Final = 60.0
 _SOON_S: Final = 0.5
 
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """The start order of an attempt that was not accepted yet.
+    """A start request whose attempt has not been accepted yet.
 
     Attributes:
-        attempt: Which attempt.
-        sends: How often this process sent it.
-        sent_at: When the broker answered the last time; None: it has yet to.
+        attempt: The attempt number.
+        sends: How many times this process has sent it.
+        sent_at: When the broker acknowledged the last send; None if it has not yet.
     """
 
     attempt: int
@@ -42,11 +42,11 @@ class Order:
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How far the reading of acceptances has come.
+    """The manager's progress in processing acceptances.
 
     Attributes:
-        sent_at: When the order was sent whose acceptance was read last.
-        heard_at: When that was read.
+        sent_at: The send time of the request whose acceptance was processed last.
+        heard_at: When that acceptance was processed.
     """
 
     sent_at: float
@@ -54,17 +54,17 @@ class Pace:
 
 
 def give(changes: Changes, task: Task, event: Assigned | StartDue) -> Task:
-    """Have a start order sent, for the first time or once more."""
+    """Send or resend a task's start request and return the updated task."""
     after = changes.advance(task, event)
     before: Order | None = changes.get(ORDER, task.id)
-    known = before is not None and before.attempt == after.attempt
-    sends = before.sends if before is not None and known else 0
+    same_attempt = before is not None and before.attempt == after.attempt
+    sends = before.sends if before is not None and same_attempt else 0
     changes.put(ORDER, task.id, Order(after.attempt, sends + 1))
     return after
 
 
 def give_all(changes: Changes, at: float) -> None:
-    """Give every order again that was not accepted and is not in this process' own queue."""
+    """Resend every unaccepted start request that is not still in the outgoing queue."""
     for task in changes.open_tasks():
         awaited = task.status is TaskStatus.DISPATCHED and not task.accepted
         if awaited and at < task.deadline_at and not _is_queued(changes, task.id):
@@ -72,51 +72,51 @@ def give_all(changes: Changes, at: float) -> None:
 
 
 def _is_queued(changes: Changes, task_id: str) -> bool:
-    """Tell whether an order waits in the connection's queue, which outlives the connection."""
+    """Return whether a request is in the outgoing queue, which survives reconnects."""
     order: Order | None = changes.get(ORDER, task_id)
     return order is not None and order.sent_at is None
 
 
 def on_sent(changes: Changes, event: Published) -> None:
-    """Count from now, not from when the order was put into the queue."""
+    """Start the resend timer once the broker has acknowledged a request."""
     attempt, _, task_id = event.key.partition(" ")
     order: Order | None = changes.get(ORDER, task_id)
     if order is None or str(order.attempt) != attempt:
-        return  # accepted already, or over
+        return  # already accepted or ended
     changes.put(ORDER, task_id, replace(order, sent_at=event.at))
     _wait(changes, task_id, event.at + start_backoff(order.sends - 1))
 
 
 def on_timer(changes: Changes, task_id: str, at: float) -> None:
-    """Repeat an order that was not accepted, unless its acceptance may be on its way."""
+    """Resend an unaccepted start request, unless its acceptance may still be in transit."""
     order: Order | None = changes.get(ORDER, task_id)
     if order is None or order.sent_at is None:
-        return  # over, or given once more meanwhile
+        return  # no longer pending, or already resent
     waited = at - order.sent_at
-    patience = start_backoff(order.sends - 1) + changes.count(ORDER) * EACH_S
-    left = min(patience, LONGEST_S) - waited
+    timeout_s = start_backoff(order.sends - 1) + changes.count(ORDER) * EACH_S
+    remaining_s = min(timeout_s, LONGEST_S) - waited
     if _is_behind(changes, order.sent_at, at):
-        left = max(left, min(waited, START_BACKOFF_S[-1]))
-    if left > _SOON_S:
-        _wait(changes, task_id, at + left)
+        remaining_s = max(remaining_s, min(waited, START_BACKOFF_S[-1]))
+    if remaining_s > _SOON_S:
+        _wait(changes, task_id, at + remaining_s)
     else:
         give(changes, changes.get(TASK, task_id), StartDue(at))
 
 
 def _is_behind(changes: Changes, sent_at: float, at: float) -> bool:
-    """Tell whether acceptances of orders that were sent before this one still come in."""
+    """Return whether acceptances of earlier requests are still arriving."""
     pace: Pace | None = changes.get(PACE, THE)
     return pace is not None and at - pace.heard_at < QUIET_S and pace.sent_at <= sent_at
 
 
 def heard(changes: Changes, order: Order | None, task: Task, at: float) -> None:
-    """Note that an acceptance was read, and how old its order was."""
+    """Record that an acceptance was processed, and when its request was sent."""
     if task.accepted and order is not None and order.sent_at is not None:
         changes.put(PACE, THE, Pace(order.sent_at, at))
 
 
 def start_backoff(sends: int) -> float:
-    """Return the seconds after which a start order is repeated that was repeated so often."""
+    """Return the delay in seconds before resending a request already resent ``sends`` times."""
     return backoff(sends + 1, *START_BACKOFF_S)
 
 

@@ -1,4 +1,4 @@
-"""What a device's telemetry says against giving it a task that another one could run."""
+"""Resource pressure on devices, derived from telemetry and used to place unpinned tasks."""
 
 from enum import IntEnum
 from typing import Final
@@ -10,17 +10,17 @@ LITTLE_MEMORY_MB: Final = 64
 
 
 class Strain(IntEnum):
-    """Devices with less of it are chosen first."""
+    """A device's level of resource pressure; devices with less are chosen first."""
 
     NONE = 0
     SOME = 1
-    """It runs on its battery, or is warm."""
+    """On battery power, or warm."""
     MUCH = 2
-    """It is throttled by heat, has hardly any memory left, or tells of trouble."""
+    """Thermally throttled, almost out of memory, or reporting a fault."""
 
 
 def strain_of(feels: Telemetry) -> Strain:
-    """Return how much speaks against a device; what it does not tell does not."""
+    """Return a device's resource pressure. Missing readings count as no pressure."""
     is_short = feels.memory_free_mb is not None and feels.memory_free_mb < LITTLE_MEMORY_MB
     if is_short or feels.trouble or feels.thermal in ("serious", "critical"):
         return Strain.MUCH
@@ -28,9 +28,9 @@ def strain_of(feels: Telemetry) -> Strain:
 
 
 def why_resting(feels: Telemetry) -> str | None:
-    """Say in a few words why a device gets no task that others could take; None: it does."""
+    """Return a short reason that a device gets no unpinned tasks, or None if it does."""
     if feels.readiness is not None and not feels.rests:
-        return None  # it has judged battery and heat itself
+        return None  # the device has assessed its own battery and temperature
     if feels.thermal == "critical":
         return "too hot"
     if _on_battery(feels) and feels.battery is not None and feels.battery < EMPTY_BATTERY:
@@ -41,5 +41,5 @@ def why_resting(feels: Telemetry) -> str | None:
 
 
 def _on_battery(feels: Telemetry) -> bool:
-    """A board without a battery may have a socket for a charger that it does not use."""
+    """Return whether a device runs on battery. One without a battery may report no charger."""
     return feels.battery is not None and feels.on_power is False

@@ -1,4 +1,4 @@
-"""Tasks whose outputs leave their devices only inside a sum: the sum server is told of them."""
+"""Secure sums: validating summed outputs and registering them with the sum server."""
 
 from collections.abc import Iterator, Sequence
 from math import ceil
@@ -20,10 +20,10 @@ _TOTALS: Final = f"outputs/{SUM_SERVER}"
 
 
 def refuse_small(requests: Sequence[TaskRequest]) -> None:
-    """Refuse a launch with a sum of which single numbers could be read, or that cannot be.
+    """Reject a secure sum with too few devices to hide their values, or with too many.
 
     Raises:
-        Refused: launch_task.
+        Refused: If the number of devices is out of range (launch_task).
     """
     output = _summed(requests[0]) if requests else None
     if output is None or output.sum is None:
@@ -50,7 +50,7 @@ def refuse_forbidden_topic(changes: Changes, name: str, request: TaskRequest) ->
         request: The task.
 
     Raises:
-        Refused: launch_task.
+        Refused: If the ACL does not allow the topic (launch_task).
     """
     output = _summed(request)
     if output is None or not changes.generated_acl:
@@ -73,34 +73,36 @@ def _total_topics(bindings: Bindings) -> Iterator[str]:
             if text.strip("+/"):  # The ACL has no entry for a topic without a fixed part.
                 yield "/".join("+" if "+" in level else level for level in text.split("/"))
     for scheduled in bindings.schedules:
-        yield from (each.topic for each in scheduled.schedule.request.outputs if each.sum)
+        yield from (output.topic for output in scheduled.schedule.request.outputs if output.sum)
 
 
 def too_few(changes: Changes, request: TaskRequest, devices: Sequence[str]) -> str | None:
-    """Say why the devices that were found for a task cannot make its sum; None: they can.
+    """Explain why the selected devices are too few for a task's secure sum, or return None.
 
-    Else each would wait until its deadline for a sum that never begins.
+    Without this check, each device would wait until its deadline for a sum that never starts.
     """
     output = _summed(request)
     if output is None or output.sum is None:
         return None
-    known = {each: changes.proplet(each) for each in devices}
+    known = {name: changes.proplet(name) for name in devices}
     unable = [
         name
-        for name, each in known.items()
-        if each is not None and each.presence is not None and not each.presence.hides_numbers
+        for name, proplet in known.items()
+        if proplet is not None
+        and proplet.presence is not None
+        and not proplet.presence.hides_numbers
     ]
-    there, wanted = len(devices) - len(unable), output.sum.at_least
-    if there >= wanted:
+    capable, required = len(devices) - len(unable), output.sum.at_least
+    if capable >= required:
         return None
-    cure = "run it on more, or ask for a sum of fewer"
+    fix = "run it on more, or ask for a sum of fewer"
     if unable:
-        cure = f"update Roost on {some(unable, _NAMED)}, or {cure}"
-    return f"its sum needs at least {wanted} devices, and {there} can be in it: {cure}"
+        fix = f"update Roost on {some(unable, _NAMED)}, or {fix}"
+    return f"its sum needs at least {required} devices, and {capable} can be in it: {fix}"
 
 
 def _count(wanted: str | int | tuple[str, ...]) -> int | None:
-    """Return on how many devices a task runs; None: it will be seen."""
+    """Return the number of devices that a task runs on, or None if not known yet."""
     if isinstance(wanted, str):
         return None
     return wanted if isinstance(wanted, int) else len(wanted)
@@ -109,14 +111,14 @@ def _count(wanted: str | int | tuple[str, ...]) -> int | None:
 def begin(
     changes: Changes, sum_id: str, request: TaskRequest, devices: Sequence[str], left_s: float
 ) -> None:
-    """Have the outputs of these devices added, if they are to be.
+    """Request a secure sum from the sum server if the task has a summed output.
 
     Args:
-        changes: What is decided so far.
-        sum_id: The launch; with a device's name it is the id of its task.
-        request: What each of them runs.
-        devices: Where.
-        left_s: Seconds until their deadline.
+        changes: The changes of the current event.
+        sum_id: The launch's id; combined with a device's name, it gives that device's task id.
+        request: The task that each device runs.
+        devices: The names of the devices.
+        left_s: Seconds until the tasks' deadline.
     """
     output = _summed(request)
     if output is None or output.sum is None:
@@ -131,13 +133,13 @@ def begin(
         keep_s=output.keep_s,
         within_s=max(0.0, left_s),
     )
-    # Retained, so that it is said again to a broker or a sum server that lost it.
-    topic, kept_s = SUM_ORDER.format(sum_id=sum_id), ceil(order.within_s) + ORDER_KEPT_S
-    changes.emit(Publish(topic, order.encode(), retain=True, expiry_s=kept_s))
+    # Retain the request, so that it is delivered again if the broker or sum server loses it.
+    topic, expiry_s = SUM_ORDER.format(sum_id=sum_id), ceil(order.within_s) + ORDER_KEPT_S
+    changes.emit(Publish(topic, order.encode(), retain=True, expiry_s=expiry_s))
 
 
 def forget(changes: Changes, sum_id: str, request: TaskRequest) -> None:
-    """Order a sum no more: its task was cancelled, which the sum server hears by itself."""
+    """Clear the retained sum request of a cancelled task; the sum server sees the cancel itself."""
     if request.is_summed:
         changes.emit(Publish(SUM_ORDER.format(sum_id=sum_id), retain=True))
 
@@ -147,7 +149,7 @@ def _summed(request: TaskRequest) -> TaskOutput | None:
 
 
 def part_of(request: TaskRequest, sum_id: str) -> TaskRequest:
-    """Return a request whose device knows which sum its output is for."""
+    """Return the request with ``sum_id`` set on its summed outputs."""
     if not request.is_summed:
         return request
     outputs = tuple(

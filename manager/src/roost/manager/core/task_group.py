@@ -1,6 +1,6 @@
-"""A task for several proplets: one task for each, and one that stands for all of them.
+"""Group tasks: one member task per proplet, plus a parent task that represents them all.
 
-The latter ends when the last of them has ended. It has no time limit of its own then: they have.
+The parent ends when its last member ends. Once expanded, only its members have a deadline.
 """
 
 from dataclasses import dataclass
@@ -12,16 +12,16 @@ NAMED: Final = 20
 FAILED: Final = "proplets_failed"
 UNMATCHED: Final = "no_proplet"
 PROPLET_FIELD: Final = "{proplet}"
-"""Stands for the id of the proplet that runs a task, in the topics of its outputs."""
+"""Placeholder in output topics for the id of the proplet that runs the task."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spread:
-    """The proplets of a task for several were chosen.
+    """A group task's proplets were chosen.
 
     Attributes:
-        at: When.
-        proplets: How many.
+        at: The time of the event.
+        proplets: The number of proplets.
     """
 
     at: float
@@ -30,7 +30,7 @@ class Spread:
 
 @dataclass(frozen=True, slots=True)
 class Unmatched:
-    """There are no such proplets, or too few."""
+    """No proplets match the group task, or too few do."""
 
     at: float
     message: str
@@ -38,7 +38,7 @@ class Unmatched:
 
 @dataclass(frozen=True, slots=True)
 class MemberEnded:
-    """It has ended on one of its proplets."""
+    """One member of a group task ended."""
 
     at: float
     proplet: str
@@ -47,13 +47,13 @@ class MemberEnded:
 
 
 def count(tally: Tally, event: MemberEnded) -> Tally:
-    """Count one more end."""
+    """Return the tally with one more succeeded or failed member."""
     name = "succeeded" if event.status is TaskStatus.SUCCEEDED else "failed"
     return tally.model_copy(update={name: getattr(tally, name) + 1})
 
 
 def tell(before: str | None, tally: Tally, event: MemberEnded) -> str | None:
-    """Say where a task for several proplets has failed so far; the first names are enough."""
+    """Append a failed member to a group task's message, naming only the first few."""
     if event.status is TaskStatus.SUCCEEDED or tally.failed > NAMED:
         return before
     if tally.failed == NAMED:

@@ -1,4 +1,4 @@
-"""Which proplets a task for several runs on."""
+"""Selection of the proplets for a group task."""
 
 from dataclasses import replace
 from typing import Final
@@ -15,13 +15,13 @@ from roost.protocol.task.request import TaskRequest
 from roost.wire.ids import derive
 
 SETTLE_S: Final = 3.0
-"""After a connect the broker tells of proplets one by one; before, `all` would be some."""
+"""The wait for retained presences after connecting; before that, `all` would miss proplets."""
 TIMER: Final = "settle"
 _LISTEN_S: Final = 1.0
 
 
 def settles_until(link: Link, at: float) -> float | None:
-    """Return when all proplets may have been heard of; None: they have been."""
+    """Return when to check again whether all proplets are known, or None if they are."""
     if link.settled:
         return None
     until = (link.since if link.up else at) + SETTLE_S
@@ -29,10 +29,10 @@ def settles_until(link: Link, at: float) -> float | None:
 
 
 def settle(changes: Changes, heard_at: float) -> bool:
-    """Note that the broker has told of all proplets, if so much was taken in by now, and say so.
+    """Mark the connection as settled once enough messages are processed; return True if just now.
 
-    What it tells comes behind reports and launches that waited for this manager. On a slow disk
-    they may be taken in seconds later, so that time alone says nothing.
+    Retained presences arrive after the reports and launches that were queued for the manager. On a
+    slow disk these can take seconds to process, so elapsed time alone is not enough.
     """
     link = changes.link
     settles = link.up and not link.settled and heard_at >= link.since + SETTLE_S
@@ -42,30 +42,35 @@ def settle(changes: Changes, heard_at: float) -> bool:
 
 
 def look(changes: Changes, at: float) -> None:
-    """Come back until the broker has told of all proplets."""
+    """Set the timer for another check unless the connection is down or settled."""
     if changes.link.up and not changes.link.settled:
         changes.emit(SetTimer(TIMER, at + _LISTEN_S, durable=False))
 
 
 def choose(changes: Changes, task: Task, at: float) -> list[str] | Unmatched:
-    """Return the proplets that a task for several shall run on, or why there are none."""
+    """Return the ids of the proplets to run a group task on, or ``Unmatched`` with a reason."""
     request, wanted = task.request, task.request.proplets
     if isinstance(wanted, tuple):
         chosen = [*wanted]
     else:
         matching = changes.all_proplets(at).matching(request)
-        now = [each for each in matching if each.takes_tasks and each.online(at)]
-        chosen = [each.id for each in (matching if wanted == "all" else now)]
+        online = [proplet for proplet in matching if proplet.takes_tasks and proplet.online(at)]
+        chosen = [proplet.id for proplet in (matching if wanted == "all" else online)]
         if isinstance(wanted, int):
-            now.sort(key=lambda each: (bool(each.rests), rank_of(each, changes.load(each.id))))
-            chosen = [each.id for each in now[:wanted]]
+            online.sort(
+                key=lambda proplet: (
+                    bool(proplet.rests),
+                    rank_of(proplet, changes.load(proplet.id)),
+                )
+            )
+            chosen = [proplet.id for proplet in online[:wanted]]
             if len(chosen) < wanted:
-                text = f"{wanted} proplets are wanted, and only {len(now)} match and are online"
+                text = f"{wanted} proplets are wanted, and only {len(online)} match and are online"
                 return Unmatched(at, text)
     if not chosen:
         return Unmatched(at, changes.all_proplets(at).why_none(request))
-    if (why := too_few(changes, request, chosen)) is not None:
-        return Unmatched(at, why)
+    if (reason := too_few(changes, request, chosen)) is not None:
+        return Unmatched(at, reason)
     taken = next((id_ for id_ in chosen if _is_taken(changes, derive(task.id, id_))), None)
     if taken is not None:
         return Unmatched(at, f"there is a task '{derive(task.id, taken)}' already")
@@ -78,7 +83,7 @@ def _is_taken(changes: Changes, task_id: str) -> bool:
 
 
 def member(group: Task, proplet: str, at: float) -> Task:
-    """Return the task for one of a group's proplets; its time has run since the group's launch."""
+    """Create a group's member task for one proplet; it shares the group's deadline."""
     request: TaskRequest = group.request.model_copy(
         update={"task_id": derive(group.id, proplet), "proplet": proplet, "proplets": None}
     )

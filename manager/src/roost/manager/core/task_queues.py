@@ -1,8 +1,8 @@
-"""Tasks that wait for whichever proplet can run them, in the order in which they came.
+"""FIFO queues of unpinned tasks that wait for a proplet.
 
-There is a queue for each priority and each set of things that tasks want of a proplet. So a proplet
-that has room looks at one task of each, however many wait, and a task that nobody can run holds up
-no other. Nothing of this is stored.
+There is one queue per priority and set of requirements. A proplet with a free slot therefore checks
+only the head of each queue, and a task that no proplet can run blocks no other kind of task. None
+of this state is persisted.
 """
 
 import heapq
@@ -22,12 +22,12 @@ _NEWEST: Final = "newest"
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """Tasks of one priority that want the same.
+    """A linked list of tasks with the same priority and requirements.
 
     Attributes:
-        priority: Those with more go first.
-        first: Id of the task that has waited longest.
-        last: Id of the newest.
+        priority: Queues with a higher priority are served first.
+        first: The id of the oldest task.
+        last: The id of the newest task.
     """
 
     priority: int
@@ -37,13 +37,13 @@ class Queue:
 
 @dataclass(frozen=True, slots=True)
 class Queued:
-    """A task's place in its queue.
+    """A task's position in its queue.
 
     Attributes:
-        queue: Id of the queue.
-        ticket: Smaller than those of all tasks that came later, to whichever queue.
-        before: Id of the task before it; None: it is the first.
-        after: Id of the task after it; None: it is the last.
+        queue: The id of the queue.
+        ticket: The task's arrival number, which increases across all queues.
+        before: The id of the previous task; None for the first.
+        after: The id of the next task; None for the last.
     """
 
     queue: str
@@ -53,9 +53,9 @@ class Queued:
 
 
 def queue_of(task: Task) -> str | None:
-    """Return the id of the queue in which a task belongs; None: it waits for something else.
+    """Return the id of the queue that a task belongs in, or None if it belongs in none.
 
-    One that is tried again later, or runs on several proplets, has a timer that looks after it.
+    Delayed retries and group tasks are driven by their timers instead.
     """
     request = task.request
     if task.status is not TaskStatus.QUEUED or task.again_at is not None:
@@ -70,20 +70,20 @@ def _queue_for(request: TaskRequest) -> str:
 
 
 def is_behind(states: States, task: Task) -> bool:
-    """Tell whether others wait already that want the same: then nobody has room for it."""
+    """Return whether equivalent tasks are already queued, which means no proplet is free."""
     return states.get(QUEUE, _queue_for(task.request)) is not None
 
 
 def follow(states: States, task: Task) -> None:
-    """Let a task enter the queue in which it belongs now, and leave the one it was in."""
-    found: Queued | None = states.get(QUEUED, task.id)
-    wanted = queue_of(task)
-    if (None if found is None else found.queue) == wanted:
+    """Move a task to the queue that it now belongs in, if any."""
+    position: Queued | None = states.get(QUEUED, task.id)
+    queue_id = queue_of(task)
+    if (None if position is None else position.queue) == queue_id:
         return
-    if found is not None:
-        _leave(states, task.id, found)
-    if wanted is not None:
-        _enter(states, task, wanted)
+    if position is not None:
+        _leave(states, task.id, position)
+    if queue_id is not None:
+        _enter(states, task, queue_id)
 
 
 def _enter(states: States, task: Task, queue_id: str) -> None:
@@ -112,19 +112,19 @@ def _leave(states: States, task_id: str, found: Queued) -> None:
         )
     first = found.after if found.before is None else queue.first
     last = found.before if found.after is None else queue.last
-    left = None if first is None or last is None else Queue(queue.priority, first, last)
-    states.put(QUEUE, found.queue, left)
+    remaining = None if first is None or last is None else Queue(queue.priority, first, last)
+    states.put(QUEUE, found.queue, remaining)
 
 
 def firsts(states: States, fits: Callable[[str], bool]) -> Iterator[str]:
-    """Yield ids of tasks, those with more priority first, then those that came first.
+    """Yield task ids by descending priority, then in order of arrival.
 
-    Whoever takes one gives it away before asking for the next. The queue of a task that is still
-    there then is left alone, as the others in it want the same.
+    The caller should dispatch each task before requesting the next. If the task is still queued by
+    then, the rest of its queue is skipped, since those tasks have the same requirements.
 
     Args:
-        states: What is decided so far.
-        fits: Tells whether the first task of a queue, and so each of them, can be given away.
+        states: The current state.
+        fits: Returns whether the head of a queue, and so the whole queue, can be dispatched.
     """
     heads = [
         (-queue.priority, states.get(QUEUED, queue.first).ticket, queue_id)

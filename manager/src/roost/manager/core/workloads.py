@@ -1,4 +1,4 @@
-"""The retained ``workloads/state``: bindings in force, and what was refused."""
+"""The retained ``workloads/state`` message: active bindings and rejections."""
 
 from dataclasses import replace
 from typing import Final
@@ -26,21 +26,21 @@ _MAX_REASON: Final = 500
 
 
 def current(changes: Changes) -> Workloads:
-    """Return what is to be shown now."""
-    found = changes.get(WORKLOADS, THE)
-    return found if found is not None else Workloads()
+    """Return the current workloads state."""
+    state = changes.get(WORKLOADS, THE)
+    return state if state is not None else Workloads()
 
 
 def refuse(changes: Changes, error: Refused, topic: str, at: float) -> None:
-    """Count a refused order where people look for it."""
+    """Log a rejected request and count it in the workloads state."""
     _count(changes, error.refusal.name, f"{topic}: {error}", at)
     changes.emit(note("order.refused", "warning", error.refusal.name, topic=topic, why=str(error)))
 
 
 def refuse_launch(changes: Changes, error: Refused, topic: str, sha256: str, at: float) -> None:
-    """Count a refused launch, and list it: whoever waits for it knows it by its digest."""
+    """Record a rejected launch by its digest, by which a waiting client recognizes it."""
     state = current(changes)
-    others = [each for each in state.refused_launches if each.sha256 != sha256]
+    others = [entry for entry in state.refused_launches if entry.sha256 != sha256]
     refused = RefusedLaunch(topic=topic, sha256=sha256, reason=str(error)[:_MAX_REASON])
     last = (*others, refused)[-MAX_REFUSED_LAUNCHES:]
     changes.put(WORKLOADS, THE, replace(state, refused_launches=last))
@@ -48,11 +48,11 @@ def refuse_launch(changes: Changes, error: Refused, topic: str, sha256: str, at:
 
 
 def launched(changes: Changes, sha256: str, at: float) -> None:
-    """List a launch no more that was refused before."""
+    """Remove a launch from the list of rejected launches, now that it was accepted."""
     state = current(changes)
-    left = tuple(each for each in state.refused_launches if each.sha256 != sha256)
-    if left != state.refused_launches:
-        changes.put(WORKLOADS, THE, replace(state, refused_launches=left))
+    remaining = tuple(entry for entry in state.refused_launches if entry.sha256 != sha256)
+    if remaining != state.refused_launches:
+        changes.put(WORKLOADS, THE, replace(state, refused_launches=remaining))
         _show_soon(changes, at)
 
 
@@ -63,7 +63,7 @@ def on_forward_dropped(changes: Changes, event: ForwardDropped) -> None:
 
 
 def on_set_aside(changes: Changes, event: SetAside) -> None:
-    """Count what could not be digested where people look for refusals."""
+    """Count a dead-lettered event among the rejections."""
     _count(changes, SET_ASIDE.name, str(Refused(SET_ASIDE, event.text)), event.at)
 
 
@@ -79,12 +79,12 @@ def _show_soon(changes: Changes, at: float) -> None:
     if at >= due:
         publish(changes, at)
     else:
-        # A flood of bad orders must not become a flood of retained messages.
+        # Rate-limit publishing, so that a flood of bad requests does not flood the broker.
         changes.emit(SetTimer(TIMER, due))
 
 
 def publish(changes: Changes, at: float) -> None:
-    """Publish the state as it is now."""
+    """Publish the current state."""
     state = replace(current(changes), published_at=at)
     changes.put(WORKLOADS, THE, state)
     message = WorkloadsState(
@@ -100,7 +100,7 @@ def publish(changes: Changes, at: float) -> None:
 
 
 def on_read(changes: Changes, event: BindingsRead) -> None:
-    """Take new bindings over; they are shown once the subscriptions follow them."""
+    """Activate new bindings. They are published once the subscriptions are updated."""
     before, bindings = current(changes), event.bindings
     launches = tuple(rule.topic for rule in bindings.launches)
     sources = tuple(dict.fromkeys(rule.source for rule in bindings.forwards))
@@ -141,7 +141,7 @@ def _shown(binding: Binding) -> BindingState:
 
 
 def on_refused(changes: Changes, event: BindingsRefused) -> None:
-    """Show why a reload changed nothing."""
+    """Publish the reason that a reload was rejected."""
     state = replace(current(changes), refused=event.why[:_MAX_TEXT], reload_id=event.reload_id)
     changes.put(WORKLOADS, THE, state)
     changes.emit(note("workloads.refused", "error", "binding_invalid", why=event.why))
@@ -149,7 +149,7 @@ def on_refused(changes: Changes, event: BindingsRefused) -> None:
 
 
 def on_applied(changes: Changes, event: BindingsApplied) -> None:
-    """Show the bindings now that messages on their topics arrive."""
+    """Publish the bindings, and any subscription error, after the subscriptions are updated."""
     if event.problem is not None:
         changes.put(WORKLOADS, THE, replace(current(changes), refused=event.problem[:_MAX_TEXT]))
         changes.emit(note("workloads.not_applied", "error", "subscription", why=event.problem))
