@@ -1,7 +1,7 @@
-"""What the guest must compute, in plain NumPy and float64.
+"""Reference implementation of the training guest, in plain NumPy and float64.
 
-The guest computes in float32; the two agree to 1e-5 over a few epochs. Everything here follows the
-guest's specification in README.md, in the same words: the seed, the shuffle, the loss, the step.
+The guest computes in float32; the two agree to 1e-5 over a few epochs. The seed, shuffle, loss and
+optimizer step follow the guest's specification in README.md and use its terms.
 
 Sources: SplitMix64, Steele, Lea and Flood 2014; FNV-1a, Fowler, Noll and Vo; momentum and weight
 decay as in PyTorch's `torch.optim.SGD`; the proximal term, Li et al. 2020 (FedProx), equation 2.
@@ -53,7 +53,7 @@ class Layer:
 
 @dataclass(frozen=True)
 class Hyperparams:
-    """The guest's HYPERPARAMS that change what is computed; same names, same defaults."""
+    """The guest's HYPERPARAMS that affect the result, with the same names and defaults."""
 
     epochs: int = 1
     lr: float = 0.1
@@ -65,12 +65,12 @@ class Hyperparams:
 
 @dataclass(frozen=True)
 class Metrics:
-    """Means over one pass."""
+    """Metrics averaged over one pass through the data."""
 
     loss: float
     """Cross-entropy per sample, in nats, without penalties."""
     accuracy: float
-    """Share of samples whose label scores highest, 0 to 1."""
+    """Fraction of samples whose label has the highest score, from 0 to 1."""
 
 
 @dataclass(frozen=True)
@@ -83,7 +83,7 @@ class Trained:
 
 
 def fnv1a(data: bytes) -> int:
-    """FNV-1a, 64 bit."""
+    """Return the 64-bit FNV-1a hash of `data`."""
     value = 0xCBF29CE484222325
     for byte in data:
         value = (value ^ byte) * 0x100000001B3 & _MASK
@@ -91,12 +91,12 @@ def fnv1a(data: bytes) -> int:
 
 
 def derived_seed(round_id: str, proplet_id: str) -> int:
-    """The guest's seed where HYPERPARAMS names none: FNV-1a of `{round_id}:{proplet_id}`."""
+    """Return the guest's default seed: the FNV-1a hash of `{round_id}:{proplet_id}`."""
     return fnv1a(f"{round_id}:{proplet_id}".encode())
 
 
 def next_random(state: int) -> tuple[int, int]:
-    """One step of SplitMix64: the new state and 64 random bits."""
+    """Advance SplitMix64 by one step; return the new state and 64 random bits."""
     state = (state + 0x9E3779B97F4A7C15) & _MASK
     z = (state ^ (state >> 30)) * 0xBF58476D1CE4E5B9 & _MASK
     z = (z ^ (z >> 27)) * 0x94D049BB133111EB & _MASK
@@ -104,7 +104,7 @@ def next_random(state: int) -> tuple[int, int]:
 
 
 def shuffled(order: Sequence[int], state: int) -> tuple[list[int], int]:
-    """Fisher-Yates from the last element down; returns the new order and the new state."""
+    """Shuffle with Fisher-Yates from the last element down; return the order and new state."""
     items = list(order)
     for i in range(len(items), 1, -1):
         state, bits = next_random(state)
@@ -114,7 +114,7 @@ def shuffled(order: Sequence[int], state: int) -> tuple[list[int], int]:
 
 
 def held_out(count: int, share: float) -> list[int]:
-    """Indexes of the samples that measure the base model and are not trained on, ascending."""
+    """Return the ascending indexes of the samples held out to evaluate the base model."""
     held: list[int] = []
     start, state = 0, 0
     while share > 0 and (end := (len(held) + 1) / share) <= count:
@@ -126,13 +126,13 @@ def held_out(count: int, share: float) -> list[int]:
 
 
 def prepare(x: NDArray[np.generic], scale: float = 1.0) -> Floats:
-    """Samples as the guest sees them: (n, ...) flattened to (n, d), scaled, rounded to float32."""
+    """Preprocess samples like the guest: flatten to (n, d), scale, and round to float32."""
     flat = x.reshape(x.shape[0], -1).astype(np.float64) * scale
     return flat.astype(np.float32).astype(np.float64)
 
 
 def _forward(layers: Sequence[Layer], x: Floats) -> list[Floats]:
-    """Every layer's input, then the scores: len(layers) + 1 arrays."""
+    """Run the forward pass; return each layer's input followed by the output scores."""
     values = [x]
     for index, layer in enumerate(layers):
         z = values[-1] @ layer.weight.T + layer.bias
@@ -141,16 +141,16 @@ def _forward(layers: Sequence[Layer], x: Floats) -> list[Floats]:
 
 
 def _judge(scores: Floats, y: Integers) -> tuple[Floats, NDArray[np.bool_], Floats]:
-    """Per sample: the loss (n,), whether the label won (n,), d loss / d scores (n, outputs).
+    """Return per-sample loss (n,), correctness (n,) and d loss / d scores (n, outputs).
 
-    One output is binary logistic regression, more are softmax; the first of equal scores wins.
+    One output means binary logistic regression, more mean softmax. Ties go to the first class.
     """
     if scores.shape[1] == 1:
         z = scores[:, 0]
         losses = np.log1p(np.exp(-np.abs(z))) + np.maximum(z, 0) - z * y
-        excess: Floats = np.exp(-np.logaddexp(0, -z)) - y
-        won: NDArray[np.bool_] = (z > 0) == (y == 1)
-        return losses, won, excess[:, None]
+        residual: Floats = np.exp(-np.logaddexp(0, -z)) - y
+        is_correct: NDArray[np.bool_] = (z > 0) == (y == 1)
+        return losses, is_correct, residual[:, None]
     shifted = scores - scores.max(axis=1, keepdims=True)
     exponentials = np.exp(shifted)
     totals = exponentials.sum(axis=1)
@@ -162,7 +162,7 @@ def _judge(scores: Floats, y: Integers) -> tuple[Floats, NDArray[np.bool_], Floa
 
 
 def _gradients(layers: Sequence[Layer], values: list[Floats], d_scores: Floats) -> list[Layer]:
-    """The gradient of every layer's weight and bias."""
+    """Backpropagate to get the gradient of each layer's weight and bias."""
     gradients: list[Layer] = []
     d_out = d_scores
     for index in range(len(layers) - 1, -1, -1):
@@ -175,7 +175,7 @@ def _gradients(layers: Sequence[Layer], values: list[Floats], d_scores: Floats) 
 def _step(
     value: Floats, gradient: Floats, velocity: Floats, base: Floats, h: Hyperparams
 ) -> tuple[Floats, Floats]:
-    """The new parameter and the new velocity."""
+    """Take one SGD step; return the new parameter and velocity."""
     gradient = gradient + h.weight_decay * value + h.proximal_mu * (value - base)
     velocity = h.momentum * velocity + gradient
     return value - h.lr * velocity, velocity
@@ -184,7 +184,7 @@ def _step(
 def train(
     layers: Sequence[Layer], x: Floats, y: Integers, hyperparams: Hyperparams, seed: int
 ) -> Trained:
-    """Minibatch SGD from `layers`, on samples x (n, d), from `prepare`, and labels y (n,)."""
+    """Train `layers` with minibatch SGD on samples x (n, d) from `prepare` and labels y (n,)."""
     base = tuple(layers)
     current = list(base)
     velocity = [Layer(np.zeros_like(b.weight), np.zeros_like(b.bias)) for b in base]
@@ -196,9 +196,9 @@ def train(
         for start in range(0, len(y), hyperparams.batch_size):
             rows = order[start : start + hyperparams.batch_size]
             values = _forward(current, x[rows])
-            losses, won, d_scores = _judge(values[-1], y[rows])
+            losses, is_correct, d_scores = _judge(values[-1], y[rows])
             loss += float(losses.sum())
-            correct += int(won.sum())
+            correct += int(is_correct.sum())
             gradients = _gradients(current, values, d_scores / len(rows))
             for i, g in enumerate(gradients):
                 weight, weight_velocity = _step(
@@ -214,6 +214,6 @@ def train(
 
 
 def evaluate(layers: Sequence[Layer], x: Floats, y: Integers) -> Metrics:
-    """The model's loss and accuracy on samples x (n, d), from `prepare`, and labels y (n,)."""
-    losses, won, _ = _judge(_forward(layers, x)[-1], y)
-    return Metrics(float(losses.mean()), float(won.mean()))
+    """Return the loss and accuracy on samples x (n, d) from `prepare` and labels y (n,)."""
+    losses, is_correct, _ = _judge(_forward(layers, x)[-1], y)
+    return Metrics(float(losses.mean()), float(is_correct.mean()))
