@@ -1,12 +1,12 @@
-"""Two lines that bring a training script into a federated round.
+"""Federated training for an existing script, in two added lines.
 
     import roost.train as fl
 
     with fl.round(model, samples=len(train_set)):
         fit(model, train_set)
 
-The first loads the round's parameters into the script's model, the end of the block hands the new
-ones in. A script that no proplet runs trains alone, as if these lines were not there.
+Entering the block loads the round's parameters into the script's model, and leaving it submits the
+update. Outside a proplet task, the script trains locally as if these lines were not there.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ __all__ = [
 _trainer = Trainer(os.environ, begin_task)
 atexit.register(_trainer.finish)
 if _trainer.is_in_task:
-    # `python -m roost.train` does that once it knows the script, and for each task.
+    # Under `python -m roost.train`, this happens per task, once the script is known.
     if sys.argv[0] != "-m" or __name__ not in sys.orig_argv:
         begin_task(Tasks(os.environ).first())
     sys.excepthook = show

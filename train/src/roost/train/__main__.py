@@ -1,8 +1,8 @@
-"""``python -m roost.train train.py``: run a script for one task after another, loaded once.
+"""``python -m roost.train train.py``: run a script for successive tasks with preloaded imports.
 
-This process imports what the script imports and computes nothing. For each task it forks, and the
-new process is the script, from its first line to its last, in which importing PyTorch takes no
-time. Without a task it runs the script as ``python train.py`` does.
+This process imports the script's libraries but does no training. It forks for each task, and the
+child runs the whole script without the cost of importing PyTorch again. Without a task, it runs the
+script like ``python train.py``.
 """
 
 import atexit
@@ -29,12 +29,12 @@ from roost.train.tasks import Control, Tasks
 from roost.train.tracebacks import show
 
 _USAGE = "usage: python -m roost.train SCRIPT [ARGUMENT …]"
-#: Whether to import ahead what the script imports; else each task does it, as by hand.
 _AHEAD = "ROOST_IMPORT_AHEAD"
+"""Variable that disables preloading when it is "0", so that each task does its own imports."""
 
 
 def main() -> None:
-    """Become the script, once for each task; the process that waits for them never returns."""
+    """Run the script once per task. The parent process never returns from this function."""
     if len(sys.argv) == 1:
         sys.exit(_USAGE)
     script = Path(sys.argv[1])
@@ -51,10 +51,10 @@ def main() -> None:
         import_ahead(script, source, project)
         if is_spoilt():
             _start_anew(ahead=False)
-    # Kept while the script runs: it may ask for further tasks itself.
+    # Keep this open while the script runs, since the script may request further tasks itself.
     control = Control(int(os.environ["ROOST_CONTROL"]))
     imports = _fork_for_each_task(control, project, ahead=ahead)
-    source = _read(script)  # somebody may have edited it since the last task
+    source = _read(script)  # it may have been edited since the last task
     _check_joins(script, source, project)
     _become(script, source)
     _end_at_once(imports)
@@ -63,30 +63,30 @@ def main() -> None:
 def _read(script: Path) -> bytes:
     try:
         return script.read_bytes()
-    except OSError as problem:
-        sys.exit(f"cannot read {script}: {problem.strerror}")
+    except OSError as error:
+        sys.exit(f"cannot read {script}: {error.strerror}")
 
 
 def _check_joins(script: Path, source: bytes, project: Project) -> None:
-    """End here if the script would train and hand nothing in."""
+    """Exit if the task is a training round that the script never joins."""
     tasks = Tasks(os.environ)
-    learns = tasks.are_given and "MODEL_URI" in tasks.first().env
-    if learns and not may_join(script, source, project):
+    is_training = tasks.are_given and "MODEL_URI" in tasks.first().env
+    if is_training and not may_join(script, source, project):
         end = SystemExit(f"{script.name} has not joined the round, and would train alone: {LINES}")
-        sys.last_value = end  # so that nobody tells it how to hand in a model
+        sys.last_value = end  # suppresses the hint about submitting a model
         raise end
 
 
 def _fork_for_each_task(control: Control, project: Project, *, ahead: bool) -> Imports:
-    """Return in a new process for each task, with what tells this one of its imports."""
+    """Fork once per task; return only in the child, with a channel to report its imports."""
     if sys.platform == "win32":
         sys.exit("a script cannot stay loaded on Windows: unset ROOST_CONTROL")
     files = LoadedFiles()
     while True:
         imports = Imports(project)
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # of threads, which NumPy starts and stops by itself
-            gc.freeze()  # else a copy's first collection writes to all that it shares with this one
+            warnings.simplefilter("ignore")  # about threads, which NumPy manages itself
+            gc.freeze()  # or the child's first collection would copy every shared page
             child = os.fork()
         if child == 0:
             return imports
@@ -97,29 +97,29 @@ def _fork_for_each_task(control: Control, project: Project, *, ahead: bool) -> I
             _end_like(code)
         else:
             os.environ.update({f"ROOST_{name.upper()}": path for name, path in task.items()})
-            if (spoilt := ahead and is_spoilt()) or files.have_changed():
+            if (fork_unsafe := ahead and is_spoilt()) or files.have_changed():
                 control.pass_on()
-                _start_anew(ahead=ahead and not spoilt)
+                _start_anew(ahead=ahead and not fork_unsafe)
 
 
 def _start_anew(*, ahead: bool) -> None:
-    """Go on with the task that the environment names in a process that has loaded nothing yet."""
+    """Re-execute this program, so that the current task runs in a fresh interpreter."""
     if not ahead:
         os.environ[_AHEAD] = "0"
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - this program
 
 
 def _end_like(code: int) -> None:
-    """End as the script did, without what a script's end does here."""
+    """Exit with the child's exit code or signal, skipping exit handlers."""
     if code < 0:
-        with suppress(OSError):  # SIGKILL has no other way than the usual one
+        with suppress(OSError):  # SIGKILL's handler cannot be changed
             signal.signal(-code, signal.SIG_DFL)
         os.kill(os.getpid(), -code)
     os._exit(code)
 
 
 def _become(script: Path, source: bytes) -> None:
-    """Run the script as the main program, with tracebacks that begin in it."""
+    """Run the script as ``__main__``, with tracebacks that start in the script."""
     module = ModuleType("__main__")
     module.__file__ = str(script)
     sys.modules["__main__"] = module
@@ -127,35 +127,35 @@ def _become(script: Path, source: bytes) -> None:
     sys.excepthook = show
     if (tasks := Tasks(os.environ)).are_given:
         sys.stderr = Complaints(sys.stderr)
-        # A part that the script holds back by chance has to be the same one in each round.
+        # Seed first, so that a random holdout split is the same in every round.
         task = tasks.first()
         begin_task(task)
         seed_all(seed_of(str(task.settings.get("seed")), task.env.get("PROPLET_ID", "")))
     try:
         exec(compile(source, str(script), "exec"), module.__dict__)  # noqa: S102 - it is the job
-    except SystemExit as end:
-        if end.code:
+    except SystemExit as exit_request:
+        if exit_request.code:
             if tasks.are_given:
-                _give_up(end)
+                _give_up(exit_request)
                 SILENCE.end_for_errors()
             raise
 
 
 def _give_up(end: SystemExit) -> None:
-    """Let a script that gave up have the last word, also if it only printed why.
+    """Copy a failing script's last printed line to stderr if it wrote nothing there.
 
-    People see the standard error of a task that failed, and what it printed on other ways.
+    A failed task shows its stderr, whereas printed output is reported separately.
     """
-    sys.last_value = end  # so that nobody tells it how to hand in a model
-    said = sys.stdout.last if isinstance(sys.stdout, Printing) else ""
+    sys.last_value = end  # suppresses the hint about submitting a model
+    last_line = sys.stdout.last if isinstance(sys.stdout, Printing) else ""
     is_silent = isinstance(sys.stderr, Complaints) and not sys.stderr.are_there
-    if isinstance(end.code, int) and said and is_silent:
-        sys.stderr.write(said + "\n")
+    if isinstance(end.code, int) and last_line and is_silent:
+        sys.stderr.write(last_line + "\n")
 
 
 def _end_at_once(imports: Imports) -> None:
-    """Do what a script's end does, but free no memory: in a copy that takes longer than a round."""
-    with suppress(OSError):  # a full disk: then the next task imports the same once more
+    """Run exit handlers and exit without freeing memory, which can take longer than a round."""
+    with suppress(OSError):  # on a full disk, the next task repeats the imports
         imports.tell()
     # This also stops the workers of thread pools that the script never shut down.
     threading._shutdown()  # type: ignore[attr-defined]  # noqa: SLF001 - there is no public way

@@ -1,8 +1,8 @@
-"""Importing ahead what a script imports, in the process that is copied for each of its tasks.
+"""Preloading of a script's imports in the parent process that is forked for each task.
 
-Before the first task the script's own text tells. After it, what that task imported is known: names
-that a library loads when they are asked for, and imports in functions. All is imported in the
-environment that the script gives it: libraries read variables such as ``HF_HUB_OFFLINE`` once.
+Before the first task, imports are found in the script's source. After it, the modules that the task
+really imported are added, including lazy imports and imports in functions. All are imported with
+the script's environment, because libraries read variables such as ``HF_HUB_OFFLINE`` only once.
 """
 
 import ast
@@ -20,39 +20,39 @@ from typing import IO, Any
 
 from roost.train.sources import Project, imported
 
-#: What a package imports only once it is used, although that takes seconds.
 _LATER = {"torch": "torch._dynamo"}
-#: Without it PyTorch asks the driver whether there is a GPU, and then no copy can use one.
+"""Modules that a package imports lazily and that take seconds to load."""
 _ASK_GENTLY = {"PYTORCH_NVML_BASED_CUDA_CHECK": "1"}
-#: What a process has open that uses a GPU of NVIDIA or AMD.
+"""Keeps PyTorch's GPU check from initializing the driver, which would break GPUs after a fork."""
 _GPUS = ("/dev/nvidia-uvm", "/dev/kfd")
+"""Device files that a process has open while it uses an NVIDIA or AMD GPU."""
 _OPEN_FILES = Path("/proc/self/fd")
 
 
 def import_ahead(script: Path, source: bytes, project: Project) -> None:
-    """Import the libraries that a script names in its first lines, or a module of its project."""
-    # If something is wrong with one, the script says so, with a traceback that begins there.
+    """Import the libraries named at the top of a script and of its project's modules."""
+    # Ignore errors: the script raises them again, with a traceback that starts in the script.
     with _environment({**_ASK_GENTLY, **os.environ}), suppress(Exception, SystemExit):
         _Beginning(project).follow(script, source, "")
     _import(later for name, later in _LATER.items() if name in sys.modules)
 
 
 def is_spoilt() -> bool:
-    """Whether a library has begun here what no copy of the process can go on with."""
+    """Return whether forking is unsafe because a library started threads, JAX or a GPU."""
     jax = sys.modules.get("jax._src.xla_bridge")
-    held = []
+    open_files = []
     with suppress(OSError):  # no such folder on other systems
-        for each in _OPEN_FILES.iterdir():
-            with suppress(OSError):  # that of the folder itself is closed by now
-                held.append(str(each.readlink()))
+        for descriptor in _OPEN_FILES.iterdir():
+            with suppress(OSError):  # the directory's own descriptor is already closed
+                open_files.append(str(descriptor.readlink()))
     return (
         threading.active_count() > 1 or bool(getattr(jax, "_backends", None))
-        or any(gpu in held for gpu in _GPUS)
+        or any(gpu in open_files for gpu in _GPUS)
     )  # fmt: skip
 
 
 class Imports:
-    """What one task imported, told by its process to the one that it is a copy of."""
+    """A channel through which a forked task reports its imports to the parent process."""
 
     def __init__(self, project: Project) -> None:
         self._project = project
@@ -61,19 +61,19 @@ class Imports:
         self._file: IO[str] = TemporaryFile("w+", encoding="utf-8")  # noqa: SIM115 - for two processes
 
     def tell(self) -> None:
-        """Tell what this process has imported since it was copied, and in which environment."""
+        """Record the libraries imported and the variables set since the fork."""
         new = [name for name in list(sys.modules) if name not in self._known]
         json.dump({"modules": list(filter(self._is_library, new)), "environ": self._set()},
                   self._file)  # fmt: skip
         self._file.flush()
 
     def repeat(self) -> None:
-        """Import the same here."""
+        """Import the recorded libraries in this process."""
         self._file.seek(0)
-        told: dict[str, Any] = json.loads(self._file.read() or "{}")
-        if told.get("modules"):
-            with _environment({**_ASK_GENTLY, **os.environ, **told["environ"]}):
-                _import(told["modules"])
+        recorded: dict[str, Any] = json.loads(self._file.read() or "{}")
+        if recorded.get("modules"):
+            with _environment({**_ASK_GENTLY, **os.environ, **recorded["environ"]}):
+                _import(recorded["modules"])
 
     def _is_library(self, name: str) -> bool:
         spec: ModuleSpec | None = getattr(sys.modules.get(name), "__spec__", None)
@@ -86,14 +86,14 @@ class Imports:
 
 
 class _UnknownError(Exception):
-    """A line may change what the imports after it find."""
+    """A statement may affect later imports in a way that cannot be determined statically."""
 
 
 class _Beginning:
-    """Follows the first lines of a script, and of the project's modules that it imports.
+    """A partial interpreter for the top of a script and of the project modules that it imports.
 
-    Libraries are imported and variables of the environment set as they say. It ends at the first
-    line that may change how others are imported in a way that only running it would show.
+    It executes library imports and environment assignments. It stops at the first statement whose
+    effect on later imports could only be found by running it.
     """
 
     def __init__(self, project: Project) -> None:
@@ -102,26 +102,26 @@ class _Beginning:
 
     def follow(self, file: Path, source: bytes, package: str) -> None:
         names: dict[str, Any] = {"__name__": package, "__file__": str(file)}
-        for line in ast.parse(source).body:
-            if isinstance(line, ast.Import):
-                for each in line.names:
-                    self._import(ast.Import([each]), package, names)
-            elif isinstance(line, ast.ImportFrom):
-                self._import(line, package, names)
-            elif _sets_environment(line):
-                _run(line, names)
-            elif _may_set_up(line):
+        for statement in ast.parse(source).body:
+            if isinstance(statement, ast.Import):
+                for alias in statement.names:
+                    self._import(ast.Import([alias]), package, names)
+            elif isinstance(statement, ast.ImportFrom):
+                self._import(statement, package, names)
+            elif _sets_environment(statement):
+                _run(statement, names)
+            elif _may_set_up(statement):
                 raise _UnknownError
 
     def _import(self, line: ast.stmt, package: str, names: dict[str, Any]) -> None:
-        own = {name: file for name in imported(line, package)
+        project_files = {name: file for name in imported(line, package)
                if (file := self._project.file_of(name))}  # fmt: skip
-        for name, file in own.items():
+        for name, file in project_files.items():
             if file not in self._seen:
                 self._seen.add(file)
-                within = name if file.stem == "__init__" else name.rpartition(".")[0]
-                self.follow(file, file.read_bytes(), within)
-        if not own:
+                parent_package = name if file.stem == "__init__" else name.rpartition(".")[0]
+                self.follow(file, file.read_bytes(), parent_package)
+        if not project_files:
             _run(line, names)
 
 
@@ -131,7 +131,7 @@ def _run(line: ast.stmt, names: dict[str, Any]) -> None:
 
 
 def _sets_environment(line: ast.stmt) -> bool:
-    """Whether it is ``os.environ["NAME"] = …`` or the like."""
+    """Return whether a statement changes the environment, like ``os.environ["NAME"] = …``."""
     changed: list[ast.expr] = []
     if isinstance(line, ast.Assign | ast.Delete):
         changed = line.targets
@@ -139,32 +139,32 @@ def _sets_environment(line: ast.stmt) -> bool:
         changed = [line.target]
     elif isinstance(line, ast.Expr) and isinstance(line.value, ast.Call):
         changed = [line.value.func]
-    return any(word in ast.unparse(each) for each in changed for word in ("environ", "putenv"))
+    return any(word in ast.unparse(target) for target in changed for word in ("environ", "putenv"))
 
 
 def _may_set_up(line: ast.stmt) -> bool:
-    """Whether it calls something for its effect, such as ``load_dotenv()``."""
+    """Return whether a statement may have side effects, like ``load_dotenv()``."""
     if isinstance(line, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
         return False
     if isinstance(line, ast.If) and "__name__" in ast.unparse(line.test):
-        return False  # what a module does as a script, and what a script does at its end
+        return False  # a `__main__` guard is skipped on import, and ends a script
     return any(
-        _sets_environment(each) or (isinstance(each, ast.Expr) and isinstance(each.value, ast.Call))
-        for each in ast.walk(line)
-        if isinstance(each, ast.stmt)
+        _sets_environment(node) or (isinstance(node, ast.Expr) and isinstance(node.value, ast.Call))
+        for node in ast.walk(line)
+        if isinstance(node, ast.stmt)
     )
 
 
 def _import(names: Iterator[str] | list[str]) -> None:
     for name in names:
         if name not in sys.modules:
-            with suppress(Exception, SystemExit):  # as above
+            with suppress(Exception, SystemExit):  # the script reports import errors itself
                 importlib.import_module(name)
 
 
 @contextmanager
 def _environment(variables: dict[str, str]) -> Iterator[None]:
-    """Give this process an environment for a while."""
+    """Set environment variables temporarily."""
     before = dict(os.environ)
     os.environ.update(variables)
     try:

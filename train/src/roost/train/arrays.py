@@ -1,4 +1,4 @@
-"""Arrays of several libraries as NumPy's, and numbers put back into them."""
+"""Conversion between NumPy arrays and the arrays of other libraries."""
 
 import sys
 from typing import Any
@@ -11,26 +11,26 @@ _NUMBERS = "fiub"
 
 
 def is_array(value: object) -> bool:
-    """Whether a value has the numbers of a model, of whatever library."""
+    """Return whether a value is a number or an array of any library."""
     return isinstance(value, np.ndarray | np.generic | float | int) or (
         hasattr(value, "shape") and hasattr(value, "dtype") and not isinstance(value, type)
     )
 
 
 def read(name: str, value: Any) -> Array | None:
-    """Return the numbers; types that NumPy lacks, such as BF16, as float32. None: there are none.
+    """Convert a value to a NumPy array, possibly a view; return None for a JAX random key.
 
-    They may be a view.
+    Types that NumPy lacks, such as BF16, become float32.
 
     Raises:
-        NotAModel: nobody can average what is there.
+        NotAModel: If the value does not hold real numbers.
     """
     if (torch := sys.modules.get("torch")) and isinstance(value, torch.Tensor):
         value = value.detach().cpu()
         value = value.float() if value.dtype == torch.bfloat16 else value
     try:
         array = np.asarray(value)
-    except TypeError:  # JAX's keys of random numbers
+    except TypeError:  # JAX PRNG keys
         return None
     if array.dtype.kind == "V" and "float" in array.dtype.name:
         return array.astype(np.float32)
@@ -43,7 +43,7 @@ def read(name: str, value: Any) -> Array | None:
 
 
 def written(there: Any, array: Array) -> Any:
-    """Write numbers into what is there; if it cannot be changed, return a new one like it."""
+    """Copy ``array`` into ``there`` and return it, or return a new array if it is immutable."""
     if isinstance(there, np.ndarray) and there.flags.writeable:
         there[...] = array
         return there

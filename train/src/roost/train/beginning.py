@@ -1,4 +1,4 @@
-"""What happens for each task before the script goes on: it may be asked for its cost alone."""
+"""Per-task setup before the script runs, including answering privacy cost queries."""
 
 import os
 import sys
@@ -22,12 +22,12 @@ _FIRST = (
 
 
 def begin_task(task: Task) -> None:
-    """Fall silent for a private round, or end the process where the task wants no more."""
+    """Suppress output for a private round; exit after a cost query or an invalid private task."""
     try:
         if task.is_asked or task.privacy is not None:
             _check_private(task)
-    except Misused as problem:
-        _end(str(problem))
+    except Misused as error:
+        _end(str(error))
     if task.is_asked:
         write_cost(task.outputs, task.privacy)
         _end(None)
@@ -38,8 +38,8 @@ def begin_task(task: Task) -> None:
 
 
 def _check_private(task: Task) -> None:
-    """Make sure, as far as the order and the script's text tell, that the task can be private."""
-    # Processes that the script starts come here, too.
+    """Check that the task can be private, as far as the request and the script's source show."""
+    # The script's subprocesses also run this code.
     if not task.is_asked and not (task.outputs / "cost").exists():
         write_cost(task.outputs, None)
     if task.is_asked and task.wants_first:
@@ -59,7 +59,7 @@ def _check_private(task: Task) -> None:
 
 
 def _end(problem: str | None) -> NoReturn:
-    """End at once: no script may catch that, and go on to its data."""
+    """Exit immediately, so that the script cannot catch the exit and then read its data."""
     if problem is not None:
         SILENCE.end_for_errors()
         sys.stderr.write(f"{problem}\n")

@@ -1,4 +1,4 @@
-"""A checkpoint on the disk: whole, and of this very training, or else it is not taken."""
+"""Checkpoint files, which are loaded only if they are intact and from the same training run."""
 
 import hashlib
 import json
@@ -15,20 +15,20 @@ from roost.train.tasks import Task
 
 _DIGEST_BYTES = 32
 _began_at = [time.time()]
-"""When the script began: each task of `python -m roost.train` has a copy of the process."""
+"""The script's start time, renewed after each fork of `python -m roost.train`."""
 if sys.platform != "win32":
     os.register_at_fork(after_in_child=lambda: _began_at.append(time.time()))
 
 
 def training_of(task: Task, *more: object) -> bytes | None:
-    """Return a digest of order, model, script and data.
+    """Return a digest that identifies a training run by its request, model, script and data.
 
     Args:
-        task: Has the order and the model, and names the folder with the device's data.
-        more: What else tells this training from others.
+        task: Provides the request, the base model and the data folder.
+        more: Further values that distinguish this run from others.
 
     Returns:
-        None if one of those files changed while the script ran: nobody knows what it has read.
+        The digest, or None if a file changed while the script ran, so that its inputs are unknown.
     """
     assert task.base is not None
     with task.base.open("rb") as model:
@@ -36,7 +36,7 @@ def training_of(task: Task, *more: object) -> bytes | None:
     digest.update(json.dumps([task.args, dict(task.env), repr(more)], sort_keys=True).encode())
     for name, file in _read_by(task):
         status = file.stat()
-        # On Windows the first one is when the file was made.
+        # On Windows, st_ctime is the creation time.
         if any(_began_at[-1] <= at <= time.time() for at in (status.st_ctime, status.st_mtime)):
             return None
         digest.update(repr((name, status.st_size, status.st_mtime_ns, status.st_ctime_ns)).encode())
@@ -44,7 +44,7 @@ def training_of(task: Task, *more: object) -> bytes | None:
 
 
 def _read_by(task: Task) -> Iterator[tuple[str, Path]]:
-    """Yield the script and the files of its mounts, with names that are the same in each run."""
+    """Yield the script and the files in its mounts, with names that are stable across runs."""
     script = getattr(sys.modules["__main__"], "__file__", None)
     if script is not None and Path(script).is_file():
         yield "", Path(script)
@@ -55,10 +55,10 @@ def _read_by(task: Task) -> Iterator[tuple[str, Path]]:
 
 
 def write(file: Path, training: bytes, saved: object) -> int:
-    """Put a checkpoint in the place of the one before, and return its size.
+    """Atomically replace the checkpoint and return its size in bytes.
 
     Raises:
-        Exception: the disk does not take it, or it cannot be pickled; the one before stays.
+        Exception: If writing or pickling fails; the previous checkpoint is left intact.
     """
     unfinished = file.with_suffix(".part")
     try:
@@ -78,12 +78,12 @@ def write(file: Path, training: bytes, saved: object) -> int:
 
 
 def read(file: Path, training: bytes) -> Any:
-    """Return what this training saved there; None if that is torn, or another one's."""
-    with file.open("rb") as found:
-        if found.read(_DIGEST_BYTES) != _digest(found, training):
+    """Load a checkpoint; return None if it is corrupt or from another training run."""
+    with file.open("rb") as stream:
+        if stream.read(_DIGEST_BYTES) != _digest(stream, training):
             return None
-        found.seek(_DIGEST_BYTES)
-        return pickle.load(found)  # noqa: S301 - the script's own, in a folder that is its alone
+        stream.seek(_DIGEST_BYTES)
+        return pickle.load(stream)  # noqa: S301 - written by this script, in its private folder
 
 
 def _digest(file: BinaryIO, training: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""A script's loop over epochs, which goes on from its last checkpoint after a kill."""
+"""An epoch loop that resumes from its last checkpoint after the script is killed."""
 
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -12,7 +12,7 @@ from roost.train.printing import count, warn
 from roost.train.states import State, generators
 from roost.train.tasks import Task
 
-# SD cards wear out: short trainings write nothing, long ones at most 200 kB a second.
+# Limit SD card wear: short runs write nothing, and long ones average at most 200 kB/s.
 _LEAST_S = 10.0
 _BYTES_A_SECOND = 200e3
 _SETTING = "checkpoint_s"
@@ -20,14 +20,14 @@ _SETTING = "checkpoint_s"
 
 @dataclass
 class Checkpoint:
-    """That of one loop in one round.
+    """The checkpoint of one epoch loop in one round.
 
     Attributes:
-        task: The round's.
-        file: Where it lies.
-        states: Returns all that an epoch changes, by name, but for shared random numbers.
-        about: What tells this loop from others beside the task.
-        clock: Seconds.
+        task: The round's task.
+        file: The checkpoint's path.
+        states: Returns all state that an epoch changes, by name, except global random generators.
+        about: A value that distinguishes this loop from others in the same task.
+        clock: Returns the current time in seconds.
     """
 
     task: Task
@@ -38,33 +38,33 @@ class Checkpoint:
     _due_at: float = field(init=False)
 
     def __post_init__(self) -> None:
-        """Begin to count the time."""
+        """Schedule the first save."""
         assert self.task.base is not None
         self._wait(self.task.base.stat().st_size)
 
     def resume(self) -> int:
-        """Put back what was saved, and return after how many epochs that was; else 0."""
+        """Restore the saved state and return the number of completed epochs, or 0 if none."""
         if not self.file.exists() or self._training is None:
             return 0
-        found = checkpoint_file.read(self.file, self._training)
-        if found is None:
+        content = checkpoint_file.read(self.file, self._training)
+        if content is None:
             return 0
-        done, saved = found
+        done, saved = content
         for name, state in self._all().items():
             if name in saved:
                 state.put(saved[name])
         return int(done)
 
     def save_if_due(self, done: int) -> None:
-        """Save how it is after so many epochs; what goes wrong costs no more than this."""
+        """Save the state after ``done`` epochs if due; on failure, warn and stop checkpointing."""
         if self.clock() < self._due_at:
             return
         try:
             if self._training is not None:
                 saved = {name: state.get() for name, state in self._all().items()}
                 self._wait(checkpoint_file.write(self.file, self._training, (done, saved)))
-        except Exception as problem:  # noqa: BLE001 - a script's objects may raise anything
-            warn(f"no checkpoint was saved, so a kill would cost all epochs: {problem!r}")
+        except Exception as error:  # noqa: BLE001 - a script's objects may raise anything
+            warn(f"no checkpoint was saved, so a kill would cost all epochs: {error!r}")
             self._due_at = float("inf")
 
     @cached_property
@@ -82,12 +82,12 @@ class Checkpoint:
 
 
 def go_through(numbers: range, opened: Callable[[], Checkpoint | None]) -> Iterator[int]:
-    """Yield the numbers of the epochs that are left, and save between them.
+    """Yield the remaining epoch numbers, saving checkpoints between epochs.
 
     Args:
-        numbers: Of all epochs.
-        opened: Returns the checkpoint, if there is one by now: a fresh estimator joins its round in
-            the first epoch only.
+        numbers: All epoch numbers.
+        opened: Returns the checkpoint, or None if there is none yet: an unfitted estimator joins
+            its round only during the first epoch.
     """
     checkpoint, done = None, 0
     try:

@@ -1,13 +1,13 @@
-"""What can go wrong between a training script and its round.
+"""Exceptions raised to a training script.
 
     TrainError
     ├── NotAModel        the object given to a round has no parameters that can be averaged
     ├── WrongModel       the script's model and the round's have other names or shapes
-    ├── NotFinite        training ended in NaN or infinity
-    └── Misused          a function was called at the wrong place or with a wrong value
+    ├── NotFinite        training produced NaN or infinity
+    └── Misused          a function was called at the wrong point or with an invalid value
 
-A script that raises ends its task. The person who started the round reads the traceback, of which
-the message is the last line: it says what is wrong, in which tensor, and what to do.
+An uncaught exception fails the task. Whoever started the round sees the traceback, whose last line
+is the message, so the message states the problem, the tensor concerned and the fix.
 """
 
 
@@ -24,8 +24,8 @@ class WrongModel(TrainError):  # noqa: N818 - as above
 
 
 class NotFinite(TrainError):  # noqa: N818 - as above
-    """Training ended in NaN or infinity."""
+    """Training produced NaN or infinity."""
 
 
 class Misused(TrainError):  # noqa: N818 - as above
-    """A function was called at the wrong place or with a wrong value."""
+    """A function was called at the wrong point or with an invalid value."""

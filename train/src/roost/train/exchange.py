@@ -1,4 +1,4 @@
-"""What travels of a model: which tensors, in which types, and whether two models fit."""
+"""Selection, compatibility checks and encoding of the tensors that a device exchanges."""
 
 import hashlib
 from collections.abc import Container, Iterable, Sequence
@@ -15,79 +15,79 @@ _FROM_DATA = (
 _SHOWN = 3
 _STEPS = 127
 _LARGEST = 2.0**120
-#: So much less than the furthest number leaves room for the rounding of steps to 32 bits.
 LESS = 1 - 2.0**-20
+"""Factor that shrinks the largest magnitude to allow for rounding the step size to float32."""
 
 
 def named_once(
     own: Tensors, tied: Iterable[tuple[str, ...]], kept: Kept, base: Container[str]
 ) -> dict[str, Array]:
-    """Return the tensors without the further names of those that have several.
+    """Return the tensors with each set of tied weights under one name.
 
     Args:
-        own: The script's.
-        tied: The names of each tensor that has several.
-        kept: Says what stays on the device.
-        base: The names in the round's model, which an update must have: one, whichever that is, or
-            several, in models that were stored so.
+        own: The script's tensors.
+        tied: The names of each tied tensor.
+        kept: Determines which tensors stay on the device.
+        base: The names in the round's model, which an update must match. It may use any one of a
+            tied tensor's names, or several if it was stored that way.
 
     Raises:
-        Misused: some names of a tensor stay on the device, and others do not.
+        Misused: If only some names of a tied tensor stay on the device.
     """
-    left = set[str]()
+    aliases = set[str]()
     for names in tied:
-        stay = [name for name in names if kept.has(name)]
-        if stay and len(stay) < len(names):
-            travels = next(name for name in names if name not in stay)
+        local = [name for name in names if kept.has(name)]
+        if local and len(local) < len(names):
+            sent = next(name for name in names if name not in local)
             raise Misused(
-                f"`keep` names {stay[0]!r} and not {travels!r}, and in this model they are one "
+                f"`keep` names {local[0]!r} and not {sent!r}, and in this model they are one "
                 "tensor: name both, or neither"
             )
-        left |= set(names) - set([name for name in names if name in base] or names[:1])
-    return {name: array for name, array in own.items() if name not in left}
+        aliases |= set(names) - set([name for name in names if name in base] or names[:1])
+    return {name: array for name, array in own.items() if name not in aliases}
 
 
 def check_tied(base: Tensors, tied: Iterable[tuple[str, ...]], base_name: str) -> None:
-    """Make sure that a model which names one tensor of the script's several times means one.
+    """Check that tensors which are tied in the script are equal in the base model.
 
     Raises:
-        WrongModel: the numbers differ.
+        WrongModel: If their values differ.
     """
     for names in tied:
-        there = [name for name in names if name in base]
-        for other in there[1:]:
-            if not np.array_equal(base[there[0]], base[other]):
+        present = [name for name in names if name in base]
+        for other in present[1:]:
+            if not np.array_equal(base[present[0]], base[other]):
                 raise WrongModel(
-                    f"{there[0]!r} and {other!r} differ in {base_name}, and in the script's "
+                    f"{present[0]!r} and {other!r} differ in {base_name}, and in the script's "
                     "model they are one tensor: tie the weights in the scripts of all devices, or "
                     "of none, and begin a new model with another --model name"
                 )
 
 
 def travelling(own: Tensors, kept: Kept) -> dict[str, Array]:
-    """Return the tensors that are averaged: floating point, and not kept on the device.
+    """Return the tensors to average: those that are floating point and not device-local.
 
-    Integers are counters or indices, of which a mean says nothing.
+    Integer tensors are counters or indices, whose mean is meaningless.
 
     Raises:
-        NotAModel: there are none.
+        NotAModel: If there are none.
     """
-    found = {
+    shared = {
         name: array for name, array in own.items() if array.dtype.kind == "f" and not kept.has(name)
     }
-    if not found:
+    if not shared:
         raise NotAModel(
             f"none of the model's {len(own)} tensors can be averaged: they are integers, or "
             "frozen, or `keep` keeps them all on the device"
         )
-    return found
+    return shared
 
 
 def check_fit(base: Tensors, own: Tensors, base_name: str) -> None:
-    """Make sure that the round's model and the script's have the same names and shapes.
+    """Check that the round's model and the script's have the same tensor names and shapes.
 
     Raises:
-        WrongModel: they do not; it names the first tensors that differ.
+        WrongModel: If they differ; names the first mismatches.
     """
     sizes = [
         f"{name!r} is {own[name].shape} in the script and {base[name].shape} there"
@@ -101,28 +101,28 @@ def check_fit(base: Tensors, own: Tensors, base_name: str) -> None:
     ]
     if problems:
         more = len(problems) - _SHOWN
-        said = "; ".join(problems[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
+        text = "; ".join(problems[:_SHOWN]) + (f"; and {more} more" if more > 0 else "")
         raise WrongModel(
-            f"the script's model is not that of {base_name}: {said}. {_FROM_DATA if sizes else ''}"
+            f"the script's model is not that of {base_name}: {text}. {_FROM_DATA if sizes else ''}"
             "Change the script, or begin a new model with another --model name"
         )
 
 
 def digest_of(classes: Sequence[str]) -> str:
-    """Return what tells these classes from others; models have it in their metadata, not names."""
+    """Return the digest of a class list, which model metadata stores instead of the names."""
     return hashlib.sha256("\n".join(classes).encode()).hexdigest() if classes else ""
 
 
 def check_classes(made_with: str, classes: Sequence[str], base_name: str) -> None:
-    """Make sure that each output stands for the same class on all devices.
+    """Check that each model output represents the same class on all devices.
 
     Args:
-        made_with: The digest of the classes of the round's model; empty if it has none.
-        classes: Of this device's model; none if it does not know any.
-        base_name: The round's model.
+        made_with: The class digest of the round's model; empty if it has none.
+        classes: The classes of this device's model; empty if unknown.
+        base_name: The name of the round's model.
 
     Raises:
-        WrongModel: they differ, although the shapes may be equal.
+        WrongModel: If the classes differ, even when the shapes match.
     """
     if made_with and classes and digest_of(classes) != made_with:
         more = ", …" if len(classes) > _SHOWN else ""
@@ -138,19 +138,19 @@ def check_classes(made_with: str, classes: Sequence[str], base_name: str) -> Non
 def check_keep_frozen(
     base: Tensors, own: Tensors, made_with: str, frozen: str, base_name: str, device: str
 ) -> None:
-    """Make sure that the frozen parameters stay on all devices, or on none.
+    """Check that ``keep_frozen`` is used either on all devices or on none.
 
     Args:
         base: The round's model.
-        own: What travels of this device's.
+        own: The tensors that this device would send.
         made_with: The fingerprint of the frozen parameters that the round's model was trained
             with; empty if it was made without ``keep_frozen``.
-        frozen: Of this device's.
-        base_name: The round's model.
+        frozen: The fingerprint of this device's frozen parameters.
+        base_name: The name of the round's model.
         device: The name of this device.
 
     Raises:
-        WrongModel: this device has the option and the others do not, or the other way round.
+        WrongModel: If this device and the round's model disagree on the option.
     """
     more = next((name for name in own if name not in base), None)
     if made_with and not frozen and more is not None:
@@ -158,26 +158,26 @@ def check_keep_frozen(
             f"{base_name} was made without its frozen parameters, and the script on {device} would "
             f"send all, such as {more!r}: pass keep_frozen=True there too, and freeze the same ones"
         )
-    less = next((name for name in base if name not in own), None)
-    if frozen and not made_with and less is not None:
+    missing = next((name for name in base if name not in own), None)
+    if frozen and not made_with and missing is not None:
         raise WrongModel(
             f"{base_name} was made without keep_frozen=True, which the script on {device} has, so "
-            f"{less!r} travels: pass it on all devices, and begin a new model with another "
+            f"{missing!r} travels: pass it on all devices, and begin a new model with another "
             "--model name"
         )
 
 
 def check_frozen(base: str, own: str, base_name: str, device: str) -> None:
-    """Make sure that what learns, learns beside the same frozen parameters on all devices.
+    """Check that this device has the frozen parameters that the round's model was trained with.
 
     Args:
-        base: The fingerprint of those that the round's model was trained with.
-        own: Of this device's.
-        base_name: The round's model.
+        base: The fingerprint recorded in the round's model.
+        own: The fingerprint of this device's frozen parameters.
+        base_name: The name of the round's model.
         device: The name of this device.
 
     Raises:
-        WrongModel: they differ, or nobody knows.
+        WrongModel: If the fingerprints differ, or the round's model has none.
     """
     if not own or own == base:
         return
@@ -196,10 +196,10 @@ def check_frozen(base: str, own: str, base_name: str, device: str) -> None:
 
 
 def check_first(made: Tensors) -> None:
-    """Make sure that a new model can be learned.
+    """Check that an initial model has only finite values.
 
     Raises:
-        NotFinite: it holds NaN or infinity.
+        NotFinite: If it contains NaN or infinity.
     """
     for name, array in made.items():
         if not np.isfinite(array).all():
@@ -210,12 +210,12 @@ def check_first(made: Tensors) -> None:
 
 
 def in_types_of(base: Tensors, new: Tensors) -> dict[str, Array]:
-    """Return the new numbers in the types of the base model.
+    """Cast the trained tensors to the dtypes of the base model.
 
     Raises:
-        NotFinite: one of them is NaN or infinity, or too large for its type.
+        NotFinite: If a value is NaN or infinity, or overflows its dtype.
     """
-    found = {}
+    converted = {}
     for name, array in new.items():
         with np.errstate(over="ignore"):
             typed = array.astype(base[name].dtype, copy=False)
@@ -224,12 +224,12 @@ def in_types_of(base: Tensors, new: Tensors) -> dict[str, Array]:
                 f"after training {name!r} holds NaN or infinity, so this device hands in nothing: "
                 "lower the learning rate, or look for such numbers in the data"
             )
-        found[name] = typed
-    return found
+        converted[name] = typed
+    return converted
 
 
 def reaches_border(difference: Array) -> bool:
-    """Whether a difference as F16 was as large as that type allows, or larger."""
+    """Return whether an F16 delta saturated at the largest value of that type."""
     if difference.dtype != np.float16:
         return False
     return bool((np.abs(difference) == np.finfo(np.float16).max).any())
@@ -238,28 +238,28 @@ def reaches_border(difference: Array) -> bool:
 def differences(
     base: Tensors, new: Tensors, kind: str, measured: Container[str] = ()
 ) -> tuple[dict[str, Array], dict[str, str]]:
-    """Return what training changed, in short numbers, and the metadata that says how to read it.
+    """Return the quantized deltas from the base model, and the metadata to decode them.
 
     Args:
         base: The round's model.
-        new: The numbers after training, all finite.
-        kind: `F16`, or `I8`: one byte counts steps, whose size is each tensor's own.
-        measured: Tensors of which no difference is rounded up, like variances: that could lead
-            below 0.
+        new: The trained tensors, all finite.
+        kind: `F16`, or `I8` for one byte per value with a scale per tensor.
+        measured: Tensors whose deltas are rounded toward zero, such as variances, which could
+            otherwise become negative.
     """
-    found: dict[str, Array] = {}
-    said = {"differences": "true"}
+    deltas: dict[str, Array] = {}
+    metadata = {"differences": "true"}
     for name, array in new.items():
         change = array.astype(np.float64) - base[name].astype(np.float64)
         if kind == "F16":
-            most = float(np.finfo(np.float16).max)
-            half = np.clip(change, -most, most).astype(np.float16)
-            beyond = (np.abs(half) > np.abs(change)) & (name in measured)
-            found[name] = np.where(beyond, np.nextafter(half, np.float16(0)), half)
+            limit = float(np.finfo(np.float16).max)
+            half = np.clip(change, -limit, limit).astype(np.float16)
+            overshoots = (np.abs(half) > np.abs(change)) & (name in measured)
+            deltas[name] = np.where(overshoots, np.nextafter(half, np.float16(0)), half)
             continue
-        furthest = min(np.abs(change).max(initial=0.0), _LARGEST)
-        furthest, whole = (furthest * LESS, np.trunc) if name in measured else (furthest, np.rint)
-        step = float(np.float32(furthest / _STEPS)) or 1.0
-        found[name] = whole(np.clip(change / step, -_STEPS, _STEPS)).astype(np.int8)
-        said[f"scale.{name}"] = repr(step)
-    return found, said
+        max_abs = min(np.abs(change).max(initial=0.0), _LARGEST)
+        max_abs, to_integer = (max_abs * LESS, np.trunc) if name in measured else (max_abs, np.rint)
+        step = float(np.float32(max_abs / _STEPS)) or 1.0
+        deltas[name] = to_integer(np.clip(change / step, -_STEPS, _STEPS)).astype(np.int8)
+        metadata[f"scale.{name}"] = repr(step)
+    return deltas, metadata

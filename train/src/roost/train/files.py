@@ -1,4 +1,4 @@
-"""Models and updates as files: what a task reads and writes.
+"""Reading and writing a task's model and update files.
 
 A model is a safetensors file or JSON (``{"w": …, "b": …}``). An update is a MessagePack map whose
 ``update`` is a safetensors file (rules MODEL-002 and UPDATE-003 of the round protocol).
@@ -27,19 +27,21 @@ _METADATA = "__metadata__"
 
 
 def read_model(file: Path) -> dict[str, Array]:
-    """Read a model of either form; the numbers of a JSON model are float64."""
+    """Read a safetensors or JSON model; JSON values become float64."""
     if not _is_json(file):
         return _read_safetensors(file)
-    told = json.loads(file.read_bytes())
-    return {name: np.asarray(told[name], np.float64) for name in _JSON_TENSORS if name in told}
+    document = json.loads(file.read_bytes())
+    return {
+        name: np.asarray(document[name], np.float64) for name in _JSON_TENSORS if name in document
+    }
 
 
 def read_metadata(file: Path) -> dict[str, str]:
-    """Return what a safetensors file says beside its tensors; nothing of a JSON model."""
+    """Return a safetensors file's metadata; empty for a JSON model."""
     if _is_json(file):
         return {}
-    with safe_open(file, "np") as there:
-        return there.metadata() or {}
+    with safe_open(file, "np") as reader:
+        return reader.metadata() or {}
 
 
 def _is_json(file: Path) -> bool:
@@ -49,15 +51,15 @@ def _is_json(file: Path) -> bool:
 
 
 def _read_safetensors(file: Path) -> dict[str, Array]:
-    """Read a safetensors file; numbers of one byte count steps, whose size the metadata says."""
-    found: dict[str, Array] = load_file(file)
-    short = [name for name, array in found.items() if array.dtype == np.int8]
-    if short:
-        said = read_metadata(file)
-        for name in short:
-            if scale := said.get(f"scale.{name}"):
-                found[name] = found[name] * np.float32(scale)
-    return found
+    """Read a safetensors file, dequantizing int8 tensors that have a scale in the metadata."""
+    tensors: dict[str, Array] = load_file(file)
+    quantized = [name for name, array in tensors.items() if array.dtype == np.int8]
+    if quantized:
+        metadata = read_metadata(file)
+        for name in quantized:
+            if scale := metadata.get(f"scale.{name}"):
+                tensors[name] = tensors[name] * np.float32(scale)
+    return tensors
 
 
 def write_model(file: Path, tensors: Tensors, metadata: Mapping[str, str] | None = None) -> None:
@@ -75,11 +77,11 @@ def write_update(
     """Write an update.
 
     Args:
-        file: Where to.
+        file: The destination path.
         header: ``round_id``, ``base_model_uri`` and ``num_samples``.
-        metrics: Numbers by name, and under ``base`` what was measured of the base model.
-        tensors: The new parameters, in the base model's types, or their differences from it.
-        metadata: Says which of the two, and how to read them.
+        metrics: Training metrics by name, with the base model's evaluation under ``base``.
+        tensors: The new parameters in the base model's dtypes, or their deltas from it.
+        metadata: Specifies whether the tensors are deltas, and how to decode them.
     """
     content = {**header, "metrics": dict(metrics), "update": _saved(tensors, metadata or {})}
     packed: bytes = msgpack.packb(content)
@@ -87,12 +89,12 @@ def write_update(
 
 
 def _saved(tensors: Tensors, metadata: Mapping[str, str]) -> bytes:
-    """Return a safetensors file, of the same bytes each time.
+    """Serialize tensors as safetensors, deterministically.
 
-    The library writes metadata in any order, so that an update made again had another digest.
+    The library writes metadata in arbitrary order, which would change a repeated update's digest.
     """
     content: bytes = save(_plain(tensors), dict(metadata) or None)
-    if len(metadata) < 2:  # noqa: PLR2004 - what has an order
+    if len(metadata) < 2:  # noqa: PLR2004 - nothing to sort
         return content
     start = _LENGTH_BYTES + int.from_bytes(content[:_LENGTH_BYTES], "little")
     header = json.loads(content[_LENGTH_BYTES:start])
@@ -111,7 +113,7 @@ def _plain(tensors: Tensors) -> dict[str, Array]:
 
 
 def _write(file: Path, content: bytes) -> None:
-    """Write a file that is there whole or not at all."""
+    """Write a file atomically."""
     unfinished = file.with_name(f".{file.name}.part")
     unfinished.write_bytes(content)
     os.replace(unfinished, file)  # noqa: PTH105 - says that it replaces

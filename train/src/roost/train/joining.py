@@ -1,7 +1,7 @@
-"""Telling a script that would train for itself alone, before it does.
+"""Static detection of scripts that never join the round and would only train locally.
 
-Its text is read and nothing is run. Where text cannot tell, the script has the benefit of the
-doubt, and hears at its end that it handed nothing in.
+The source is parsed, not run. If the result is uncertain, the script is allowed to run, and is told
+at exit if it submitted nothing.
 """
 
 import ast
@@ -17,40 +17,40 @@ LINES = (
 )
 _LIBRARY = "roost.train"
 _CALLS = frozenset({"round", "rounds"})
-#: What may run files that nobody sees in the text.
 _HIDING = {"import_module", "__import__", "exec", "runpy", "subprocess", "system", "instantiate",
            "LightningCLI"}  # fmt: skip
+"""Names that can run code which static analysis does not see."""
 
 
 def may_join(script: Path, source: bytes, project: Project, calls: frozenset[str] = _CALLS) -> bool:
-    """Whether a script makes one of these calls of the library, or may in what it imports."""
-    found = _Found(calls)
-    left, seen = [(script, source, "")], {script}
-    while left:
-        _, text, package = left.pop()
+    """Return whether a script, or code that it imports, may make one of these library calls."""
+    scan = _Found(calls)
+    pending, seen = [(script, source, "")], {script}
+    while pending:
+        _, text, package = pending.pop()
         if b"ROOST_" in text:
             return True  # it writes its outputs itself
         try:
             tree = ast.parse(text)
         except (SyntaxError, ValueError):
-            return True  # it shall say so itself
-        for line in ast.walk(tree):
-            found.words |= _words(line)
-            for name in imported(line, package):
+            return True  # let running the script report the error
+        for node in ast.walk(tree):
+            scan.words |= _words(node)
+            for name in imported(node, package):
                 file = project.file_of(name)
                 if file is None:
-                    found.libraries.add(name)
+                    scan.libraries.add(name)
                 elif file not in seen and file.suffix == ".py":
                     seen.add(file)
-                    within = name if file.stem == "__init__" else name.rpartition(".")[0]
-                    left.append((file, file.read_bytes(), within))
-        if found.has_joined:
+                    parent_package = name if file.stem == "__init__" else name.rpartition(".")[0]
+                    pending.append((file, file.read_bytes(), parent_package))
+        if scan.has_joined:
             return True
-    return found.may_join
+    return scan.may_join
 
 
 class _Found:
-    """What the files of a project name."""
+    """The identifiers and libraries seen in a project's files."""
 
     def __init__(self, calls: frozenset[str]) -> None:
         self._calls = calls
@@ -82,13 +82,15 @@ def _words(line: ast.AST) -> set[str]:
 
 
 def _may_lead_there(distributions: list[str]) -> bool:
-    """Whether a library may join for the script: it says so, or is somebody's own."""
+    """Return whether a package may join the round: it needs Roost, or is local or unknown."""
     for name in distributions:
         try:
-            found = distribution(name)
+            installed = distribution(name)
         except PackageNotFoundError:
             return True
-        needs = any(each.lower().startswith("roost") for each in found.requires or ())
-        if needs or found.read_text("direct_url.json"):
+        needs_roost = any(
+            requirement.lower().startswith("roost") for requirement in installed.requires or ()
+        )
+        if needs_roost or installed.read_text("direct_url.json"):
             return True
     return not distributions

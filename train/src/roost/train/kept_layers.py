@@ -1,4 +1,4 @@
-"""Tensors that stay on the device, such as its own running means, from one round to the next."""
+"""Device-local tensors, such as running means, that persist from one round to the next."""
 
 import os
 from collections.abc import Mapping
@@ -13,16 +13,16 @@ _DEFAULT = "~/.local/state/roost/kept"
 
 
 def kept_folder(environ: Mapping[str, str]) -> Path:
-    """Return where this machine keeps them, as ``ROOST_KEPT`` says."""
+    """Return the folder for device-local tensors: ``ROOST_KEPT``, or the default."""
     return Path(environ.get("ROOST_KEPT") or _DEFAULT).expanduser()
 
 
 class Kept:
-    """The tensors of one model that one device keeps to itself.
+    """The tensors of one model that stay on one device.
 
     Args:
-        patterns: Their names, with ``*`` for any letters.
-        file: Where they are between two runs of the script.
+        patterns: Shell-style patterns of their names.
+        file: Where they are stored between runs of the script.
     """
 
     def __init__(self, patterns: tuple[str, ...], file: Path) -> None:
@@ -30,11 +30,11 @@ class Kept:
         self._file = file
 
     def has(self, name: str) -> bool:
-        """Whether a tensor stays on the device."""
+        """Return whether a tensor stays on the device."""
         return any(fnmatchcase(name, pattern) for pattern in self._patterns)
 
     def read(self, own: Tensors) -> dict[str, Array]:
-        """Return what the last round left; without what does not fit the script's model now."""
+        """Return the stored tensors that still match the script's model in name and shape."""
         if not self._patterns or not self._file.exists():
             return {}
         return {
@@ -44,10 +44,10 @@ class Kept:
         }
 
     def check(self, own: Tensors) -> None:
-        """Make sure that they are numbers: NaN would be there in all later rounds.
+        """Check the local tensors for NaN, which would persist through all later rounds.
 
         Raises:
-            NotFinite: one of them holds NaN. Infinity may be meant, as in a mask.
+            NotFinite: If one contains NaN. Infinity is allowed, since masks use it.
         """
         for name, array in own.items():
             if self.has(name) and np.isnan(array).any():
@@ -57,8 +57,8 @@ class Kept:
                 )
 
     def write(self, own: Tensors) -> None:
-        """Keep them for the next round."""
-        mine = {name: array for name, array in own.items() if self.has(name)}
-        if mine:
+        """Store the local tensors for the next round."""
+        local = {name: array for name, array in own.items() if self.has(name)}
+        if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
-            write_model(self._file, mine)
+            write_model(self._file, local)

@@ -1,4 +1,4 @@
-"""Updates that hold only the largest changes; the rest stays on the device, for later ones."""
+"""Top-k sparsification with error feedback: send the largest deltas, carry the rest forward."""
 
 import math
 import os
@@ -19,42 +19,42 @@ _BEFORE, _AFTER = "before.", "after."
 
 @dataclass(frozen=True)
 class Rest:
-    """What earlier updates of a model left out.
+    """The residual that earlier updates of a model did not send.
 
     Args:
-        file: Where it is between two rounds.
-        uri: The version that this round began with.
+        file: Where it is stored between rounds.
+        uri: The URI of this round's base model version.
     """
 
     file: Path
     uri: str
 
     def read(self, like: Tensors) -> dict[str, Array]:
-        """Return what is to go into the next update; zeros where there is nothing that fits.
+        """Return the residual to add to the next update; zeros where none matches.
 
-        If the last update began with the same version, it did not count: no version was made of
-        it. Then this is what was left before that update. If it began with a later version, that
-        one is gone: the model began anew, or its Roost was restored.
+        If the last update had the same base version, it was never aggregated, so the residual from
+        before that update is used. If it had a later base version, the model was restarted or the
+        site restored, so the residual is discarded.
         """
-        found = {name: np.zeros(array.shape, np.float32) for name, array in like.items()}
+        residuals = {name: np.zeros(array.shape, np.float32) for name, array in like.items()}
         if self.file.exists():
             try:
-                with safe_open(self.file, "np") as there:
-                    last = (there.metadata() or {}).get("uri", "")
-                    if _version(last) > _version(self.uri):
-                        return found
-                    again = last == self.uri
-                    for name, zeros in found.items():
-                        kept = f"{_BEFORE if again else _AFTER}{name}"
-                        if kept in there.keys():  # noqa: SIM118 - it is no dictionary
-                            rest = there.get_tensor(kept)
-                            found[name] = rest if rest.shape == zeros.shape else zeros
+                with safe_open(self.file, "np") as reader:
+                    last_uri = (reader.metadata() or {}).get("uri", "")
+                    if _version(last_uri) > _version(self.uri):
+                        return residuals
+                    is_retry = last_uri == self.uri
+                    for name, zeros in residuals.items():
+                        key = f"{_BEFORE if is_retry else _AFTER}{name}"
+                        if key in reader.keys():  # noqa: SIM118 - it is no dictionary
+                            stored = reader.get_tensor(key)
+                            residuals[name] = stored if stored.shape == zeros.shape else zeros
             except SafetensorError:
-                return found
-        return found
+                return residuals
+        return residuals
 
     def write(self, before: Tensors, after: Tensors) -> None:
-        """Keep what was left before this update, and after it."""
+        """Store the residuals from before and after this update."""
         os.makedirs(self.file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
         tensors = {
             **{f"{_BEFORE}{name}": array for name, array in before.items()},
@@ -64,18 +64,18 @@ class Rest:
 
 
 def _version(uri: str) -> int:
-    found = re.search(r"_v([0-9]+)$", uri)
-    return int(found[1]) if found else 0
+    match = re.search(r"_v([0-9]+)$", uri)
+    return int(match[1]) if match else 0
 
 
 @dataclass(frozen=True)
 class Largest:
-    """An update of the largest changes.
+    """A top-k sparsified update.
 
     Attributes:
-        sent: Its tensors: a row for each change, of the distance from the one before, and steps.
-        said: The metadata that tells how to read them.
-        rest: What it leaves out, by name.
+        sent: The encoded tensors, with one row of (index gap, quantized value) per delta.
+        said: The metadata needed to decode them.
+        rest: The unsent residual, by tensor name.
     """
 
     sent: Mapping[str, Array]
@@ -86,55 +86,55 @@ class Largest:
 def largest(
     base: Tensors, new: Tensors, share: float, rest: Tensors, measured: Container[str] = ()
 ) -> Largest:
-    """Return the largest changes of each tensor, as the training guest does.
+    """Encode the largest deltas of each tensor, in the same way as the training guest.
 
     Args:
         base: The round's model.
-        new: The numbers after training, all finite.
-        share: Of the changes, 0 to 1.
-        rest: What earlier updates left out, which is added.
-        measured: Tensors that go whole, like variances: with a rest they could fall below 0.
+        new: The trained tensors, all finite.
+        share: The fraction of deltas to send, from 0 to 1.
+        rest: The residual of earlier updates, which is added to the deltas.
+        measured: Tensors to send in full, such as variances, which a residual could make negative.
     """
-    sent, left, said = {}, {}, {"differences": "true"}
+    sent, residuals, metadata = {}, {}, {"differences": "true"}
     for name, array in new.items():
         change = (array.astype(np.float64) - base[name].astype(np.float64)).astype(np.float32)
         with np.errstate(over="ignore"):
             total = np.add(change, rest[name], dtype=np.float32).reshape(-1)
-        if is_whole := name in measured:
+        if is_dense := name in measured:
             total = change.reshape(-1).copy()
         total[~np.isfinite(total)] = 0
-        furthest = np.abs(total).max(initial=0) * np.float32(LESS if is_whole else 1)
-        step = np.float32(furthest / np.float32(_STEPS)) or np.float32(1)
-        places = _places(np.abs(total), total.size if is_whole else math.ceil(share * total.size))
-        counted = np.clip(total[places] / step, -_STEPS, _STEPS)
-        steps = (np.trunc if is_whole else np.rint)(counted).astype(np.int8)
-        places, steps = places[steps != 0], steps[steps != 0]
-        total[places] -= steps * step
-        if is_whole:
+        max_abs = np.abs(total).max(initial=0) * np.float32(LESS if is_dense else 1)
+        step = np.float32(max_abs / np.float32(_STEPS)) or np.float32(1)
+        indices = _places(np.abs(total), total.size if is_dense else math.ceil(share * total.size))
+        scaled = np.clip(total[indices] / step, -_STEPS, _STEPS)
+        steps = (np.trunc if is_dense else np.rint)(scaled).astype(np.int8)
+        indices, steps = indices[steps != 0], steps[steps != 0]
+        total[indices] -= steps * step
+        if is_dense:
             total[:] = 0
-        sent[name], left[name] = _pairs(places, steps), total.reshape(array.shape)
-        said[f"scale.{name}"] = repr(float(step))
-        said[f"shape.{name}"] = ",".join(map(str, array.shape))
-    return Largest(sent, said, left)
+        sent[name], residuals[name] = _pairs(indices, steps), total.reshape(array.shape)
+        metadata[f"scale.{name}"] = repr(float(step))
+        metadata[f"shape.{name}"] = ",".join(map(str, array.shape))
+    return Largest(sent, metadata, residuals)
 
 
 def _places(sizes: Array, wanted: int) -> Array:
-    """Return where the largest numbers are, in order; of equal ones the first."""
+    """Return the ascending indices of the ``wanted`` largest values; ties go to the first."""
     if not wanted:
         return np.zeros(0, np.int64)
-    least = np.partition(sizes, sizes.size - wanted)[sizes.size - wanted]
-    chosen = sizes > least
-    equal = np.flatnonzero(sizes == least)
+    threshold = np.partition(sizes, sizes.size - wanted)[sizes.size - wanted]
+    chosen = sizes > threshold
+    equal = np.flatnonzero(sizes == threshold)
     chosen[equal[: wanted - np.count_nonzero(chosen)]] = True
     return np.flatnonzero(chosen)
 
 
 def _pairs(places: Array, steps: Array) -> Array:
-    """Return rows of distance and steps; what is further off is reached over rows without steps."""
-    distances = np.diff(places, prepend=-1)
-    between = (distances - 1) // _FURTHEST
-    rows = np.zeros((len(places) + int(between.sum()), 2), np.int8)
+    """Encode (index gap, value) rows, bridging long gaps with filler rows of value 0."""
+    gaps = np.diff(places, prepend=-1)
+    fillers = (gaps - 1) // _FURTHEST
+    rows = np.zeros((len(places) + int(fillers.sum()), 2), np.int8)
     rows[:, 0] = _FURTHEST
-    at = np.cumsum(between + 1) - 1
-    rows[at, 0], rows[at, 1] = distances - between * _FURTHEST, steps
+    positions = np.cumsum(fillers + 1) - 1
+    rows[positions, 0], rows[positions, 1] = gaps - fillers * _FURTHEST, steps
     return rows

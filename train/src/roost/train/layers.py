@@ -1,6 +1,6 @@
-"""Models of Flax's NNX, and of Keras on JAX or TensorFlow: objects whose variables have names.
+"""Support for models with named variables: Flax NNX, and Keras on JAX or TensorFlow.
 
-Keras on PyTorch makes modules of PyTorch, which `roost.train.pytorch` knows.
+Keras on PyTorch creates PyTorch modules, which `roost.train.pytorch` handles.
 """
 
 import sys
@@ -20,10 +20,10 @@ class Variable:
     """One array of a model.
 
     Attributes:
-        name: The same on all devices.
+        name: Its name, which is the same on all devices.
         value: The library's array.
-        assign: Gives it another one.
-        is_learned: Whether training learns it; else it measures it, or it is frozen.
+        assign: Sets a new value.
+        is_learned: Whether it is trainable, as opposed to frozen or a running statistic.
     """
 
     name: str
@@ -33,7 +33,7 @@ class Variable:
 
 
 def variables_of(model: Any) -> Callable[[], Iterable[Variable]] | None:
-    """Return what lists the variables of such a model; None, if it is another."""
+    """Return a function that lists a Keras or Flax model's variables; None for other models."""
     keras, nnx = sys.modules.get("keras"), sys.modules.get("flax.nnx")
     if keras is not None and isinstance(model, keras.Layer):
         return partial(_of_keras, model)
@@ -43,45 +43,45 @@ def variables_of(model: Any) -> Callable[[], Iterable[Variable]] | None:
 
 
 def _of_keras(model: Any) -> Iterable[Variable]:
-    for each in model.weights:
-        yield Variable(each.path, each.value, each.assign, bool(each.trainable))
+    for weight in model.weights:
+        yield Variable(weight.path, weight.value, weight.assign, bool(weight.trainable))
 
 
 def _of_flax(nnx: Any, model: Any) -> Iterable[Variable]:
-    for path, each in nnx.iter_graph(model):
-        if isinstance(each, nnx.Variable):
+    for path, node in nnx.iter_graph(model):
+        if isinstance(node, nnx.Variable):
             name = ".".join(map(str, path))
-            assign = partial(each.__class__.value.fset, each)
-            yield Variable(name, each.value, assign, isinstance(each, nnx.Param))
+            assign = partial(node.__class__.value.fset, node)
+            yield Variable(name, node.value, assign, isinstance(node, nnx.Param))
 
 
 class LayerModel(Model):
-    """A model with named variables. A frozen one and a running mean look alike here.
+    """A model with named variables. Frozen variables and running statistics are indistinguishable.
 
     Args:
-        variables: Lists them as they are now.
+        variables: Returns the current variables.
     """
 
     def __init__(self, variables: Callable[[], Iterable[Variable]]) -> None:
         self._variables = variables
 
     def tensors(self) -> dict[str, Array]:
-        """Return the numbers of all variables; keys of random numbers are none."""
+        """Return the values of all variables, except random keys."""
         variables = list(self._variables())
         if not variables:
             raise NotAModel(
                 "this model has no parameters yet, since it was not told the shape of its inputs: "
                 "begin it with `keras.Input(shape)`, or call `model.build(shape)` before the round"
             )
-        arrays = {each.name: read(each.name, each.value) for each in variables}
+        arrays = {variable.name: read(variable.name, variable.value) for variable in variables}
         return {name: array for name, array in arrays.items() if array is not None}
 
     def load(self, tensors: Tensors) -> None:
-        """Assign the numbers."""
-        for each in self._variables():
-            if each.name in tensors:
-                each.assign(written(each.value, tensors[each.name]))
+        """Assign the given tensors to the variables of the same names."""
+        for variable in self._variables():
+            if variable.name in tensors:
+                variable.assign(written(variable.value, tensors[variable.name]))
 
     def non_trainable(self) -> set[str]:
-        """Return the names of all that training does not learn."""
-        return {each.name for each in self._variables() if not each.is_learned}
+        """Return the names of the non-trainable variables."""
+        return {variable.name for variable in self._variables() if not variable.is_learned}

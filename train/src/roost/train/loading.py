@@ -1,4 +1,4 @@
-"""A published model in a script's own model, to use it."""
+"""Loading of a published model into a script's model, for inference."""
 
 from pathlib import Path
 
@@ -8,19 +8,19 @@ from roost.train.models import as_model
 
 
 def load(model: object, file: str | Path) -> None:
-    """Put the parameters of a file into ``model``; tensors that the file lacks stay.
+    """Load a file's parameters into ``model``; tensors missing from the file are unchanged.
 
     Args:
-        model: As for ``round``.
-        file: As ``roost model pull latest -o model.safetensors`` writes it.
+        model: Any model that ``round`` accepts.
+        file: A model file, as written by ``roost model pull latest -o model.safetensors``.
 
     Raises:
-        WrongModel: the file has tensors that the model lacks, or others' shapes, or different
-            numbers for what is one tensor in the model.
+        WrongModel: If the file has unknown tensors, different shapes, or different values for
+            tensors that are tied in the model.
     """
     script = as_model(model)
     own = script.tensors()
-    found = read_model(Path(file))
-    check_fit(found, {name: own[name] for name in found if name in own}, str(file))
-    check_tied(found, script.tied(), str(file))
-    script.load(found)
+    loaded = read_model(Path(file))
+    check_fit(loaded, {name: own[name] for name in loaded if name in own}, str(file))
+    check_tied(loaded, script.tied(), str(file))
+    script.load(loaded)

@@ -1,13 +1,13 @@
-"""Which arrays of a dictionary a script measures instead of learning them."""
+"""Recognition of running statistics among plain arrays."""
 
 import re
 
-#: What batch normalisation measures is called so by PyTorch, Keras and Flax.
 _BY_CONVENTION = frozenset(
     {"running_mean", "running_var", "moving_mean", "moving_variance", "batch_stats"}
 )
+"""The names that PyTorch, Keras and Flax give to batch normalization statistics."""
 
 
 def is_measured(name: str) -> bool:
-    """Tell it by the name, which is all that arrays have."""
+    """Return whether an array is a running statistic, judging by its name alone."""
     return not _BY_CONVENTION.isdisjoint(re.split("[./:]", name))

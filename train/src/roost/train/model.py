@@ -1,4 +1,4 @@
-"""What a round needs of a model: named arrays, and what is known of them."""
+"""The library-independent model interface that a round uses."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -9,56 +9,56 @@ from roost.train.unchanged import ANOTHER, Faults
 
 
 class Model(ABC):
-    """A model as named arrays. Unless its library knows more, these are all that there is."""
+    """A model as named arrays. Subclasses override the defaults where their library knows more."""
 
     @abstractmethod
     def tensors(self) -> dict[str, Array]:
-        """Return all its numbers by name; they may be views."""
+        """Return all tensors by name; they may be views."""
 
     @abstractmethod
     def load(self, tensors: Tensors) -> None:
-        """Take these numbers over, in the types that the model has; the others stay."""
+        """Load these tensors, cast to the model's dtypes; leave the others unchanged."""
 
     def measured(self) -> AbstractContextManager[None]:
-        """Return a context after which an evaluation has left no other trace than its result."""
+        """Return a context manager that undoes the side effects of an evaluation."""
         return nullcontext()
 
     def frozen(self) -> set[str]:
-        """Return the names of parameters that training leaves alone."""
+        """Return the names of the frozen parameters."""
         return set()
 
     def non_trainable(self) -> set[str]:
-        """Return the names of tensors that training does not learn: it measures them, or nothing.
+        """Return the names of the non-trainable tensors: running statistics and constants.
 
-        Such are the running variances of batch normalisation. Strategies take their plain mean.
+        An example is batch normalization's running variance. Strategies take their plain mean.
         """
         return set()
 
     def faults(self, idle: list[str], *, is_whole: bool) -> Faults:  # noqa: ARG002 - some need it
-        """Return which parameters a script's training left as they were by mistake, and how.
+        """Return the parameters that training probably left unchanged by mistake, and the cause.
 
         Args:
-            idle: Names of all that it left so.
-            is_whole: Whether these are all that there are.
+            idle: The names of all unchanged trainable parameters.
+            is_whole: Whether every trainable parameter is unchanged.
         """
         return idle, ANOTHER
 
     def tied(self) -> list[tuple[str, ...]]:
-        """Return the names of each tensor that has several, the usual one first."""
+        """Return the names of each tied tensor, with the primary name first."""
         return []
 
     def fingerprint(self, ignored: Callable[[str], bool], known: str = "") -> str:  # noqa: ARG002 - some need it
-        """Return what tells frozen parameters from others, which all devices need equal.
+        """Return a fingerprint of the frozen parameters, which must match on all devices.
 
         Args:
-            ignored: Whether devices may differ in the parameter of this name.
-            known: That of the round's model. It is returned if an earlier version made it so.
+            ignored: Returns whether the named parameter may differ between devices.
+            known: The fingerprint of the round's model, returned if it matches in an older format.
 
         Returns:
-            Nothing, if there are none.
+            The fingerprint, or an empty string if there are no such parameters.
         """
         return ""
 
     def classes(self) -> list[str]:
-        """Return what its outputs stand for, in their order; nothing if the model does not know."""
+        """Return the class label of each output, in order; empty if unknown."""
         return []

@@ -1,4 +1,4 @@
-"""Finds out which library made a model."""
+"""Detection of a model's library."""
 
 import sys
 from collections.abc import Mapping
@@ -14,23 +14,23 @@ from roost.train.scikit import ScikitModel, is_estimator
 
 
 def is_module(model: object) -> bool:
-    """Whether this is a module of PyTorch."""
-    # A script that has one has imported PyTorch. We never do.
+    """Return whether a model is a PyTorch module."""
+    # Never import PyTorch here: a script that has a module has already imported it.
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(model, torch.nn.Module)
 
 
 def as_model(model: object, *, keep_frozen: bool = False, put: Put | None = None) -> Model:
-    """Find out what kind of model this is.
+    """Wrap a script's model in the ``Model`` adapter for its library.
 
     Args:
-        model: The script's.
+        model: The script's model.
         keep_frozen: Whether its frozen parameters stay on the device.
-        put: Lets the script go on with another object, where this one cannot be changed.
+        put: Gives the script a replacement object if the model is immutable.
 
     Raises:
-        NotAModel: it is none whose parameters can be averaged.
-        Misused: its frozen parameters shall stay on the device, and only PyTorch knows such.
+        NotAModel: If it has no parameters that can be averaged.
+        Misused: If ``keep_frozen`` is set for a model that is not a PyTorch module.
     """
     if (module := _as_module(model)) is not None:
         return TorchModel(sys.modules["torch"], module, keep_frozen=keep_frozen)
@@ -58,7 +58,7 @@ def as_model(model: object, *, keep_frozen: bool = False, put: Put | None = None
 
 
 def _as_module(model: Any) -> Any:
-    """Return a module of PyTorch, or one that holds several, such as the two of a GAN."""
+    """Return a PyTorch module, wrapping a collection of them such as a GAN's; else None."""
     if is_module(model):
         return model
     if isinstance(model, Mapping) and model and all(map(is_module, model.values())):

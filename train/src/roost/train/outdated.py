@@ -1,4 +1,4 @@
-"""Noticing that a module which this process has loaded is another one on disk by now."""
+"""Detection of loaded modules that have since changed on disk."""
 
 import os
 import sys
@@ -7,9 +7,9 @@ from contextlib import suppress
 
 
 class LoadedFiles:
-    """When the files changed from which this process has its modules.
+    """The modification times of the files of this process's modules.
 
-    Of installed libraries the folder tells: whatever is installed or removed changes it.
+    Installed libraries are tracked by their folder, which any installation or removal changes.
     """
 
     def __init__(self) -> None:
@@ -19,12 +19,12 @@ class LoadedFiles:
         self.have_changed()
 
     def have_changed(self) -> bool:
-        """Whether one is not as it was when this was asked first after it was loaded."""
-        modules = (getattr(each, "__file__", None) for each in list(sys.modules.values()))
-        own = {each for each in modules if each and not each.startswith(self._installed)}
+        """Return whether any file has changed since the first check after it was loaded."""
+        modules = (getattr(module, "__file__", None) for module in list(sys.modules.values()))
+        own = {path for path in modules if path and not path.startswith(self._installed)}
         changed = False
         for file in self._folders | own:
             with suppress(OSError):  # such as one in an archive
-                at = os.stat(file).st_mtime_ns  # noqa: PTH116 - hundreds of them between two rounds
-                changed |= self._seen.setdefault(file, at) != at
+                mtime_ns = os.stat(file).st_mtime_ns  # noqa: PTH116 - hundreds of them between two rounds
+                changed |= self._seen.setdefault(file, mtime_ns) != mtime_ns
         return changed

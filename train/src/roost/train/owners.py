@@ -1,4 +1,4 @@
-"""Finding a model that only the round has: whatever the script trains is another one."""
+"""Detection of a model that only the round references, which means the script trains another."""
 
 import gc
 from types import FrameType, GeneratorType
@@ -8,14 +8,14 @@ _HERE = __file__.rpartition("/")[0]
 
 
 def is_nobodys(module: Any, frame: FrameType | None, *holders: object) -> bool:
-    """Whether no variable, optimizer or anything else leads to a part of a PyTorch module.
+    """Return whether nothing but the round references any part of a PyTorch module.
 
-    It takes a look at all objects that there are.
+    This scans every object in the process.
 
     Args:
-        module: The module.
-        frame: The script's code that is running.
-        holders: What has the module for the round.
+        module: The module to check.
+        frame: The script's current stack frame.
+        holders: The objects that hold the module for the round.
     """
     parts = [*module.modules(), *module.parameters()]
     own = {id(part) for part in parts}
@@ -24,17 +24,17 @@ def is_nobodys(module: Any, frame: FrameType | None, *holders: object) -> bool:
         if any(id(value) in own for value in local.values()):
             return False
         frame = frame.f_back
-    own |= {id(parts), *(id(each) for holder in holders for each in (holder, holder.__dict__))}
+    own |= {id(parts), *(id(obj) for holder in holders for obj in (holder, holder.__dict__))}
     for part in module.modules():
-        inside = part.__dict__
-        own |= {id(inside), *map(id, inside.values())}
-    gc.collect()  # what nobody can reach has no say
-    others = gc.get_referrers(*module.modules(), *module.parameters())
-    return all(id(each) in own or _is_running(each) for each in others)
+        attributes = part.__dict__
+        own |= {id(attributes), *map(id, attributes.values())}
+    gc.collect()  # ignore unreachable referrers
+    referrers = gc.get_referrers(*module.modules(), *module.parameters())
+    return all(id(obj) in own or _is_running(obj) for obj in referrers)
 
 
 def _is_running(holder: object) -> bool:
-    """Whether this is code that runs: the script's own was looked at."""
+    """Return whether a referrer is a frame (already checked) or a generator of this package."""
     return isinstance(holder, FrameType) or (
         isinstance(holder, GeneratorType) and holder.gi_code.co_filename.startswith(_HERE)
     )

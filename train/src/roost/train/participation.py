@@ -1,4 +1,4 @@
-"""One device's part in one round: load, measure, hand in."""
+"""One device's participation in a round: loading, evaluating and submitting the model."""
 
 import json
 import re
@@ -47,18 +47,18 @@ _MB = 10**6
 
 
 class Participation:
-    """What a script does for one task.
+    """A script's work for one task.
 
     Args:
         task: The task.
         model: The script's model.
-        samples: How many samples it trains on.
-        keep: Patterns of the tensors that stay here.
+        samples: The number of training samples.
+        keep: Patterns of the tensors that stay on the device.
         environ: The environment of this process.
-        non_trainable: Patterns of further tensors that training does not learn.
+        non_trainable: Patterns of additional non-trainable tensors.
 
     Attributes:
-        metrics: What the script logged last, by name.
+        metrics: The latest value of each metric that the script logged.
     """
 
     def __init__(
@@ -88,30 +88,30 @@ class Participation:
         self._learned: dict[str, int] = {}
 
     def travelling(self) -> dict[str, Array]:
-        """Return a copy of what travels of the script's model as it is now."""
-        found = travelling(self._own(), self._kept)
-        return {name: array.copy() for name, array in found.items()}
+        """Return a copy of the current values of the tensors that are sent."""
+        shared = travelling(self._own(), self._kept)
+        return {name: array.copy() for name, array in shared.items()}
 
     def give_first_model(self, fresh: dict[str, Array]) -> None:
-        """Hand in the script's own model, as it was made, as the first version of a new one.
+        """Submit the script's untrained model as the first version of a new model.
 
         Raises:
-            NotFinite: it holds NaN or infinity.
+            NotFinite: If it contains NaN or infinity.
         """
         check_first(fresh)
         _tell_needless(fresh, self._model.frozen())
         frozen = self._model.fingerprint(self._kept.has)
-        said = {_CLASSES: digest_of(self._model.classes()), _FROZEN: frozen}
-        known = {name: digest for name, digest in said.items() if digest}
-        known[_NON_TRAINABLE] = json.dumps(sorted(self._non_trainable(fresh)))
-        write_model(self._task.outputs / "model", fresh, known)
+        digests = {_CLASSES: digest_of(self._model.classes()), _FROZEN: frozen}
+        metadata = {name: digest for name, digest in digests.items() if digest}
+        metadata[_NON_TRAINABLE] = json.dumps(sorted(self._non_trainable(fresh)))
+        write_model(self._task.outputs / "model", fresh, metadata)
 
     def load(self) -> None:
-        """Put the round's parameters into the script's model, beside those that stayed here.
+        """Load the round's parameters and the device-local ones into the script's model.
 
         Raises:
-            WrongModel: they do not fit.
-            Misused: there are no samples to train on, and it is to train.
+            WrongModel: If the parameters do not match the script's model.
+            Misused: If the task requires training and there are no samples.
         """
         if self._samples < 1 and not self._task.measures:
             raise Misused(f"samples={self._samples}: this device has nothing to train on")
@@ -134,16 +134,16 @@ class Participation:
         seed_all(seed_of(self._round_id if seed is None else f"{seed}:{version}", self._who))
 
     def measure_base(self, function: Measure) -> None:
-        """Measure the model as it came, and leave it so."""
+        """Evaluate the base model, then restore its parameters."""
         with self._model.measured():
             self._measured = dict(function())
         self._model.load(self._base)
 
     def give_measurement(self) -> Mapping[str, float]:
-        """Hand in what was measured, where a task wants nothing else.
+        """Submit and return the metrics of an evaluation-only task.
 
         Raises:
-            Misused: the script measures nothing, and this device has the test set.
+            Misused: If this device has the test set but the script evaluated nothing.
         """
         if not self._measured and self._task.has_test_set:
             raise Misused(
@@ -153,20 +153,20 @@ class Participation:
         if self._is_summed:
             self._write_total({})
             return self._measured
-        told = self._measured or {_NUM_SAMPLES: 0}
-        (self._task.outputs / "metrics.json").write_text(json.dumps(told), encoding="utf-8")
-        return told
+        metrics = self._measured or {_NUM_SAMPLES: 0}
+        (self._task.outputs / "metrics.json").write_text(json.dumps(metrics), encoding="utf-8")
+        return metrics
 
     def go_on_with(self, model: Model) -> None:
-        """Take what the script has trained, where that is another object."""
+        """Switch to the object that the script trained, if it replaced the original model."""
         self._model = model
 
     def hand_in(self) -> None:
         """Write the update.
 
         Raises:
-            WrongModel: training changed the model's tensors.
-            NotFinite: it ended in NaN or infinity.
+            WrongModel: If training changed the names or shapes of the model's tensors.
+            NotFinite: If training produced NaN or infinity.
         """
         own = self._own()
         new = travelling(own, self._kept)
@@ -177,7 +177,7 @@ class Participation:
         same = unchanged(self._base, new)
         self._warn_of_idle(new, same, fixed)
         self._learned = {name: _checksum(new[name]) for name in new.keys() - fixed}
-        # A model of fewer digits would hand them in as if training had rounded them.
+        # Reuse the base values, or a lower-precision model would submit its rounding as a change.
         new |= {name: self._base[name] for name in same}
         header = {
             "round_id": self._round_id,
@@ -196,14 +196,14 @@ class Participation:
             self._write_total(typed, trained)
             self._kept.write(own)
             return
-        sent, said = self._in_update_type(typed, fixed)
-        said[_NON_TRAINABLE] = json.dumps(sorted(fixed))
-        write_update(self._task.outputs / "update", header, metrics, sent, said)
+        sent, metadata = self._in_update_type(typed, fixed)
+        metadata[_NON_TRAINABLE] = json.dumps(sorted(fixed))
+        write_update(self._task.outputs / "update", header, metrics, sent, metadata)
         self._kept.write(own)
 
     @property
     def _is_summed(self) -> bool:
-        """Whether only the sum of many devices may become readable."""
+        """Whether the round uses secure aggregation."""
         return self._task.env.get("UPDATE_TYPE") == "sum"
 
     def _write_total(
@@ -214,26 +214,26 @@ class Participation:
         write_contribution(self._task.outputs / "total", result, self._task.env)
 
     def end(self) -> None:
-        """End the round, whether or not anything was handed in."""
+        """End the round, whether or not an update was submitted."""
 
     def has_changed(self) -> bool:
-        """Whether the script went on to change what it handed in."""
+        """Return whether the script changed its trainable parameters after submitting them."""
         now = self._own()
-        return any(_checksum(now[name]) != known for name, known in self._learned.items())
+        return any(_checksum(now[name]) != checksum for name, checksum in self._learned.items())
 
     def _warn_of_idle(self, new: Mapping[str, Array], same: list[str], fixed: set[str]) -> None:
-        """Tell people if training changed less than it seems.
+        """Warn if training left parameters unchanged or repeated the previous round's result.
 
         Args:
-            new: What came out.
-            same: Names of what is as the round brought it.
-            fixed: Names of what training does not learn.
+            new: The trained tensors.
+            same: The names of the tensors that still equal the base model's.
+            fixed: The names of the non-trainable tensors.
         """
         learned = new.keys() - fixed
         if idle := [name for name in same if name in learned]:
-            names, why = self._model.faults(idle, is_whole=len(idle) == len(learned))
+            names, cause = self._model.faults(idle, is_whole=len(idle) == len(learned))
             if names:
-                warn(f"this round changed nothing in {in_words(names)}: {why}")
+                warn(f"this round changed nothing in {in_words(names)}: {cause}")
         if self._repeats.has(new) and len(same) < len(new):
             warn(
                 "this round ended with the very parameters of the one before, although it began "
@@ -244,7 +244,7 @@ class Participation:
     def _in_update_type(
         self, new: dict[str, Array], fixed: set[str]
     ) -> tuple[dict[str, Array], dict[str, str]]:
-        """Return the tensors as the round wants them, and what is said beside them."""
+        """Encode the tensors in the round's update type; return them with their metadata."""
         kind = self._task.env.get("UPDATE_TYPE", "F32")
         if kind.startswith(_TOP):
             before = self._rest.read(new)
@@ -253,32 +253,32 @@ class Participation:
             return dict(top.sent), dict(top.said)
         if kind not in ("F16", "I8"):
             return new, {}
-        sent, said = differences(self._base, new, kind, fixed)
+        sent, metadata = differences(self._base, new, kind, fixed)
         if cut := [name for name, array in sent.items() if reaches_border(array)]:
             warn(
                 f"{in_words(cut)} changed by more than F16 updates hold, and by less in this one: "
                 "start the rounds with another --update-type, such as I8"
             )
-        return sent, said
+        return sent, metadata
 
     def _own(self) -> dict[str, Array]:
-        """Return the script's tensors by the names that the round's model has, if there is one."""
+        """Return the script's tensors, with tied ones named as in the round's model."""
         return named_once(self._model.tensors(), self._model.tied(), self._kept, self._base)
 
     def _non_trainable(self, sent: Container[str]) -> set[str]:
-        """Return the names of the tensors that travel and that training does not learn.
+        """Return the names of the non-trainable tensors among those sent.
 
         Raises:
-            Misused: the script names one that is not there.
+            Misused: If a ``non_trainable`` pattern matches no tensor.
         """
         names = set(self._own())
-        found = self._model.non_trainable()
+        non_trainable = self._model.non_trainable()
         for pattern in self._measures:
             matching = {name for name in names if fnmatchcase(name, pattern)}
             if not matching:
                 raise Misused(f"non_trainable names {pattern!r}, and the model has no such tensor")
-            found |= matching
-        return {name for name in found if name in sent}
+            non_trainable |= matching
+        return {name for name in non_trainable if name in sent}
 
     @property
     def _round_id(self) -> str:
@@ -290,48 +290,50 @@ def _checksum(array: Array) -> int:
 
 
 def _tell_needless(fresh: Mapping[str, Array], frozen: set[str]) -> None:
-    """Say how much of a new model travels although it never changes, if that is much."""
+    """Warn if a new model would send 1 MB or more of frozen parameters in every round."""
     needless = sum(array.nbytes for name, array in fresh.items() if name in frozen)
     if needless >= _MB:
-        whole = sum(array.nbytes for array in fresh.values())
-        said = (
-            f"{whole / _MB:.0f} MB of this model travel in each round, {needless / _MB:.0f} MB of "
+        total = sum(array.nbytes for array in fresh.values())
+        message = (
+            f"{total / _MB:.0f} MB of this model travel in each round, {needless / _MB:.0f} MB of "
             "them frozen: pass keep_frozen=True, and those stay on the devices"
         )
-        warn(said)
-        # An error that follows, such as that of a full folder, shows this.
-        print(said, file=sys.stderr, flush=True)  # noqa: T201 - for the person who runs it
+        warn(message)
+        # Also write to stderr, so that a later error such as a full folder shows this hint.
+        print(message, file=sys.stderr, flush=True)  # noqa: T201 - for the person who runs it
 
 
 def as_number(value: Any) -> float:
-    """Return a number, also of a tensor with a gradient: PyTorch warns of those."""
+    """Convert a value to a float, detaching a tensor first to avoid a PyTorch warning."""
     return float(value.detach() if hasattr(value, "detach") else value)
 
 
 def measure(function: Callable[[], object], samples: int | None) -> dict[str, float]:
-    """Call a script's own measurement.
+    """Call a script's evaluation function and validate its result.
 
     Returns:
-        Its numbers by name, with ``num_samples``; nothing if there are no samples.
+        The metrics by name, including ``num_samples``; empty if there are no samples.
 
     Raises:
-        Misused: it returns something else, or nobody says on how many samples.
+        Misused: If the result is not a mapping, or the sample count is missing or negative.
     """
     if samples == 0:
         return {}
-    told = function()
-    if not isinstance(told, Mapping):
+    result = function()
+    if not isinstance(result, Mapping):
         raise Misused(
-            f"the function given to evaluate returned {told!r:.60}, not means by name such as "
+            f"the function given to evaluate returned {result!r:.60}, not means by name such as "
             '{"loss": 0.31, "accuracy": 0.9}'
         )
-    number = samples if samples is not None else told.get(_NUM_SAMPLES)
-    if number is None or int(number) < 0:
+    count = samples if samples is not None else result.get(_NUM_SAMPLES)
+    if count is None or int(count) < 0:
         raise Misused(
             "evaluate needs the number of samples: evaluate(function, samples=n), or the function "
             'returns it too, as "num_samples"'
         )
-    if int(number) == 0:
+    if int(count) == 0:
         return {}
-    numbers = {str(name): as_number(value) for name, value in told.items() if name != _NUM_SAMPLES}
-    return {**numbers, _NUM_SAMPLES: int(number)}
+    metrics = {
+        str(name): as_number(value) for name, value in result.items() if name != _NUM_SAMPLES
+    }
+    return {**metrics, _NUM_SAMPLES: int(count)}

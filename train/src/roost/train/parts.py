@@ -1,4 +1,4 @@
-"""A device's part of a data set, for machines that play several devices."""
+"""IID and non-IID dataset partitioning, for simulating several devices on one machine."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
@@ -10,19 +10,19 @@ Data = TypeVar("Data")
 Rows = np.ndarray[Any, np.dtype[np.int64]]
 
 _SEED = 20170328
-# What a device has at least, if there is enough for all.
+# The minimum number of samples per device, if there are enough for all.
 _LEAST = 10
 
 
 def parse_part(text: str, device: str = "") -> tuple[int, int]:
-    """Read which part a device has.
+    """Parse a shard specification into (partition number from 1, partition count).
 
     Args:
-        text: ``2/4``, the second of four parts, or the ids of all devices, such as ``a,b,c``.
-        device: The id of this one.
+        text: ``2/4`` for the second of four partitions, or all device ids, such as ``a,b,c``.
+        device: This device's id.
 
     Raises:
-        Misused: the text says something else.
+        Misused: If the text has neither form, or does not list this device.
     """
     number, slash, total = text.partition("/")
     if slash and number.isdecimal() and total.isdecimal() and 1 <= int(number) <= int(total):
@@ -36,19 +36,19 @@ def parse_part(text: str, device: str = "") -> tuple[int, int]:
 
 
 def take_part(data: Data, number: int, total: int) -> Data:
-    """Return one of ``total`` parts of about the same size.
+    """Return one of ``total`` IID partitions of about equal size.
 
-    Samples are dealt at random, the same way each time and for all data of one length, so that
-    images and their labels stay together. A text is cut into consecutive pieces.
+    Samples are assigned randomly but identically for all data of the same length, so that images
+    and their labels stay together. Text is split into consecutive pieces.
 
     Args:
-        data: A data set of PyTorch, arrays, tensors, lists, data frames, a tuple or dictionary of
-            these, or a text.
-        number: Which part, from 1.
-        total: How many there are.
+        data: A PyTorch dataset, array, tensor, list, data frame, a tuple or dictionary of these,
+            or text.
+        number: The partition to return, starting at 1.
+        total: The number of partitions.
 
     Raises:
-        Misused: the data cannot be divided, or has too few samples.
+        Misused: If the data cannot be partitioned or has too few samples.
     """
 
     def take(each: Any, length: int) -> Any:
@@ -62,21 +62,21 @@ def take_part(data: Data, number: int, total: int) -> Data:
 
 
 def take_unlike_part(data: Data, labels: Any, alpha: float, number: int, total: int) -> Data:
-    """Return one of ``total`` parts that differ in size and in their shares of each class.
+    """Return one of ``total`` non-IID partitions, which differ in size and class distribution.
 
-    Of every class the parts get shares drawn from a symmetric Dirichlet distribution (Hsu et al.
-    2019, arXiv:1909.06335). These are the same ones for all data with as many classes, so that a
-    device's test data is like its training data.
+    Each class is split in proportions drawn from a symmetric Dirichlet distribution (Hsu et al.
+    2019, arXiv:1909.06335). The proportions are the same for all data with the same number of
+    classes, so that a device's test data resembles its training data.
 
     Args:
         data: As for ``take_part``.
         labels: The class of each sample.
-        alpha: Concentration of the distribution; the smaller, the more different the parts.
-        number: Which part, from 1.
-        total: How many there are.
+        alpha: The Dirichlet concentration; smaller is more non-IID.
+        number: The partition to return, starting at 1.
+        total: The number of partitions.
 
     Raises:
-        Misused: the data cannot be divided, has too few samples, or not one for each label.
+        Misused: If the data cannot be partitioned, has too few samples, or mismatches ``labels``.
     """
     if not alpha > 0:
         raise Misused(f"alpha={alpha}: a number above 0 says how much alike devices are")
@@ -95,21 +95,21 @@ def take_unlike_part(data: Data, labels: Any, alpha: float, number: int, total: 
 
 
 def _deal(classes: Rows, alpha: float, total: int) -> Rows:
-    """Return which part each sample goes to, counted from 0."""
-    chance, owners = np.random.default_rng(_SEED), np.empty(len(classes), dtype=np.int64)
-    shares = chance.dirichlet(np.full(total, alpha), size=classes.max() + 1)
+    """Return the zero-based partition of each sample."""
+    rng, owners = np.random.default_rng(_SEED), np.empty(len(classes), dtype=np.int64)
+    shares = rng.dirichlet(np.full(total, alpha), size=classes.max() + 1)
     for number, share in enumerate(shares):
-        rows = chance.permutation(np.flatnonzero(classes == number))
+        rows = rng.permutation(np.flatnonzero(classes == number))
         cuts = (np.cumsum(share)[:-1] * len(rows)).round().astype(np.int64)
-        for part, own in enumerate(np.split(rows, cuts)):
-            owners[own] = part
-    sizes, least = np.bincount(owners, minlength=total), min(_LEAST, len(classes) // total)
-    for poor in np.flatnonzero(sizes < least):
-        while sizes[poor] < least:
+        for part, part_rows in enumerate(np.split(rows, cuts)):
+            owners[part_rows] = part
+    sizes, min_size = np.bincount(owners, minlength=total), min(_LEAST, len(classes) // total)
+    for undersized in np.flatnonzero(sizes < min_size):
+        while sizes[undersized] < min_size:
             largest = sizes.argmax()
-            owners[chance.choice(np.flatnonzero(owners == largest))] = poor
+            owners[rng.choice(np.flatnonzero(owners == largest))] = undersized
             sizes[largest] -= 1
-            sizes[poor] += 1
+            sizes[undersized] += 1
     return owners
 
 
@@ -119,12 +119,12 @@ def _check_enough(length: int, total: int) -> None:
 
 
 def _take_each(data: Any, take: Callable[[Any, int], Any]) -> Any:
-    """Return the same part of each data set in a tuple or dictionary, or of a single one."""
+    """Apply ``take`` to a dataset, or to each dataset in a tuple or dictionary."""
     if isinstance(data, tuple):
-        parts = [_take_each(each, take) for each in data]
+        parts = [_take_each(item, take) for item in data]
         return type(data)(*parts) if hasattr(data, "_fields") else type(data)(parts)
     if isinstance(data, Mapping):
-        return {name: _take_each(each, take) for name, each in data.items()}
+        return {name: _take_each(item, take) for name, item in data.items()}
     try:
         length = len(data)
     except TypeError:
@@ -136,7 +136,7 @@ def _take_each(data: Any, take: Callable[[Any, int], Any]) -> Any:
 
 
 def _select(data: Any, rows: Rows) -> Any:
-    """Return the samples at these places, as the same kind of data where that is possible."""
+    """Return the samples at these indices, in the same container type where possible."""
     if hasattr(data, "iloc"):  # pandas
         return data.iloc[rows]
     if hasattr(data, "select") and hasattr(data, "features"):  # Hugging Face's data sets
@@ -149,14 +149,14 @@ def _select(data: Any, rows: Rows) -> Any:
 
 
 class Part:
-    """Some samples of a data set that is read sample by sample."""
+    """A subset of a map-style dataset."""
 
     def __init__(self, data: Any, rows: list[int]) -> None:
         self.dataset = data
         self.indices = rows
 
     def __len__(self) -> int:
-        """How many samples there are."""
+        """Return the number of samples."""
         return len(self.indices)
 
     def __getitem__(self, place: int) -> Any:

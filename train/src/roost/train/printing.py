@@ -1,4 +1,4 @@
-"""What a script prints, as progress of its task: people see it wherever they watch the round."""
+"""Conversion of a script's printed output into task progress, which users see with the round."""
 
 import json
 import re
@@ -7,10 +7,10 @@ import warnings
 from pathlib import Path
 from typing import Any, TextIO
 
-#: The name under which progress holds a printed line.
 PRINTED = "printed"
-#: The name under which it holds what people should know of, as a list of texts.
+"""The progress field that holds a printed line."""
 WARNINGS = "warnings"
+"""The progress field that holds a list of warnings."""
 _LONGEST = 500
 _MOST_WARNINGS = 5
 _COUNT_S = 1.0
@@ -27,13 +27,13 @@ _PROGRESS_BARS = (
 
 
 class Printing:
-    """Standard output of a script that a proplet runs, where each line of JSON is progress.
+    """A stdout wrapper for scripts run by a proplet, which reads each JSON line as progress.
 
-    Lines that are JSON objects pass; of all others an object is made. Everything else that a file
-    can do is done by the file itself.
+    Lines that are JSON objects pass through, and other lines are wrapped in one. All other file
+    operations are delegated to the underlying file.
 
     Args:
-        file: Standard output.
+        file: The real stdout.
 
     Attributes:
         last: The last line that was written.
@@ -49,7 +49,7 @@ class Printing:
         self.last = ""
 
     def take_warnings(self) -> None:
-        """Let `warn` tell people of this task, and Python's own warnings as well."""
+        """Route `warn` calls and Python's own warnings to this task's progress."""
         _people.append(self)
         show = warnings.showwarning
 
@@ -62,16 +62,16 @@ class Printing:
             line: str | None = None,
         ) -> None:
             show(message, category, filename, lineno, file, line)
-            # What a library should change in itself is for its makers.
-            is_theirs = issubclass(category, FutureWarning) and _LIBRARIES in filename
-            if file is None and not is_theirs:
-                where = f"{Path(filename).name}, line {lineno}"
-                self.warn(f"{category.__name__}: {message} ({where})")
+            # A FutureWarning raised inside a library is meant for its maintainers.
+            is_from_library = issubclass(category, FutureWarning) and _LIBRARIES in filename
+            if file is None and not is_from_library:
+                location = f"{Path(filename).name}, line {lineno}"
+                self.warn(f"{category.__name__}: {message} ({location})")
 
         warnings.showwarning = tell
 
     def warn(self, text: str) -> None:
-        """Tell people, in all progress from now on: only the last one of it stays."""
+        """Add a warning to all further progress reports, since only the latest one is retained."""
         text = " ".join(text.split())[:_LONGEST]
         if text not in self._warnings and len(self._warnings) < _MOST_WARNINGS:
             self._warnings.append(text)
@@ -79,7 +79,7 @@ class Printing:
             self._file.flush()
 
     def count(self, counts: dict[str, int]) -> None:
-        """Let all progress say how far the script is, and tell that once a second; `{}` ends it."""
+        """Add counters to all progress, reporting them at most once a second; `{}` clears them."""
         self._counts, now = counts, time.monotonic()
         if not counts or self._counted_at is None:
             self._counted_at = now if counts else None
@@ -89,41 +89,41 @@ class Printing:
             self._file.flush()
 
     def write(self, text: str) -> int:
-        """Write the lines that are whole now."""
-        *whole, self._begun = (self._begun + text).split("\n")
-        for line in whole:
+        """Buffer text and report each completed line."""
+        *lines, self._begun = (self._begun + text).split("\n")
+        for line in lines:
             self._tell(line)
-        if whole:
+        if lines:
             self._file.flush()
         return len(text)
 
     def writelines(self, lines: Any) -> None:
-        """Write several texts."""
+        """Write each string in ``lines``."""
         for line in lines:
             self.write(line)
 
     def finish(self) -> None:
-        """Write a last line without its end."""
+        """Flush a final line that has no newline."""
         if self._begun:
             self.write("\n")
 
     def __getattr__(self, name: str) -> Any:
-        """Leave all else to the file."""
+        """Delegate other attributes to the underlying file."""
         return getattr(self._file, name)
 
     def _tell(self, line: str) -> None:
-        # A line that redraws itself leaves its last state.
-        said = _TERMINAL_CODES.sub("", line).rstrip().rpartition("\r")[2]
-        found = _object_in(said)
-        if found is None:
-            said = _without_progress_bar(said)
-        if not said:
+        # For a line that is redrawn with carriage returns, keep only the final text.
+        text = _TERMINAL_CODES.sub("", line).rstrip().rpartition("\r")[2]
+        report = _object_in(text)
+        if report is None:
+            text = _without_progress_bar(text)
+        if not text:
             return
-        self.last = said
-        if found is None:
-            self._send({PRINTED: said[:_LONGEST]})
+        self.last = text
+        if report is None:
+            self._send({PRINTED: text[:_LONGEST]})
         else:
-            self._send(found, said)
+            self._send(report, text)
 
     def _send(self, found: dict[str, Any], said: str = "") -> None:
         self._told = found
@@ -137,7 +137,7 @@ _people: list[Printing] = []
 
 
 def warn(text: str) -> None:
-    """Tell people of what looks wrong although the script goes on; they see it once."""
+    """Show a warning to the user without stopping the script; a task reports each only once."""
     if _people:
         _people[-1].warn(text)
     else:
@@ -145,16 +145,16 @@ def warn(text: str) -> None:
 
 
 def count(counts: dict[str, int]) -> None:
-    """Tell people how far the script is, if a proplet runs it; see `Printing.count`."""
+    """Report progress counters if a proplet runs the script; see `Printing.count`."""
     if _people:
         _people[-1].count(counts)
 
 
 class Complaints:
-    """Standard error of a script, which knows whether the script wrote anything there.
+    """A stderr wrapper that records whether the script wrote anything.
 
     Args:
-        file: Standard error.
+        file: The real stderr.
     """
 
     def __init__(self, file: TextIO) -> None:
@@ -162,12 +162,12 @@ class Complaints:
         self.are_there = False
 
     def write(self, text: str) -> int:
-        """Write it."""
+        """Write text and record that there was output."""
         self.are_there = True
         return self._file.write(text)
 
     def __getattr__(self, name: str) -> Any:
-        """Leave all else to the file."""
+        """Delegate other attributes to the underlying file."""
         return getattr(self._file, name)
 
 
@@ -180,11 +180,11 @@ def _without_progress_bar(line: str) -> str:
 
 
 def _object_in(line: str) -> dict[str, Any] | None:
-    """Return the JSON object that a line is, if it is one."""
+    """Parse a line as a JSON object; return None if it is not one."""
     if not line.startswith("{"):
         return None
     try:
-        found = json.loads(line)
+        value = json.loads(line)
     except ValueError:
         return None
-    return found if isinstance(found, dict) else None
+    return value if isinstance(value, dict) else None

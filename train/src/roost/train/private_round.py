@@ -1,4 +1,4 @@
-"""One device's part in a private round: nothing is handed in but what has its noise."""
+"""Participation in a differentially private round, where only noised results are submitted."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ from roost.train.tasks import Task
 
 
 class PrivateParticipation(Participation):
-    """What a script does for one task with ``dp_sgd``; the arguments are those of its base.
+    """A script's work for one task with ``dp_sgd``; takes the same arguments as the base class.
 
     Raises:
-        Misused: this model cannot take part so.
+        Misused: If the model or options do not support private training.
     """
 
     def __init__(
@@ -55,31 +55,31 @@ class PrivateParticipation(Participation):
         self._steps: Steps | None = None
 
     def load(self) -> None:
-        """Put the round's parameters into the script's model; see the base."""
+        """Load the round's parameters, then reseed the random generators with a secret seed."""
         super().load()
         self._loaded = self.travelling()
-        seed_all(secrets.randbits(63))  # known dropout would tie a row's gradient to its place
+        seed_all(secrets.randbits(63))  # predictable dropout would tie a gradient to its position
 
     def measure_base(self, function: Measure) -> None:
-        """Measure nothing: a script's own numbers have no noise."""
+        """Skip evaluation, because a script's own metrics have no noise."""
 
     def give_measurement(self) -> Mapping[str, float]:
-        """Hand in how many rows there are, with noise, if the order takes no step."""
+        """Submit the noisy row count if the request has zero steps, and a count of 0 otherwise."""
         is_counted = self.privacy.steps == 0
         self._measured = {"num_samples": self._samples if is_counted else 0}
         write_cost(self._task.outputs, self.privacy if is_counted else None)
         if self._is_summed:
             self._write_total({})
         else:
-            told = json.dumps({NAME: True, **self._measured})
-            (self._task.outputs / "metrics.json").write_text(told, encoding="utf-8")
+            content = json.dumps({NAME: True, **self._measured})
+            (self._task.outputs / "metrics.json").write_text(content, encoding="utf-8")
         return self._measured
 
     def batches(self, given: Batches) -> Iterator[Any]:
-        """Return the batches of the steps that are left, which become private from now on.
+        """Return the batches of the remaining steps, and make those steps private.
 
         Raises:
-            Misused: the script trains something else than the round's model on its samples.
+            Misused: If the model, optimizer or number of rows does not match the round's.
         """
         rows = rows_of(given.loader)
         if len(rows) != self._rows or not rows:
@@ -100,7 +100,7 @@ class PrivateParticipation(Participation):
         """Write the update.
 
         Raises:
-            Misused: not all of it is from private steps.
+            Misused: If any change to the model did not come from private steps.
         """
         if self._steps is None:
             raise Misused(not_private("the script took no batch from `fl.private`"))
@@ -112,36 +112,36 @@ class PrivateParticipation(Participation):
         super().hand_in()
 
     def end(self) -> None:
-        """Leave the script's model and optimizer as plain ones."""
+        """Restore the script's model and optimizer to non-private behavior."""
         if self._steps is not None:
             self._steps.end()
 
     def _warn_of_idle(self, new: Mapping[str, Array], same: list[str], fixed: set[str]) -> None:
-        """Say nothing, and note nothing for the next round."""
+        """Skip the warnings, and record nothing for the next round."""
 
     def _tell(self, done: int) -> None:
         SILENCE.report({"event": "step_finished", "step": done, "steps": self.privacy.steps})
 
 
 def _has(module: Any, tensors: Mapping[str, Array]) -> bool:
-    """Whether a module has these very numbers."""
+    """Return whether a module's tensors equal the given ones exactly."""
     own = as_model(module).tensors()
     return all(
-        name in own and np.array_equal(own[name], each, equal_nan=True)
-        for name, each in tensors.items()
+        name in own and np.array_equal(own[name], array, equal_nan=True)
+        for name, array in tensors.items()
     )
 
 
 @dataclass(frozen=True, eq=False)
 class Batches:
-    """A script's loader: as it is, but in a private round.
+    """A loader wrapper that yields DP-SGD batches in private rounds and plain ones otherwise.
 
     Attributes:
-        model: What is trained on its batches.
-        optimizer: By what.
-        loader: The script's own.
+        model: The model that is trained on the batches.
+        optimizer: The model's optimizer.
+        loader: The script's loader.
         loss_reduction: Whether the loss is the ``mean`` or the ``sum`` over a batch.
-        present: Returns the round that is going on, if it is a private one.
+        present: Returns the current round if it is private, else None.
     """
 
     model: Any
@@ -151,15 +151,15 @@ class Batches:
     present: Callable[[], PrivateParticipation | None]
 
     def __iter__(self) -> Iterator[Any]:
-        """Go through the batches."""
-        found = self.present()
-        return iter(self.loader) if found is None else found.batches(self)
+        """Iterate over the batches."""
+        private_round = self.present()
+        return iter(self.loader) if private_round is None else private_round.batches(self)
 
     def __len__(self) -> int:
-        """How many there are."""
-        found = self.present()
-        return len(self.loader) if found is None else max(1, found.privacy.steps)
+        """Return the number of batches."""
+        private_round = self.present()
+        return len(self.loader) if private_round is None else max(1, private_round.privacy.steps)
 
     def __getattr__(self, name: str) -> Any:
-        """Leave all else to the loader."""
+        """Delegate other attributes to the loader."""
         return getattr(object.__getattribute__(self, "loader"), name)

@@ -1,7 +1,7 @@
-"""Private steps of a PyTorch script (DP-SGD), with the gradients of single rows from Opacus.
+"""DP-SGD for PyTorch scripts, using per-sample gradients from Opacus.
 
-The script's model and optimizer get hooks and stay the objects that they were, so the tensors keep
-their names, and the next round may be a plain one.
+The script's model and optimizer are hooked rather than wrapped, so tensors keep their names and the
+next round can be non-private.
 """
 
 from __future__ import annotations
@@ -38,23 +38,23 @@ OTHERWISE = (
 
 
 def check_possible(module: Any) -> None:
-    """Make sure that a module can be trained privately.
+    """Check that a module can be trained with DP-SGD.
 
     Raises:
-        Misused: a layer cannot, or Opacus is not there.
+        Misused: If a layer is unsupported or Opacus is not installed.
     """
     nn = sys.modules["torch"].nn
-    for name, part in module.named_modules():
-        kind = type(part).__name__
-        if isinstance(part, nn.modules.batchnorm._BatchNorm):  # noqa: SLF001 - all kinds have it
-            size = part.num_features
+    for name, layer in module.named_modules():
+        kind = type(layer).__name__
+        if isinstance(layer, nn.modules.batchnorm._BatchNorm):  # noqa: SLF001 - all kinds have it
+            size = layer.num_features
             instead = f"nn.GroupNorm({math.gcd(32, max(1, size // 2))}, {size})"
-        elif getattr(part, "track_running_stats", False):
+        elif getattr(layer, "track_running_stats", False):
             instead = f"nn.{kind}(…, track_running_stats=False)"
-        elif kind in _BY_OPACUS and any(each.requires_grad for each in part.parameters()):
+        elif kind in _BY_OPACUS and any(param.requires_grad for param in layer.parameters()):
             instead = f"opacus.layers.DP{kind}"
-        elif any(p.requires_grad for p in part.parameters(recurse=False)) and (
-            buffers := dict(part.named_buffers())
+        elif any(p.requires_grad for p in layer.parameters(recurse=False)) and (
+            buffers := dict(layer.named_buffers())
         ):
             raise Misused(
                 f"layer {name or kind!r} has both trainable parameters and the buffer "
@@ -72,19 +72,19 @@ def check_possible(module: Any) -> None:
 
 
 class Steps:
-    """The private steps of one round.
+    """The DP-SGD steps of one round.
 
     Args:
-        privacy: What the round asks for.
-        rows: How many there are, with noise.
+        privacy: The round's privacy parameters.
+        rows: The noisy row count.
         module: The script's model.
-        optimizer: The script's.
-        loss_reduction: Whether its loss is the ``mean`` or the ``sum`` over a batch.
-        stepped: Hears how many steps are done.
+        optimizer: The script's optimizer.
+        loss_reduction: Whether the loss is the ``mean`` or the ``sum`` over a batch.
+        stepped: Called after each step with the number of completed steps.
         rejected: Called if the script fails a check before its first step.
 
     Raises:
-        Misused: the optimizer is not for this model.
+        Misused: If the optimizer, the parameter dtypes or ``loss_reduction`` are unsuitable.
     """
 
     def __init__(
@@ -108,10 +108,10 @@ class Steps:
             optimizer, noise_multiplier=0, max_grad_norm=privacy.clip, expected_batch_size=1
         )
         self._check_parameters()
-        optimizer.state.clear()  # the momentum of a plain round is made of gradients without noise
-        for part in module.modules():
-            if getattr(part, "inplace", False) is True:
-                part.inplace = False  # the same numbers, and hooks cannot follow the other way
+        optimizer.state.clear()  # momentum from a non-private round holds un-noised gradients
+        for layer in module.modules():
+            if getattr(layer, "inplace", False) is True:
+                layer.inplace = False  # same result, and the hooks cannot track in-place ops
         self._gradients = SampleGradients(module, loss_reduction, self._fail)
         self._probes = ProbeSteps(module, optimizer, self._gradients, self._fail)
         self._independence: RowIndependence | None = None
@@ -126,17 +126,17 @@ class Steps:
         self._known = self._copy()
 
     def batches(self, loader: Any, rows: Sequence[int]) -> Iterator[Any]:
-        """Yield a batch for each step that is left; after the last, one that changes nothing."""
+        """Yield a batch per remaining step, or one batch without effect if no step remains."""
         # Not `yield from`: the check must survive a script that drops this iterator after a batch.
         for probe in self._probe_batches(loader, rows):  # noqa: UP028
             yield probe
         self._checking = None
-        left = max(1, self._privacy.steps - self.done)
-        ours, theirs = itertools.tee(self._privacy.draw(len(rows)) for _ in range(left))
-        # A row stands in for none: the script, and its schedule, go the same way in each case.
-        chosen = ([rows[each] for each in drawn or [0]] for drawn in theirs)
-        for batch, drawn in zip(self._load(loader, chosen, loader.collate_fn), ours, strict=True):
-            if any(each.grad_sample is not None for each in self._clipping.params):
+        remaining = max(1, self._privacy.steps - self.done)
+        draws, loader_draws = itertools.tee(self._privacy.draw(len(rows)) for _ in range(remaining))
+        # Pad an empty sample with one row, so that the script and its scheduler behave as usual.
+        chosen = ([rows[index] for index in drawn or [0]] for drawn in loader_draws)
+        for batch, drawn in zip(self._load(loader, chosen, loader.collate_fn), draws, strict=True):
+            if any(param.grad_sample is not None for param in self._clipping.params):
                 raise Misused(
                     "a private round takes one step for each batch: call `optimizer.step()` after "
                     "each `backward()`, and gather no gradients"
@@ -158,17 +158,17 @@ class Steps:
             raise Misused(_UNCHECKED)
 
     def check_unchanged(self) -> None:
-        """Make sure that the model is as the last step left it.
+        """Check that the model has not changed since the last step.
 
         Raises:
-            Misused: it is not.
+            Misused: If it has.
         """
         now = self._tensors()
         if len(now) != len(self._known) or not all(map(self._is_same, now, self._known)):
             raise Misused(OTHERWISE)
 
     def end(self) -> None:
-        """Take the hooks away."""
+        """Remove the hooks."""
         self._probes.exit_if_forked()
         if self._checking is not None:
             self._checking.close()
@@ -209,7 +209,7 @@ class Steps:
         raise Misused(message)
 
     def _before(self, _optimizer: Any, args: tuple[Any, ...], named: dict[str, Any]) -> None:
-        """Put gradients with noise in the place of the script's."""
+        """Replace the script's gradients with clipped and noised ones."""
         drawn, self._drawn = self._drawn, None
         if self._failure is not None:
             raise Misused(self._failure)
@@ -222,8 +222,8 @@ class Steps:
         self._gradients.check_shapes(parameters, rows)
         self._gradients.check_complete(parameters, rows)
         for group in self.optimizer.param_groups:
-            for each in group["params"]:
-                each.grad = None
+            for param in group["params"]:
+                param.grad = None
         if self._probes.rows:
             self._probes.finish(parameters)
         else:
@@ -235,31 +235,31 @@ class Steps:
         self._gradients.clear()
 
     def _add_up(self, parameters: list[Any], rows: int) -> None:
-        for each in parameters:
-            if each.grad_sample is None:  # a part that this batch did not use
-                each.grad_sample = each.new_zeros((rows, *each.shape))
-            # NaN in the sum would tell that a row is there, whatever the noise.
-            each.grad_sample = each.grad_sample[:rows].nan_to_num_(0, 0, 0)
+        for param in parameters:
+            if param.grad_sample is None:  # unused in this batch
+                param.grad_sample = param.new_zeros((rows, *param.shape))
+            # A NaN in the sum would reveal a row's presence despite the noise.
+            param.grad_sample = param.grad_sample[:rows].nan_to_num_(0, 0, 0)
         self._clipping.clip_and_accumulate()
-        for each in parameters:
-            noise = normal(each.numel()).reshape(each.shape)
+        for param in parameters:
+            noise = normal(param.numel()).reshape(param.shape)
             summed = (
-                each.summed_grad.cpu().numpy() + noise * self._privacy.noise * self._privacy.clip
+                param.summed_grad.cpu().numpy() + noise * self._privacy.noise * self._privacy.clip
             )
-            each.grad = self._torch.as_tensor(summed / self._divisor).to(each)
-            each.summed_grad = None
+            param.grad = self._torch.as_tensor(summed / self._divisor).to(param)
+            param.summed_grad = None
 
     def _after(self, *_step: Any) -> None:
         if self._checking is None:  # a probe's parameters are temporary
             self._known = self._copy()
 
     def _check_parameters(self) -> None:
-        own = {id(each) for each in self.module.parameters()}
-        for each in self._clipping.params:
-            if id(each) not in own:
+        model_ids = {id(param) for param in self.module.parameters()}
+        for param in self._clipping.params:
+            if id(param) not in model_ids:
                 raise Misused("the optimizer of a private round may train nothing but its model")
-            if each.dtype not in (self._torch.float32, self._torch.float64):
-                raise Misused(f"{each.dtype} rounds too much for a private step: train in float32")
+            if param.dtype not in (self._torch.float32, self._torch.float64):
+                raise Misused(f"{param.dtype} rounds too much for a private step: train in float32")
 
     def _is_same(self, now: Any, before: Any) -> bool:
         return now.shape == before.shape and bool(
@@ -267,24 +267,24 @@ class Steps:
         )
 
     def _tensors(self) -> list[Any]:
-        return [each.detach() for each in (*self.module.parameters(), *self.module.buffers())]
+        return [tensor.detach() for tensor in (*self.module.parameters(), *self.module.buffers())]
 
     def _copy(self) -> list[Any]:
-        return [each.clone() for each in self._tensors()]
+        return [tensor.clone() for tensor in self._tensors()]
 
 
 def rows_of(loader: Any) -> Sequence[int]:
-    """Return the numbers of the rows that a loader goes through.
+    """Return the indices of the rows that a loader iterates over.
 
     Raises:
-        Misused: they cannot be drawn one by one, each with the same chance.
+        Misused: If the loader does not allow sampling rows independently and uniformly.
     """
     data = sys.modules["torch"].utils.data
     if isinstance(loader, data.DataLoader) and loader.batch_size is not None:
         if type(loader.sampler) in (data.SequentialSampler, data.RandomSampler):
             return range(len(loader.dataset))
         if type(loader.sampler) is data.SubsetRandomSampler:
-            return sorted({int(each) for each in loader.sampler.indices})
+            return sorted({int(index) for index in loader.sampler.indices})
     raise Misused(
         "a private round draws the rows itself: give `fl.private` a DataLoader with a batch size, "
         "over a data set that has a length, and without a sampler of its own"

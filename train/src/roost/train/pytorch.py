@@ -1,4 +1,4 @@
-"""PyTorch modules: all of ``state_dict()``, parameters and buffers, or all but what is frozen."""
+"""Support for PyTorch modules: all of ``state_dict()``, optionally without frozen parameters."""
 
 import hashlib
 from collections.abc import Callable, Iterator
@@ -18,24 +18,24 @@ _PARALLEL = ("DataParallel", "DistributedDataParallel")
 
 
 class TorchModel(Model):
-    """A module.
+    """The ``Model`` adapter for a PyTorch module.
 
     Args:
-        torch: The package, which the script has imported.
+        torch: The ``torch`` package, which the script has imported.
         module: The script's module.
-        keep_frozen: Whether it is a model without its frozen parameters. Its buffers are all
-            there: training changes running means also in a part that is frozen.
+        keep_frozen: Whether to omit the frozen parameters. Buffers are always included, because
+            training updates running statistics even in frozen layers.
     """
 
     def __init__(self, torch: Any, module: Any, *, keep_frozen: bool = False) -> None:
         self._torch = torch
         self._keep_frozen = keep_frozen
-        # The wrapped module has the same parameters, and names that other devices have as well.
+        # Unwrap it: the inner module has the same parameters, under names that other devices share.
         self._module = module.module if type(module).__name__ in _PARALLEL else module
 
     @property
     def module(self) -> Any:
-        """The module itself."""
+        """The underlying module."""
         return self._module
 
     def tensors(self) -> dict[str, Array]:
@@ -43,7 +43,7 @@ class TorchModel(Model):
         return {_plain(name): self._array(name, value) for name, value in self._state()}
 
     def load(self, tensors: Tensors) -> None:
-        """Copy the numbers into the module, on whatever device it is."""
+        """Copy the tensors into the module, on whichever PyTorch device it is."""
         names = {_plain(name): name for name, _ in self._state()}
         state = self._module.state_dict()
         for name, array in tensors.items():
@@ -53,43 +53,43 @@ class TorchModel(Model):
 
     @contextmanager
     def measured(self) -> Iterator[None]:
-        """Put each part back into training or evaluation mode, as it was."""
-        modes = [(part, part.training) for part in self._module.modules()]
+        """Restore each submodule's training or evaluation mode on exit."""
+        modes = [(submodule, submodule.training) for submodule in self._module.modules()]
         try:
             yield
         finally:
-            for part, mode in modes:
-                part.training = mode
+            for submodule, mode in modes:
+                submodule.training = mode
 
     def fingerprint(self, ignored: Callable[[str], bool], known: str = "") -> str:
-        """Return a digest of the frozen parameters, rounded to BF16, in which some devices compute.
+        """Return a digest of the frozen parameters, rounded to BF16 since some devices use it.
 
-        Models on disk have it in their metadata. Copies that nothing computes with are left out:
-        peft keeps one of each part that it trains whole, such as a new head, drawn at random.
+        Stored models have this digest in their metadata. Unused copies are excluded: peft retains
+        one of each module that it trains in full, such as a randomly initialized head.
         """
         names = [_plain(name) for name, _ in self._module.named_parameters()]
         trained = {name.partition(_TRAINED)[0] for name in names if _TRAINED in name}
         unused = {name for name in names if name.partition(_COPY)[0] in trained and _COPY in name}
-        new = self._digest(lambda name: name in unused or ignored(name))
-        # Models of earlier versions were made with the copies.
-        is_earlier = known and known != new and unused and known == self._digest(ignored)
-        return known if is_earlier else new
+        current = self._digest(lambda name: name in unused or ignored(name))
+        # Earlier releases included the copies in the digest.
+        is_earlier = known and known != current and unused and known == self._digest(ignored)
+        return known if is_earlier else current
 
     def _digest(self, ignored: Callable[[str], bool]) -> str:
         torch, digest = self._torch, hashlib.sha256()
-        found = [
+        frozen = [
             (_plain(name), value.detach())
             for name, value in self._module.named_parameters()
             if self._stays(value) and not ignored(_plain(name))
         ]
-        for name, value in found:
-            plain = value.to(torch.bfloat16) if value.is_floating_point() else value
+        for name, value in frozen:
+            rounded = value.to(torch.bfloat16) if value.is_floating_point() else value
             digest.update(f"{name} {tuple(value.shape)}\n".encode())
-            digest.update(plain.cpu().contiguous().reshape(-1).view(torch.uint8).numpy())
-        return digest.hexdigest() if found else ""
+            digest.update(rounded.cpu().contiguous().reshape(-1).view(torch.uint8).numpy())
+        return digest.hexdigest() if frozen else ""
 
     def frozen(self) -> set[str]:
-        """Return the names of all frozen parameters, whether they travel or not."""
+        """Return the names of all frozen parameters, whether or not they are sent."""
         parameters = self._module.named_parameters(remove_duplicate=False)
         return {_plain(name) for name, value in parameters if not value.requires_grad}
 
@@ -99,10 +99,10 @@ class TorchModel(Model):
         return {_plain(name) for name, _ in buffers} | self.frozen()
 
     def faults(self, idle: list[str], *, is_whole: bool) -> Faults:
-        """Return those that have a gradient, which nobody used.
+        """Return the unchanged parameters that have a gradient, or all if nothing changed.
 
-        Without one a part may be unused on purpose, and a bias before batch normalisation has one
-        that is 0 but for rounding.
+        A parameter without a gradient may be unused on purpose. A bias before batch normalization
+        has a gradient that is zero except for rounding.
         """
         if is_whole:
             return idle, ANOTHER
@@ -115,33 +115,33 @@ class TorchModel(Model):
         return forgotten, "they have gradients, so the optimizer may have been made without them"
 
     def tied(self) -> list[tuple[str, ...]]:
-        """Return the names of each tensor that travels and has several.
+        """Return the names of each tied tensor that is sent.
 
-        What only shares memory, such as views, counts as several tensors: on another device it may
-        share nothing.
+        Tensors that only share memory, such as views, count as separate, because they may not share
+        it on another device.
         """
         module = self._module
-        same = {
+        tensor_ids = {
             _plain(name): id(value)
             for named in (module.named_parameters, module.named_buffers)
             for name, value in named(remove_duplicate=False)
         }
         groups: dict[int, list[str]] = {}
         for name in map(_plain, dict(self._state())):
-            if name in same:
-                groups.setdefault(same[name], []).append(name)
+            if name in tensor_ids:
+                groups.setdefault(tensor_ids[name], []).append(name)
         return [tuple(names) for names in groups.values() if len(names) > 1]
 
     def _stays(self, parameter: Any) -> bool:
         return self._keep_frozen and not parameter.requires_grad
 
     def _state(self) -> Iterator[tuple[str, Any]]:
-        """Yield the tensors; a module may keep other things there."""
-        # One that is used at two places has two names.
+        """Yield the tensors to exchange from ``state_dict()``, skipping other values."""
+        # A parameter that is used in two places has two names.
         parameters = self._module.named_parameters(remove_duplicate=False)
-        stay = {name for name, value in parameters if self._stays(value)}
+        local = {name for name, value in parameters if self._stays(value)}
         for name, value in self._module.state_dict().items():
-            if isinstance(value, self._torch.Tensor) and name not in stay:
+            if isinstance(value, self._torch.Tensor) and name not in local:
                 yield name, value
 
     def _array(self, name: str, value: Any) -> Array:
@@ -164,5 +164,5 @@ class TorchModel(Model):
 
 
 def _plain(name: str) -> str:
-    """Return a tensor's name without the mark of ``torch.compile``."""
+    """Return a tensor's name without the prefix that ``torch.compile`` adds."""
     return name.replace(_COMPILED, "")

@@ -1,4 +1,4 @@
-"""Models as arrays in dictionaries, lists, tuples and objects that hold no more than such."""
+"""Support for pytree models: arrays nested in dictionaries, lists, tuples and dataclasses."""
 
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, MutableSequence
 from copy import copy
@@ -12,27 +12,27 @@ from roost.train.measured import is_measured
 from roost.train.model import Model
 from roost.train.unchanged import RESUMED, Faults
 
-#: What an optimizer remembers, in the state of Flax's examples.
 _NOT_OF_THE_MODEL = {"opt_state"}
+"""Fields that hold optimizer state, as in the train state of Flax's examples."""
 
 Put = Callable[[object], None]
 
 
 def is_tree(model: object) -> bool:
-    """Whether this holds arrays by names or places."""
+    """Return whether an object is a mapping, list, tuple or dataclass instance."""
     return isinstance(model, Mapping | MutableSequence | tuple) or (
         is_dataclass(model) and not isinstance(model, type)
     )
 
 
 class PytreeModel(Model):
-    """Arrays by name; those in something that is in the model have both names: ``dense.kernel``.
+    """The ``Model`` adapter for a pytree. Nested arrays have dotted names: ``dense.kernel``.
 
-    Each array counts by itself: the script may replace one and not the other.
+    Shared arrays are not treated as tied, since the script may replace only one of them.
 
     Args:
-        tree: What the script has.
-        put: Lets the script go on with another object, where this one cannot be changed.
+        tree: The script's pytree.
+        put: Gives the script a replacement object if the tree is immutable.
     """
 
     def __init__(self, tree: Any, put: Put | None = None) -> None:
@@ -40,19 +40,19 @@ class PytreeModel(Model):
         self._put = put
 
     def tensors(self) -> dict[str, Array]:
-        """Return the arrays; numbers count as arrays without dimensions."""
-        found: dict[str, Array] = {}
+        """Return the arrays by name; scalars count as zero-dimensional arrays."""
+        arrays: dict[str, Array] = {}
         for name, value in _leaves(self._tree, ""):
             array = read(name, value)
             if array is None:
                 continue
-            if name in found:
+            if name in arrays:
                 raise NotAModel(f"two arrays of the model have the name {name!r}: rename one")
-            found[name] = array
-        return found
+            arrays[name] = array
+        return arrays
 
     def load(self, tensors: Tensors) -> None:
-        """Write into the arrays that are there, so that the script's other references see it."""
+        """Load the tensors in place where possible, so that the script's references see them."""
         new = _filled(self._tree, "", tensors)
         if new is self._tree:
             return
@@ -65,11 +65,11 @@ class PytreeModel(Model):
         self._tree = new
 
     def non_trainable(self) -> set[str]:
-        """Return those that have the names which libraries give to what they measure."""
+        """Return the names that conventionally denote running statistics."""
         return {name for name in self.tensors() if is_measured(name)}
 
     def faults(self, idle: list[str], *, is_whole: bool) -> Faults:
-        """The script may have trained others of the same names."""
+        """Return all unchanged arrays, since the script may have trained copies of them."""
         return idle, (
             "`w -= step` changes an array of the model, while `w = w - step` makes another one, "
             "which is not handed in" + (f". {RESUMED}" if is_whole else "")
@@ -77,15 +77,17 @@ class PytreeModel(Model):
 
 
 def _items(tree: Any) -> list[tuple[Any, Any]]:
-    """Return what is in a tree, by name or place."""
+    """Return a tree's children as (key or index, value) pairs."""
     if isinstance(tree, Mapping):
         return list(tree.items())
     if hasattr(tree, "_fields"):
         return list(zip(tree._fields, tree, strict=True))
     if is_dataclass(tree):
-        # Of JAX's libraries, with functions and sizes beside the arrays.
-        held = [(each.name, getattr(tree, each.name, None)) for each in fields(tree)]
-        return [each for each in held if each[0] not in _NOT_OF_THE_MODEL and not _is_size(each[1])]
+        # Dataclasses of JAX libraries hold functions and sizes besides the arrays.
+        pairs = [(field.name, getattr(tree, field.name, None)) for field in fields(tree)]
+        return [
+            pair for pair in pairs if pair[0] not in _NOT_OF_THE_MODEL and not _is_size(pair[1])
+        ]
     return list(enumerate(tree))
 
 
@@ -94,7 +96,7 @@ def _is_size(value: object) -> bool:
 
 
 def _leaves(tree: Any, prefix: str, *, strict: bool = True) -> Iterator[tuple[str, Any]]:
-    """Yield all arrays; what else there is counts as a mistake where only arrays should be."""
+    """Yield all arrays by name. In strict mode, other leaves outside dataclasses are errors."""
     strict = strict and not is_dataclass(tree)
     for key, value in _items(tree):
         name = f"{prefix}{key}"
@@ -110,7 +112,7 @@ def _leaves(tree: Any, prefix: str, *, strict: bool = True) -> Iterator[tuple[st
 
 
 def _filled(tree: Any, prefix: str, tensors: Tensors) -> Any:
-    """Put numbers into a tree; return it, or one like it if it cannot be changed."""
+    """Load tensors into a tree; return it, or an updated copy if it is immutable."""
     changed = {}
     for key, value in _items(tree):
         name = f"{prefix}{key}"
@@ -125,7 +127,7 @@ def _filled(tree: Any, prefix: str, tensors: Tensors) -> Any:
 
 
 def _with(tree: Any, changed: dict[Any, Any]) -> Any:
-    """Replace some of what is in a tree, or in a copy of one that cannot be changed."""
+    """Replace some of a tree's children, in place or in a copy if it is immutable."""
     if isinstance(tree, MutableMapping | MutableSequence):
         for key, value in changed.items():
             tree[key] = value
@@ -137,6 +139,6 @@ def _with(tree: Any, changed: dict[Any, Any]) -> Any:
     if is_dataclass(tree):
         new = copy(tree)
         for key, value in changed.items():
-            object.__setattr__(new, key, value)  # they are frozen
+            object.__setattr__(new, key, value)  # the dataclass may be frozen
         return new
     return tuple(changed.get(n, value) for n, value in enumerate(tree))

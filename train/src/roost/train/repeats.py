@@ -1,4 +1,4 @@
-"""Noticing a device whose training does not go on from the round's model."""
+"""Detection of training that ignores the round's model and repeats the same result."""
 
 import hashlib
 import os
@@ -11,12 +11,12 @@ _LOOKED_AT = 1000
 
 
 class Repeats:
-    """What this device handed in last.
+    """A record of this device's last update.
 
     Args:
-        file: Where that is noted, as a digest.
-        base: The version that this round began with: training it again, as after a round that
-            failed, gives the same with good reason.
+        file: Where its digest is stored.
+        base: The URI of this round's base model. Training the same version again, as after a
+            failed round, is expected to give the same result.
     """
 
     def __init__(self, file: Path, base: str) -> None:
@@ -24,13 +24,13 @@ class Repeats:
         self._base = base
 
     def has(self, new: Tensors) -> bool:
-        """Whether a round on another version ended with the very same numbers; note these."""
+        """Record this result and return whether the last one, from another base, was the same."""
         digest = hashlib.sha256()
         for name in sorted(new):
-            numbers = new[name].reshape(-1)
-            digest.update(numbers[:: max(1, numbers.size // _LOOKED_AT)].tobytes())
-        said = digest.hexdigest()
-        # Where a program may write nothing, nobody is warned.
+            values = new[name].reshape(-1)
+            digest.update(values[:: max(1, values.size // _LOOKED_AT)].tobytes())
+        current = digest.hexdigest()
+        # Skip the check if the program cannot write files.
         with suppress(OSError, ValueError):
             last_base, _, last = (
                 self._file.read_text(encoding="utf-8").partition(" ")
@@ -38,6 +38,6 @@ class Repeats:
                 else ("", "", "")
             )
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
-            self._file.write_text(f"{self._base} {said}", encoding="utf-8")
-            return last == said and last_base != self._base
+            self._file.write_text(f"{self._base} {current}", encoding="utf-8")
+            return last == current and last_base != self._base
         return False

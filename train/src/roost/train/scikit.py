@@ -1,7 +1,7 @@
-"""Scikit-learn's linear models and multilayer perceptrons.
+"""Support for scikit-learn's linear models and MLPs.
 
-Their parameters get the names and shapes that layers have in PyTorch and in the training guest,
-``layers.0.weight`` (outputs × inputs) and ``layers.0.bias``: all of them can learn one model.
+Their parameters use the same names and shapes as layers in PyTorch and in the training guest,
+``layers.0.weight`` (outputs × inputs) and ``layers.0.bias``, so all three can train one model.
 """
 
 import warnings
@@ -16,7 +16,7 @@ from roost.train.model import Model
 from roost.train.printing import warn
 
 _VOTE = "let each device hand in its own, and let these vote, as examples/recipes/forest.py does"
-#: What to do where parameters have no mean, by what such an estimator has after it was fitted.
+# Advice for estimators that cannot be averaged, keyed by an attribute that they have once fitted.
 _WAYS = {
     "cluster_centers_": (
         "pass its centres, and let each device begin with them: `model = {'centres': x[:k]}`, and "
@@ -32,34 +32,34 @@ _WAYS = {
 
 
 def is_estimator(model: object) -> bool:
-    """Tell scikit-learn's estimators from everything else, without importing it."""
+    """Return whether an object is a scikit-learn estimator, without importing the library."""
     return hasattr(model, "get_params") and hasattr(model, "fit")
 
 
 def is_fresh(model: object) -> bool:
-    """Whether this is an estimator that was never fitted, and so has no parameters yet."""
+    """Return whether an object is an estimator that has no fitted coefficients."""
     return is_estimator(model) and not hasattr(model, "coef_") and not hasattr(model, "coefs_")
 
 
 def when_fitted(estimator: Any, join: Callable[[], None]) -> None:
-    """Call ``join`` when the script fits a fresh estimator for the first time.
+    """Call ``join`` when the script first fits an unfitted estimator.
 
-    Only the data tells the shapes of its parameters: it is fitted briefly, then joins, and then it
-    is fitted as the script says.
+    The parameter shapes depend on the data, so the estimator is fitted briefly, joins the round,
+    and is then fitted as the script requested.
     """
     names = [name for name in ("fit", "partial_fit") if hasattr(estimator, name)]
 
     def fit(name: str, *data: Any, **more: Any) -> Any:
-        for each in names:
-            delattr(estimator, each)  # from now on it is the estimator's own again
-        most = {"max_iter": estimator.get_params().get("max_iter")}
+        for method in names:
+            delattr(estimator, method)  # restore the estimator's own method
+        original = {"max_iter": estimator.get_params().get("max_iter")}
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # that this is too short
-            if most["max_iter"] is not None:
+            warnings.simplefilter("ignore")  # convergence warnings
+            if original["max_iter"] is not None:
                 estimator.set_params(max_iter=1)
             getattr(estimator, name)(*data, **more)
-        if most["max_iter"] is not None:
-            estimator.set_params(**most)
+        if original["max_iter"] is not None:
+            estimator.set_params(**original)
         join()
         return getattr(estimator, name)(*data, **more)
 
@@ -68,10 +68,10 @@ def when_fitted(estimator: Any, join: Callable[[], None]) -> None:
 
 
 def check_goes_on(estimator: Any) -> None:
-    """Say so if ``fit`` forgets what the round brought, so that more rounds change nothing.
+    """Warn if ``fit`` discards the round's parameters, which makes further rounds useless.
 
     Raises:
-        Misused: only its solver does that.
+        Misused: If the solver is the cause, since another solver would work.
     """
     name = type(estimator).__name__
     if getattr(estimator, "solver", "") == "liblinear":
@@ -87,7 +87,7 @@ def check_goes_on(estimator: Any) -> None:
 
 
 def _learn_on(estimator: Any, *data: Any, **more: Any) -> Any:
-    """Call its own ``partial_fit``, which with ``warm_start`` refuses batches that lack a class."""
+    """Call ``partial_fit`` without ``warm_start``, which rejects batches that lack a class."""
     estimator.warm_start = False
     try:
         return type(estimator).partial_fit(estimator, *data, **more)
@@ -96,7 +96,7 @@ def _learn_on(estimator: Any, *data: Any, **more: Any) -> Any:
 
 
 def leave(estimator: Any) -> None:
-    """Give an estimator its own ``partial_fit`` back: scripts save it, and others open that."""
+    """Restore an estimator's own ``partial_fit``, so that a saved copy loads without Roost."""
     vars(estimator).pop("partial_fit", None)
 
 
@@ -115,17 +115,17 @@ class ScikitModel(Model):
             )
         is_derived = isinstance(getattr(type(estimator), "coef_", None), property)
         if not self._is_deep and (is_derived or not hasattr(estimator, "coef_")):
-            ways = (way for has, way in _WAYS.items() if hasattr(estimator, has))
-            usual = "linear models and multilayer perceptrons have some, once they were fitted"
+            hints = (hint for attribute, hint in _WAYS.items() if hasattr(estimator, attribute))
+            default = "linear models and multilayer perceptrons have some, once they were fitted"
             raise NotAModel(
-                f"this {name} has no parameters that can be averaged: {next(ways, usual)}"
+                f"this {name} has no parameters that can be averaged: {next(hints, default)}"
             )
         if getattr(estimator, "average", False):
             raise NotAModel(
                 f"{name}(average=True) keeps a second set of parameters; take average=False"
             )
         if hasattr(estimator, "warm_start"):
-            # Else `fit` forgets what the round brought, and each device begins anew.
+            # Otherwise `fit` discards the round's parameters and each device starts from scratch.
             estimator.warm_start = True
         if self._is_deep and hasattr(estimator, "partial_fit"):
             estimator.partial_fit = partial(_learn_on, estimator)
@@ -135,31 +135,33 @@ class ScikitModel(Model):
         return {name: array.astype(np.float32) for name, array in self._layers()}
 
     def load(self, tensors: Tensors) -> None:
-        """Take the numbers over."""
+        """Load the tensors into the estimator."""
         if self._is_deep:
             # In place: the estimator's optimizer refers to these arrays.
             for name, array in self._layers():
                 array[...] = tensors.get(name, array)
             return
         for attribute, name in (("coef_", "layers.0.weight"), ("intercept_", "layers.0.bias")):
-            there = np.asarray(getattr(self._estimator, attribute))
+            current = np.asarray(getattr(self._estimator, attribute))
             if name in tensors:
-                new = np.array(tensors[name], there.dtype, order="C").reshape(there.shape)
-                setattr(self._estimator, attribute, new if there.shape else float(new))
+                new = np.array(tensors[name], current.dtype, order="C").reshape(current.shape)
+                setattr(self._estimator, attribute, new if current.shape else float(new))
 
     def classes(self) -> list[str]:
-        """Return a classifier's, which it took from the data that it was fitted to."""
-        found = np.asarray(getattr(self._estimator, "classes_", ()))
-        # 1, 1.0 and True are one class, whatever a device's table made of them.
-        return [f"{each:.17g}" if found.dtype.kind in "biuf" else str(each) for each in found]
+        """Return the class labels that a classifier found in its training data."""
+        labels = np.asarray(getattr(self._estimator, "classes_", ()))
+        # Treat 1, 1.0 and True as one class, however a device's table was parsed.
+        return [f"{label:.17g}" if labels.dtype.kind in "biuf" else str(label) for label in labels]
 
     def _layers(self) -> Iterator[tuple[str, Array]]:
-        found = self._estimator
+        estimator = self._estimator
         if self._is_deep:
-            for i, (weight, bias) in enumerate(zip(found.coefs_, found.intercepts_, strict=True)):
+            for i, (weight, bias) in enumerate(
+                zip(estimator.coefs_, estimator.intercepts_, strict=True)
+            ):
                 yield f"layers.{i}.weight", weight.T
                 yield f"layers.{i}.bias", bias
             return
-        weight = np.atleast_2d(found.coef_)
+        weight = np.atleast_2d(estimator.coef_)
         yield "layers.0.weight", weight
-        yield "layers.0.bias", np.broadcast_to(found.intercept_, weight.shape[:1])
+        yield "layers.0.bias", np.broadcast_to(estimator.intercept_, weight.shape[:1])

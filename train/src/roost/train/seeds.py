@@ -1,4 +1,4 @@
-"""Random numbers that differ between rounds and devices; a repeated round draws the same."""
+"""Random seeds that differ between rounds and devices, but repeat when a round is repeated."""
 
 import random
 import sys
@@ -15,7 +15,7 @@ _64_BITS = 2**64 - 1
 
 
 def seed_of(round_id: str, participant: str) -> int:
-    """Return the seed that the training guest takes as well: FNV-1a of both, 64 bits."""
+    """Return the same seed as the training guest: the 64-bit FNV-1a hash of both ids."""
     value = _FNV_OFFSET
     for byte in f"{round_id}:{participant}".encode():
         value = ((value ^ byte) * _FNV_PRIME) & _64_BITS
@@ -23,21 +23,21 @@ def seed_of(round_id: str, participant: str) -> int:
 
 
 def seed_all(seed: int) -> None:
-    """Seed Python, NumPy and PyTorch, which the script may import only later."""
+    """Seed Python, NumPy and PyTorch, even if the script imports PyTorch later."""
     random.seed(seed)
     np.random.seed(seed % 2**32)  # noqa: NPY002 - scripts and scikit-learn draw from there
     if torch := sys.modules.get("torch"):
         torch.manual_seed(seed)
     else:
-        sys.meta_path[:] = [each for each in sys.meta_path if not isinstance(each, _Later)]
+        sys.meta_path[:] = [hook for hook in sys.meta_path if not isinstance(hook, _Later)]
         sys.meta_path.insert(0, _Later(seed))
 
 
 class _Later(MetaPathFinder):
-    """Seeds PyTorch when the script imports it: in a later round it may be there from the start.
+    """An import hook that seeds PyTorch on import, to match rounds in which it is preloaded.
 
     Args:
-        seed: The seed.
+        seed: The seed for ``torch.manual_seed``.
     """
 
     def __init__(self, seed: int) -> None:
@@ -46,7 +46,7 @@ class _Later(MetaPathFinder):
     def find_spec(
         self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        """Find it as usual, and have it seeded once it is loaded. Libraries also only look."""
+        """Find ``torch`` and seed it on load, since libraries may look it up without loading."""
         spec = PathFinder.find_spec(name, path, target) if name == "torch" else None
         if spec is None or spec.loader is None:
             return None

@@ -1,4 +1,4 @@
-"""In a private round nothing that a script prints gets out: a loss tells of rows without noise."""
+"""Output suppression for private rounds, where a printed loss would leak un-noised data."""
 
 import json
 import os
@@ -10,29 +10,29 @@ _OUT, _ERROR = 1, 2
 
 
 class Silence:
-    """Standard output and standard error of this process, its libraries in C and its children."""
+    """A switch for the stdout and stderr of this process, its C libraries and its children."""
 
     def __init__(self) -> None:
         self._real: dict[int, int] = {}
 
     def begin(self) -> None:
-        """Let both lead nowhere."""
+        """Redirect both streams to the null device."""
         with open(os.devnull, "wb") as nowhere:  # noqa: PTH123 - a name of the system's
             for stream in {_OUT, _ERROR} - self._real.keys():
                 self._real[stream] = os.dup(stream)
                 os.dup2(nowhere.fileno(), stream)
 
     def end(self) -> None:
-        """Let both be heard again, for a round that is not private."""
+        """Restore both streams, for a non-private round."""
         self._restore(_OUT)
         self._restore(_ERROR)
 
     def end_for_errors(self) -> None:
-        """Let standard error be heard again, to say why the task fails."""
+        """Restore stderr, to report why the task failed."""
         self._restore(_ERROR)
 
     def report(self, event: Mapping[str, Any]) -> None:
-        """Report progress that tells nothing of the data."""
+        """Write a progress event to the real stdout. It must reveal nothing about the data."""
         if _OUT in self._real:
             os.write(self._real[_OUT], json.dumps(event).encode() + b"\n")
 

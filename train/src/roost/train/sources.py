@@ -1,4 +1,4 @@
-"""A script and the modules of its project, as text: found, and read, without running them."""
+"""Static discovery of a script's project modules and imports, without running them."""
 
 import ast
 import sysconfig
@@ -10,10 +10,10 @@ from pathlib import Path
 
 
 class Project:
-    """The files beside a script. They may change between two tasks, unlike libraries.
+    """The files in a script's folder, which unlike libraries may change between tasks.
 
     Args:
-        folder: The script's; it may hold an environment with libraries, too.
+        folder: The script's folder, which may also contain a virtual environment.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -21,43 +21,43 @@ class Project:
         self._libraries = {Path(sysconfig.get_path(name)) for name in ("purelib", "platlib")}
 
     def has(self, file: str | None) -> bool:
-        """Whether a module's file is the project's."""
-        place = Path(file or "")
-        return place.is_relative_to(self._folder) and not any(
-            map(place.is_relative_to, self._libraries)
+        """Return whether a module's file belongs to the project."""
+        path = Path(file or "")
+        return path.is_relative_to(self._folder) and not any(
+            map(path.is_relative_to, self._libraries)
         )
 
     def file_of(self, name: str) -> Path | None:
-        """Return where a module of the project is; None for others, and where there is none."""
+        """Return the file of a project module; None for libraries and missing modules."""
         first, *rest = name.split(".")
-        # A module that is missing, or that a library's own finder breaks on, is not the project's.
+        # A module that is missing, or on which a library's finder fails, is not in the project.
         with suppress(Exception):
             spec: ModuleSpec | None = find_spec(first)
             for part in rest:
                 if spec is None:
                     return None
                 # Not `find_spec`, which would run the package.
-                within = spec.submodule_search_locations
-                spec = PathFinder.find_spec(f"{spec.name}.{part}", within)
+                search_path = spec.submodule_search_locations
+                spec = PathFinder.find_spec(f"{spec.name}.{part}", search_path)
             if spec is not None and spec.has_location and self.has(spec.origin):
                 return Path(str(spec.origin))
         return None
 
 
 def imported(line: ast.AST, package: str) -> Iterator[str]:
-    """Yield the modules that an import may mean, packages before what is in them.
+    """Yield the modules that an import statement may load, parent packages first.
 
     Args:
-        line: Of a syntax tree.
-        package: The one that its file is in; empty for a script.
+        line: A syntax tree node.
+        package: The package that contains its file; empty for a script.
     """
     names = []
     if isinstance(line, ast.Import):
-        names = [each.name for each in line.names]
+        names = [alias.name for alias in line.names]
     elif isinstance(line, ast.ImportFrom):
-        with suppress(ImportError):  # above the outermost package
+        with suppress(ImportError):  # a relative import beyond the top-level package
             module = resolve_name("." * line.level + (line.module or ""), package)
-            names = [module, *(f"{module}.{each.name}" for each in line.names)]
+            names = [module, *(f"{module}.{alias.name}" for alias in line.names)]
     for name in names:
         parts = name.split(".")
         yield from (".".join(parts[:n]) for n in range(1, len(parts) + 1))

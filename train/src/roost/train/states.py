@@ -1,4 +1,4 @@
-"""What changes from epoch to epoch, and how each such thing is saved and put back."""
+"""Saving and restoring the objects that change from one epoch to the next."""
 
 import random
 import sys
@@ -9,16 +9,16 @@ from typing import Any, NamedTuple
 import numpy as np
 from roost.train.errors import Misused
 
-#: The methods of PyTorch's optimizers and schedulers, and those of generators of random numbers.
 _METHODS = (("state_dict", "load_state_dict"), ("get_state", "set_state"), ("getstate", "setstate"))
+"""The getter and setter names of PyTorch optimizers and schedulers, and of random generators."""
 
 
 class State(NamedTuple):
-    """One thing that changes.
+    """The accessors for one object's state.
 
     Attributes:
-        get: Returns how it is now, as something that can be pickled.
-        put: Makes it so again.
+        get: Returns the current state in a picklable form.
+        put: Restores a saved state.
     """
 
     get: Callable[[], Any]
@@ -26,10 +26,10 @@ class State(NamedTuple):
 
 
 def state_of(thing: Any) -> State:
-    """Return the state of something that a script names.
+    """Return the state accessors for an object that the script wants checkpointed.
 
     Raises:
-        Misused: it cannot be changed in its place.
+        Misused: If the object cannot be restored in place.
     """
     for get, put in _METHODS:
         if hasattr(thing, get) and hasattr(thing, put):
@@ -49,14 +49,16 @@ def state_of(thing: Any) -> State:
 
 
 def state_of_estimator(estimator: Any) -> State:
-    """Return that of one of scikit-learn, which counts its steps and has its optimizer in it."""
-    inside = vars(estimator)
-    # `partial_fit` is the round's own there.
-    return State(lambda: {k: v for k, v in inside.items() if k != "partial_fit"}, inside.update)
+    """Return the accessors for a scikit-learn estimator, including its counters and optimizer."""
+    attributes = vars(estimator)
+    # Skip `partial_fit`, which is the round's wrapper.
+    return State(
+        lambda: {k: v for k, v in attributes.items() if k != "partial_fit"}, attributes.update
+    )
 
 
 def generators() -> Iterator[tuple[str, State]]:
-    """Yield the random numbers that all code of a process shares, by name."""
+    """Yield the name and state accessors of each process-wide random generator."""
     yield "python", state_of(random)
     yield "numpy", state_of(np.random)
     if (torch := sys.modules.get("torch")) is not None:

@@ -1,4 +1,4 @@
-"""The steps that a round gives to this device, so that it ends with the others (``--work``)."""
+"""The per-device step budget that makes all devices finish a round together (``--work``)."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
@@ -13,14 +13,14 @@ METRIC = "steps"
 
 
 class Steps:
-    """How many steps a task wants, and how many the script took.
+    """A task's step budget, and the number of steps that the script took.
 
     Args:
-        env: The task's variables.
+        env: The task's environment variables.
 
     Attributes:
-        given: How many it wants; 0: the script decides.
-        taken: How many of them the script asked for.
+        given: The number of steps assigned; 0 lets the script decide.
+        taken: The number of those steps that the script has used.
     """
 
     def __init__(self, env: Mapping[str, str]) -> None:
@@ -29,14 +29,14 @@ class Steps:
         self._scale = float(env.get("UPDATE_SCALE") or 1)
 
     def take_all(self) -> int:
-        """Return how many there are, for a script that counts them itself."""
+        """Mark all steps as taken and return their number, for a script with its own loop."""
         self.taken = self.given
         return self.given
 
     def batches(self, loader: Iterable[Batch]) -> Iterator[Batch]:
-        """Yield a batch for each step that is left, going through the loader again and again."""
+        """Yield one batch per remaining step, cycling through the loader as needed."""
         before = -1
-        while before < self.taken < self.given:  # a generator has nothing the second time
+        while before < self.taken < self.given:  # stop if the loader is a used-up generator
             before = self.taken
             for batch in loader:
                 self.taken += 1
@@ -45,10 +45,10 @@ class Steps:
                     return
 
     def check_taken(self, *, is_summed: bool) -> None:
-        """Say so if the script trained without asking for its steps.
+        """Warn if the script ignored its step budget.
 
         Raises:
-            Misused: it did in a private sum, where nobody else could notice it.
+            Misused: If it did so under secure aggregation, where the server cannot detect it.
         """
         if not self.given or self.taken:
             return
@@ -64,12 +64,12 @@ class Steps:
     def scaled(
         self, base: Mapping[str, Array], new: dict[str, Array], fixed: Container[str]
     ) -> dict[str, Array]:
-        """Return the new tensors with their changes multiplied as the round wants it.
+        """Return the trained tensors with their deltas multiplied by the round's update scale.
 
         Args:
-            base: As the round brought them.
-            new: After training.
-            fixed: Names of those that training does not learn, which stay as they are.
+            base: The round's model.
+            new: The trained tensors.
+            fixed: The names of the non-trainable tensors, which are not scaled.
         """
         if not self.taken or self._scale == 1:
             return new

@@ -1,7 +1,7 @@
-"""The tasks that the proplet gives to this process: one, or several if the process stays loaded.
+"""The tasks that the proplet gives to this process: one, or several if it stays loaded.
 
-The first one is in the environment, each further one is a line on an inherited socket
-(``ROOST_CONTROL``). Without ``ROOST_TASK`` the script runs alone and there is no task.
+The environment describes the first task. Each later one arrives as a line on an inherited socket
+(``ROOST_CONTROL``). Without ``ROOST_TASK``, there is no task and the script runs standalone.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from roost.train.steps import Steps
 
 @dataclass(frozen=True)
 class Task:
-    """One task.
+    """One task from the proplet.
 
     Attributes:
         args: Its arguments.
-        env: Its variables, as the workload binding names them.
-        inputs: Folder with the base model.
-        outputs: Folder for the update.
-        data: Folder with the device's private data, a folder for each mount.
-        checkpoint: Folder that outlives a kill, if the device has one for this task.
+        env: Its environment variables, as set by the workload binding.
+        inputs: The folder with the base model.
+        outputs: The folder for the update.
+        data: The folder with the device's private data, one subfolder per mount.
+        checkpoint: A folder that survives a kill, if the device provides one for this task.
     """
 
     args: tuple[str, ...]
@@ -45,10 +45,10 @@ class Task:
         cls, file: str, inputs: str, outputs: str, data: str | None, checkpoint: str | None = None
     ) -> Task:
         """Read the file that describes a task."""
-        told = json.loads(Path(file).read_text(encoding="utf-8"))
+        spec = json.loads(Path(file).read_text(encoding="utf-8"))
         return cls(
-            tuple(told.get("args") or ()),
-            dict(told.get("env") or {}),
+            tuple(spec.get("args") or ()),
+            dict(spec.get("env") or {}),
             Path(inputs),
             Path(outputs),
             Path(data) if data else None,
@@ -57,10 +57,10 @@ class Task:
 
     @property
     def base(self) -> Path | None:
-        """The file with the base model; None if the task is to make the first one.
+        """The base model's file; None if the task is to create the initial model.
 
         Raises:
-            Misused: a private round has not brought it under its own name.
+            Misused: If a private round did not deliver the model as ``private_model``.
         """
         file = self.inputs / ("model" if self.privacy is None else "private_model")
         if file.exists():
@@ -74,53 +74,53 @@ class Task:
 
     @property
     def wants_first(self) -> bool:
-        """Whether it is no round, and wants version 0 of a model."""
+        """Whether the task requests version 0 of a model rather than a round."""
         return "ROUND_ID" not in self.env
 
     @cached_property
     def privacy(self) -> Privacy | None:
-        """How the round wants its noise; None: it is a plain one."""
+        """The round's differential privacy parameters; None if it is not private."""
         return Privacy.of(self.settings[NAME]) if NAME in self.settings else None
 
     @cached_property
     def steps(self) -> Steps:
-        """The steps that the round gives to this device, if it gives any."""
+        """The step budget that the round gives to this device, if any."""
         return Steps(self.env)
 
     @property
     def is_asked(self) -> bool:
-        """Whether the device only wants to know what learning would cost, and gives no data."""
-        learns = "MODEL_URI" in self.env or NAME in self.settings
-        return learns and self.env.get("ROOST_COST") == "ask"
+        """Whether the task only queries the privacy cost of training, without providing data."""
+        is_training = "MODEL_URI" in self.env or NAME in self.settings
+        return is_training and self.env.get("ROOST_COST") == "ask"
 
     @property
     def version(self) -> int:
-        """The number of the model's version that it begins with; 0 if there is none yet."""
+        """The version number of the base model; 0 if there is none yet."""
         number = self.env.get("MODEL_URI", "").rpartition("_v")[2]
         return int(number) if number.isdecimal() else 0
 
     @property
     def measures(self) -> bool:
-        """Whether it wants a model measured, and nothing trained."""
+        """Whether the task only evaluates the model."""
         return self.args[:1] == ("evaluate",)
 
     @property
     def has_test_set(self) -> bool:
-        """Whether it wants that on all data of this device."""
+        """Whether the task evaluates the model on all of this device's data."""
         return self.args == ("evaluate", "all")
 
     @cached_property
     def settings(self) -> Mapping[str, Any]:
         """The round's hyperparameters."""
-        found = json.loads(self.env.get("HYPERPARAMS") or "{}")
-        if not isinstance(found, dict):
-            raise Misused(f"the round's hyperparameters are not an object: {found!r:.80}")
-        return found
+        values = json.loads(self.env.get("HYPERPARAMS") or "{}")
+        if not isinstance(values, dict):
+            raise Misused(f"the round's hyperparameters are not an object: {values!r:.80}")
+        return values
 
 
 @dataclass
 class Tasks:
-    """Takes one task after another.
+    """The source of this process's successive tasks.
 
     Args:
         environ: The environment of this process.
@@ -138,39 +138,39 @@ class Tasks:
     def first(self) -> Task:
         """Return the task that this process was started for."""
         if self._first is None:
-            told = self.environ
+            environ = self.environ
             self._first = Task.read(
-                told["ROOST_TASK"],
-                told["ROOST_IN"],
-                told["ROOST_OUT"],
-                told.get("ROOST_DATA"),
-                told.get("ROOST_CHECKPOINT"),
+                environ["ROOST_TASK"],
+                environ["ROOST_IN"],
+                environ["ROOST_OUT"],
+                environ.get("ROOST_DATA"),
+                environ.get("ROOST_CHECKPOINT"),
             )
         return self._first
 
     def next(self) -> Task | None:
-        """Say that the present task is done, and wait for another one.
+        """Report the current task as done and wait for the next one.
 
         Returns:
-            None if there is none, and the process shall end.
+            The next task, or None if the process should exit.
         """
         if self._control is None:
             if "ROOST_CONTROL" not in self.environ:
                 return None
             self._control = Control(int(self.environ["ROOST_CONTROL"]))
-        told = self._control.next()
-        if told is None:
+        paths = self._control.next()
+        if paths is None:
             return None
         return Task.read(
-            told["task"], told["in"], told["out"], told.get("data"), told.get("checkpoint")
+            paths["task"], paths["in"], paths["out"], paths.get("data"), paths.get("checkpoint")
         )
 
 
 class Control:
-    """The socket on which a program that stays loaded is given its tasks.
+    """The socket on which a program that stays loaded receives its tasks.
 
     Args:
-        descriptor: Its number; processes that the program starts do not inherit it.
+        descriptor: The socket's file descriptor, which subprocesses do not inherit.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -179,14 +179,14 @@ class Control:
         self._lines = self._connection.makefile("rb")
 
     def pass_on(self) -> None:
-        """Let the program that replaces this one in its process have the socket."""
+        """Make the socket inheritable, so that it survives an ``exec``."""
         os.set_inheritable(self._connection.fileno(), True)  # noqa: FBT003 - as above
 
     def next(self, meanwhile: Callable[[], None] | None = None) -> dict[str, str] | None:
-        """Say that the present task is done, and wait for the paths of another one.
+        """Report the current task as done and wait for the paths of the next one.
 
         Args:
-            meanwhile: Called while nobody waits for this process.
+            meanwhile: Called after the report, while nothing is waiting for this process.
 
         Returns:
             ``task``, ``in``, ``out``, ``data``, ``checkpoint``; None if there is no further task.

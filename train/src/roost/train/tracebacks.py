@@ -1,4 +1,4 @@
-"""Tracebacks of a script in a round: its own lines, and the error."""
+"""Tracebacks that show only the script's own frames and the error."""
 
 import sys
 import traceback
@@ -12,7 +12,7 @@ _HERE = str(Path(__file__).parent)
 
 
 def show(kind: type[BaseException], problem: BaseException, at: TracebackType | None) -> None:
-    """Print what Python prints, but begin in the script, and leave out how we found the mistake."""
+    """Print a traceback that starts in the script, hiding our frames for a ``TrainError``."""
     script = getattr(sys.modules["__main__"], "__file__", None)
     first = at
     while first is not None and first.tb_frame.f_code.co_filename != script:

@@ -1,6 +1,6 @@
-"""Leads a training script through its rounds.
+"""The functions that a training script calls, and the lifecycle of its rounds.
 
-Without a task every method does nothing, or gives back what it got: the script runs alone.
+Without a task, the script runs standalone and every method is a no-op or returns its input.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ from roost.train.variables import Place, caller
 Data = TypeVar("Data")
 Measuring = TypeVar("Measuring", bound=Measure)
 
-# Roost's own guest does these by itself. In a script the steps are the script's.
+# Roost's own guest implements these itself, but a script has to implement them in its own loop.
 _HOW_TO_TRAIN = {
     "scaffold": "devices correct their drift (SCAFFOLD)",
     "proximal_mu": "devices stay near the round's model (FedProx)",
 }
-# Rounds had it before scripts were told of it, and go on as they did.
+# Ignoring this one only warns, because existing rounds used it before scripts were checked.
 _ONLY_TOLD = "proximal_mu"
 _NOTHING = (
     "roost.train: the script ended without handing anything in. Train inside of "
@@ -59,14 +59,14 @@ _LATE = "evaluate was called after the round, and so measured nothing: call it b
 
 
 class Settings(Mapping[str, Any]):
-    """The hyperparameters of the present round; empty while the script runs alone."""
+    """The hyperparameters of the current round; empty when the script runs standalone."""
 
     def __init__(self, told: Callable[[], Mapping[str, Any]]) -> None:
         self._told = told
         self._read = set[str]()
 
     def __getitem__(self, name: str) -> Any:
-        """Return a hyperparameter; ``settings.get(name, default)`` also works alone."""
+        """Return a hyperparameter. Use ``settings.get(name, default)`` to also run standalone."""
         self._read.add(name)
         return self._told()[name]
 
@@ -75,14 +75,14 @@ class Settings(Mapping[str, Any]):
         return iter(self._told())
 
     def check_heeded(self) -> None:
-        """Check that the script did not pass over how the round wants it to train, or say so.
+        """Check that the script read each hyperparameter that changes how it must train.
 
         Raises:
-            Misused: it never read such a hyperparameter.
+            Misused: If it ignored ``scaffold``. Ignoring ``proximal_mu`` only causes a warning.
         """
-        told = self._told()
+        values = self._told()
         for name, does in _HOW_TO_TRAIN.items():
-            if not told.get(name) or name in self._read:
+            if not values.get(name) or name in self._read:
                 continue
             problem = (
                 f"the round has the hyperparameter `{name}`, by which {does}, and this script "
@@ -94,24 +94,24 @@ class Settings(Mapping[str, Any]):
             warn(problem)
 
     def __len__(self) -> int:
-        """How many there are."""
+        """Return the number of hyperparameters."""
         return len(self._told())
 
     def __repr__(self) -> str:
-        """Show them as a dictionary."""
+        """Format the hyperparameters as a dictionary."""
         return repr(dict(self._told()))
 
 
 class Trainer:
-    """The life of one process.
+    """The state of one script process across its tasks.
 
     Args:
-        environ: Its environment, where the proplet describes the first task.
-        on_task: Hears of each further one, before anything is done for it.
+        environ: The process's environment, in which the proplet describes the first task.
+        on_task: Called with each later task, before any work on it.
 
     Attributes:
-        settings: The hyperparameters of the present round.
-        open: The round whose block the script is in.
+        settings: The hyperparameters of the current round.
+        open: The round whose ``with`` block the script is in.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class Trainer:
         self.open: Round | None = None
         self._left_round = False
         self._has_own_data = False
-        # The model as the script made it: a loop over rounds may be asked for it again later.
+        # The untrained model, which a later task in a loop over rounds may request again.
         self._fresh: dict[str, Array] | None = None
         self.settings = Settings(self._settings)
 
@@ -151,23 +151,23 @@ class Trainer:
     ) -> Round:
         """Train ``model`` for one round, in a ``with`` block.
 
-        At its begin the model gets the round's parameters, at its end the new ones are handed in.
-        If the block raises, nothing is. Alone, the script trains as if this line were not there.
+        Entering the block loads the round's parameters, and leaving it submits the update, unless
+        the block raises. When run standalone, the script trains as if this line were not there.
 
         Args:
-            model: A module of PyTorch, Keras or Flax, arrays in a dictionary, list or tuple, or a
-                linear model or multilayer perceptron of scikit-learn.
-            samples: How many samples this device trains on: the weight of its parameters.
-            keep: Names of tensors that stay on this device, such as ``"*.running_*"``.
-            keep_frozen: Whether the frozen parameters of a PyTorch module (``requires_grad`` is
-                False) stay there, too. All devices need the same ones, such as a checkpoint's.
-            non_trainable: Names of arrays that training measures instead of learning them, such as
-                ``"*.variance"``. PyTorch's buffers are known, as are the names that PyTorch, Keras
-                and Flax give to what batch normalisation measures.
+            model: A PyTorch, Keras or Flax module, arrays in a dictionary, list or tuple, or a
+                scikit-learn linear model or MLP.
+            samples: The number of training samples on this device, which weights its update.
+            keep: Name patterns of tensors that stay on this device, such as ``"*.running_*"``.
+            keep_frozen: Whether a PyTorch module's frozen parameters (``requires_grad`` is False)
+                also stay on the device. They must be equal on all devices, e.g. from a checkpoint.
+            non_trainable: Name patterns of running statistics, such as ``"*.variance"``. PyTorch
+                buffers and the batch normalization statistics of PyTorch, Keras and Flax are
+                detected automatically.
 
         Raises:
-            TrainError: on entering, if the model does not fit the round; on leaving, if training
-                ended in NaN or infinity.
+            TrainError: If the model does not match the round's (on entering), or training produced
+                NaN or infinity (on leaving).
         """
         names = _patterns(keep), self._environ, _patterns(non_trainable)
 
@@ -186,44 +186,45 @@ class Trainer:
         keep_frozen: bool = False,
         non_trainable: str | tuple[str, ...] = (),
     ) -> Iterator[Settings]:
-        """Train ``model`` for one round after another, in a ``for`` loop.
+        """Train ``model`` for successive rounds, in a ``for`` loop.
 
-        The process stays loaded between rounds. Alone, the loop runs once. The arguments are those
-        of ``round``.
+        The process stays loaded between rounds. When run standalone, the loop runs once. The
+        arguments are the same as for ``round``.
 
         Yields:
             The round's hyperparameters.
         """
         while True:
-            one = self.round(
+            round_ = self.round(
                 model,
                 samples=samples,
                 keep=keep,
                 keep_frozen=keep_frozen,
                 non_trainable=non_trainable,
             )
-            one.frame = caller(1)
-            with one:
+            round_.frame = caller(1)
+            with round_:
                 yield self.settings
-            model = one.model  # arrays that cannot be changed are others by now
+            model = round_.model  # an immutable model has been replaced by now
             if not self._tasks.are_given:
                 return
 
     def evaluate(self, function: Measuring, *, samples: int | None = None) -> Measuring:
-        """Measure each round's model on data that this device does not train on.
+        """Evaluate each round's model on this device's held-out data.
 
-        Call it before the round. ``function`` runs once the model has the round's parameters,
-        before training. Alone, it is not called.
+        Call this before the round. ``function`` runs after the round's parameters are loaded and
+        before training. It is not called when the script runs standalone.
 
         Args:
-            function: Takes nothing, and returns means by name: ``{"loss": 0.31, "accuracy": 0.9}``.
-            samples: On how many samples; or ``function`` returns it too, as ``num_samples``.
+            function: Takes no arguments and returns mean metrics by name, such as
+                ``{"loss": 0.31, "accuracy": 0.9}``.
+            samples: The number of evaluation samples, unless ``function`` returns ``num_samples``.
 
         Returns:
-            The function, so that this can be its decorator.
+            The function, so that this can be used as a decorator.
 
         Raises:
-            Misused: a round has begun.
+            Misused: If a round has already begun.
         """
         if self._present is not None:
             raise Misused(
@@ -236,15 +237,15 @@ class Trainer:
     def private(
         self, model: object, optimizer: object, loader: Any, *, loss_reduction: str = "mean"
     ) -> Any:
-        """Let a PyTorch script take part in private rounds (``--epsilon``); it needs Opacus.
+        """Enable differential privacy (DP-SGD, ``--epsilon``) in a PyTorch script; needs Opacus.
 
-        There the round says how many batches there are and how their rows are drawn, and each step
-        of the optimizer gets noise. In other rounds, and alone, nothing changes.
+        A private round controls the number of batches and how their rows are sampled, and adds
+        noise to each optimizer step. Nothing changes in other rounds or when run standalone.
 
         Args:
             model: The round's module.
-            optimizer: What trains it.
-            loader: A ``DataLoader`` with the rows that it is trained on.
+            optimizer: The module's optimizer.
+            loader: A ``DataLoader`` of the training data.
             loss_reduction: Whether the loss is the ``"mean"`` or the ``"sum"`` over a batch.
 
         Returns:
@@ -255,15 +256,15 @@ class Trainer:
         return Batches(model, optimizer, loader, loss_reduction, self._private)
 
     def batches(self, loader: Iterable[Data], *, epochs: int = 1) -> Iterator[Data]:
-        """Yield a batch for each step that the round gives to this device (``--work``).
+        """Yield one batch for each step that the round assigns to this device (``--work``).
 
-        It goes through the loader as often as that takes. The steps are those of the whole round,
-        so this stands in the place of the loop over epochs.
+        The loader is repeated as often as needed. The steps cover the whole round, so use this
+        instead of a loop over epochs.
 
         Args:
-            loader: Anything that can be gone through again and again. Let it shuffle: a slow
-                device may get only as far as the first batches.
-            epochs: How often to go through it in other rounds, and alone.
+            loader: Any iterable that can be iterated repeatedly. It should shuffle, because a slow
+                device may reach only the first batches.
+            epochs: The number of passes in rounds without a step budget, and when run standalone.
         """
         if self._tasks.are_given and self._now().steps.given:
             yield from self._now().steps.batches(loader)
@@ -272,88 +273,88 @@ class Trainer:
             yield from loader
 
     def epochs(self, count: int | range, *changing: object) -> Iterator[int]:
-        """Count as ``range`` does; in a round that was killed, from its last checkpoint on.
+        """Iterate like ``range``, resuming from the last checkpoint if the round was killed.
 
-        A checkpoint has the round's model, the random numbers of Python, NumPy and PyTorch, and
-        what is named here. Short trainings save none, nor do private ones.
+        A checkpoint holds the round's model, the random state of Python, NumPy and PyTorch, and the
+        objects passed here. Short runs and private rounds save no checkpoints.
 
         Args:
-            count: How many epochs, or their numbers.
-            changing: What else an epoch changes: optimizers and schedulers of PyTorch, generators
-                of random numbers, arrays, and lists or dictionaries that hold anything else.
+            count: The number of epochs, or a range of epoch numbers.
+            changing: Other objects that an epoch changes: PyTorch optimizers and schedulers, random
+                generators, arrays, and lists or dictionaries that hold anything else.
 
         Raises:
-            Misused: one of these is something else.
+            Misused: If an object in ``changing`` has an unsupported type.
         """
         numbers = count if isinstance(count, range) else range(count)
-        named = {str(place): state_of(each) for place, each in enumerate(changing)}
+        named = {str(index): state_of(obj) for index, obj in enumerate(changing)}
         if self.open is None or self._now().privacy is not None:
             return iter(numbers)
         self._loops += 1
-        about = numbers, [type(each).__name__ for each in changing]
+        about = numbers, [type(obj).__name__ for obj in changing]
         return go_through(numbers, partial(self._checkpoint, self._loops, named, about))
 
     def _checkpoint(self, loop: int, named: dict[str, State], about: object) -> Checkpoint | None:
         task, present, round_ = self._now(), self._present, self.open
         if present is None or round_ is None or task.checkpoint is None:
             return None
-        own = {"metrics": state_of(present.metrics), "steps": state_of(vars(task.steps))}
+        builtin = {"metrics": state_of(present.metrics), "steps": state_of(vars(task.steps))}
         return Checkpoint(
             task,
             task.checkpoint / f"loop-{loop}",
-            lambda: {"model": round_.state(), **own, **named},
+            lambda: {"model": round_.state(), **builtin, **named},
             (about, round_.samples),
         )
 
     def steps(self, otherwise: int) -> int:
-        """Return how many steps the round gives to this device (``--work``); call it in each round.
+        """Return the steps that the round assigns to this device (``--work``); call it per round.
 
-        For a script that counts them itself. A step is whatever it repeats: a batch, or an epoch.
+        Use this if the script counts steps itself. A step can be any unit, such as a batch or epoch.
 
         Args:
-            otherwise: What to return in other rounds, and alone.
+            otherwise: The value to return in rounds without a step budget, and when run standalone.
         """
         return (self._now().steps.take_all() if self._tasks.are_given else 0) or otherwise
 
     def log(self, **metrics: Any) -> None:
-        """Report how training goes, such as ``log(loss=0.3, accuracy=0.9)``.
+        """Report training metrics, such as ``log(loss=0.3, accuracy=0.9)``.
 
-        Each call is shown as progress; the last value of each name is the round's.
+        Each call is shown as progress. The last value of each metric is submitted with the update.
         """
         if self._present is None:
             return
-        numbers = {name: as_number(value) for name, value in metrics.items()}
-        self._present.metrics.update(numbers)
-        _print(numbers)
+        values = {name: as_number(value) for name, value in metrics.items()}
+        self._present.metrics.update(values)
+        _print(values)
 
     def shard(self, data: Data, *, labels: object = None, alpha: float = 0.5) -> Data:
-        """Return this device's part of ``data`` where one machine plays several devices.
+        """Return this device's partition of ``data`` when one machine simulates several devices.
 
-        Elsewhere, alone, and if ``data_folder`` found data of this device's own, that is all of
-        it. Parts are dealt at random, the same ones in each round; arrays of one length stay
-        together, a text is cut into consecutive pieces.
+        Outside a simulation, or if ``data_folder`` found this device's own data, return all of it.
+        Partitions are random but the same in every round. Arrays of equal length stay aligned, and
+        text is split into consecutive pieces.
 
         Args:
-            data: A data set, arrays, tensors, lists, or a tuple or dictionary of these.
-            labels: The class of each sample. With these, devices get very different shares of each
-                class, as real ones have; else all get the like.
-            alpha: How much alike those shares are (Dirichlet): 100 is nearly equal, and with 0.1
-                most devices know few classes.
+            data: A dataset, arrays, tensors, lists, or a tuple or dictionary of these.
+            labels: The class of each sample. If given, partitions are non-IID, like the data of
+                real devices; otherwise they are IID.
+            alpha: The Dirichlet concentration for non-IID partitions: 100 is nearly IID, and with
+                0.1 most devices have only a few classes.
         """
-        part = self._environ.get("ROOST_SHARD")
-        if not part or self._has_own_data:
+        shard_spec = self._environ.get("ROOST_SHARD")
+        if not shard_spec or self._has_own_data:
             return data
         device = self._now().env.get("PROPLET_ID", "") if self._tasks.are_given else ""
-        place = parse_part(part, device)
+        partition = parse_part(shard_spec, device)
         if labels is None:
-            return take_part(data, *place)
-        return take_unlike_part(data, labels, alpha, *place)
+            return take_part(data, *partition)
+        return take_unlike_part(data, labels, alpha, *partition)
 
     def data_folder(self, alone: str | Path) -> Path:
-        """Return the folder with this device's data that the round names (``dataset``).
+        """Return this device's folder for the dataset that the round names (``dataset``).
 
         Args:
-            alone: The folder to take without a round, or if the device has none of that name.
+            alone: The fallback folder, used standalone or if the device lacks that dataset.
         """
         if self._tasks.are_given and (root := self._now().data) is not None:
             folder = root / str(self.settings.get("dataset", "train"))
@@ -363,22 +364,22 @@ class Trainer:
         return Path(alone)
 
     def version(self) -> int:
-        """Return how many versions the model has had before this round; alone 0.
+        """Return the version number of the round's base model; 0 when run standalone.
 
-        For what changes as a model learns, such as ``lr = 0.1 * 0.95 ** version()``.
+        Use it for schedules across rounds, such as ``lr = 0.1 * 0.95 ** version()``.
         """
         return self._now().version if self._tasks.are_given else 0
 
     def has_test_set(self) -> bool:
-        """Tell whether all data of this device is a test set, and is to be measured on.
+        """Return whether all of this device's data is a test set to evaluate on.
 
-        That is so where an experiment names the device with ``--test-on``. Ask it in the function
-        that ``evaluate`` gets: else that measures on what other devices hold back. Alone: False.
+        This is True if the experiment names the device with ``--test-on``, and False standalone.
+        Check it in the function passed to ``evaluate``, which otherwise uses only held-out data.
         """
         return self._tasks.are_given and self._now().has_test_set
 
     def finish(self) -> None:
-        """At the end of the process: say so if its task wanted a round and there was none."""
+        """At process exit, report a missing submission or calls that came too late to count."""
         failed = getattr(sys, "last_value", None) is not None
         if self._tasks.are_given and not self._handed_in and not failed:
             SILENCE.end_for_errors()
@@ -386,7 +387,7 @@ class Trainer:
             if self._left_round:
                 sys.stdout.flush()
                 sys.stderr.flush()
-                os._exit(1)  # by `sys.exit()` or `break`, which else would count as a success
+                os._exit(1)  # leaving by `sys.exit()` or `break` would otherwise count as success
         if self._measures_late:
             warn(_LATE)
         if self._last is not None and self._last.has_changed():
@@ -402,7 +403,7 @@ class Trainer:
         return self._now().settings if self._tasks.are_given else {}
 
     def _take(self) -> Task | None:
-        """Return the next task; None at the end, or alone."""
+        """Advance to the next task and return it, or None if there are no more."""
         if self._task is None:
             self._task = self._tasks.first()
             return self._task
@@ -412,7 +413,7 @@ class Trainer:
         return self._task
 
     def _join(self, task: Task, found: Participation) -> Participation | None:
-        """Begin with a task; None if it wanted something else than training, and has it now."""
+        """Start a task; return None if it needed no training and is already complete."""
         if self._fresh is None:
             self._fresh = found.travelling()
         if task.base is None:
@@ -427,14 +428,14 @@ class Trainer:
         return None
 
     def begin(self, model: object, join: Callable[[Task], Participation | None]) -> None:
-        """Answer tasks until one wants training.
+        """Process tasks until one requires training.
 
         Args:
-            model: The script's.
-            join: Begins with a task.
+            model: The script's model.
+            join: Starts a task.
 
         Raises:
-            SystemExit: there is no further task.
+            SystemExit: If there are no more tasks.
         """
         if self._present is not None:
             raise Misused("a round began inside of another one; end that one first")
@@ -450,12 +451,12 @@ class Trainer:
         raise SystemExit(0)
 
     def go_on_with(self, model: Model) -> None:
-        """Take the model that the script has now, if it trained another object."""
+        """Switch to the script's current model, if it trained a different object."""
         if self._present is not None:
             self._present.go_on_with(model)
 
     def end(self, model: object, *, trained: bool) -> None:
-        """End the round of this model of the script's, and hand in what was trained."""
+        """End the current round, and submit the update if ``trained``."""
         self._given, self.open, self._loops = model, None, 0
         present, self._present = self._present, None
         self._left_round = present is not None and not trained
@@ -473,12 +474,12 @@ def _patterns(names: str | tuple[str, ...]) -> tuple[str, ...]:
 
 
 class Round:
-    """One round, as a context.
+    """The context manager for one round.
 
     Attributes:
-        model: The script's, as it is after the round.
-        frame: The script's code that is running.
-        samples: On how many it trains.
+        model: The script's model; after the round, the object that was trained.
+        frame: The script's current stack frame.
+        samples: The number of training samples.
     """
 
     def __init__(
@@ -500,7 +501,7 @@ class Round:
         self._place: Place | None = None
 
     def __enter__(self) -> Any:
-        """Load the round's parameters; into an estimator without any, when it is fitted.
+        """Load the round's parameters, or defer that to the first fit of an unfitted estimator.
 
         Returns:
             The model.
@@ -524,7 +525,7 @@ class Round:
         problem: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        """Hand the new ones in, unless training failed."""
+        """Submit the update, unless the block raised."""
         if self._place is None:
             return
         if kind is None and is_fresh(self.model):
@@ -534,16 +535,16 @@ class Round:
         self._trainer.end(self.model, trained=kind is None)
         if is_estimator(self.model):
             leave(self.model)
-        self.frame = self._place = None  # they hold all variables of the script
+        self.frame = self._place = None  # both keep all of the script's variables alive
 
     def state(self) -> State:
-        """Return that of the model which the script has now."""
+        """Return the state accessors for the script's current model."""
         assert self._place is not None
-        now, put = self._place.now(), self._place.put if self._place.is_known else None
-        if is_estimator(now):
-            return state_of_estimator(now)
-        found = as_model(now, keep_frozen=self._keep_frozen, put=put)
-        return State(found.tensors, found.load)
+        current, put = self._place.now(), self._place.put if self._place.is_known else None
+        if is_estimator(current):
+            return state_of_estimator(current)
+        adapter = as_model(current, keep_frozen=self._keep_frozen, put=put)
+        return State(adapter.tensors, adapter.load)
 
     def _begin(self) -> None:
         assert self._place is not None
@@ -557,20 +558,20 @@ class Round:
         self._trainer.begin(self.model, join)
 
     def _follow(self, place: Place) -> None:
-        """Take what the script's variable holds now, such as the best copy that it returned."""
-        now = place.now()
-        if now is place.model or not (is_tree(now) or is_module(now)):
+        """Adopt the model that the script's variable now holds, such as a best copy."""
+        current = place.now()
+        if current is place.model or not (is_tree(current) or is_module(current)):
             return
-        found = as_model(now, keep_frozen=self._keep_frozen)
-        if is_tree(now) or _shapes(found) == _shapes(as_model(place.model)):
-            self.model = now
-            self._trainer.go_on_with(found)
+        adapter = as_model(current, keep_frozen=self._keep_frozen)
+        if is_tree(current) or _shapes(adapter) == _shapes(as_model(place.model)):
+            self.model = current
+            self._trainer.go_on_with(adapter)
 
     def _check_owned(self) -> None:
-        """Make sure that the script can train the model at all.
+        """Check that the script has a reference to the model, and so can train it.
 
         Raises:
-            Misused: it was made in the very call, and the script trains another one.
+            Misused: If the model was created in the call itself, so the script trains another.
         """
         if is_module(self.model) and is_nobodys(self.model, self.frame, self, self._place):
             kind = type(self.model).__name__
@@ -585,10 +586,10 @@ def _shapes(model: Model) -> dict[str, tuple[int, ...]]:
 
 
 def _print(event: Mapping[str, Any]) -> None:
-    """Report progress: a line of JSON on standard output, which knows no NaN."""
-    odd = [n for n, each in event.items() if isinstance(each, float) and not math.isfinite(each)]
-    if odd:
-        warn(f"NaN or infinite: {', '.join(odd)}")
-    told = {name: value for name, value in event.items() if name not in odd}
-    sys.stdout.write(json.dumps(told) + "\n")
+    """Report progress as a JSON line on stdout, omitting non-finite values with a warning."""
+    invalid = [n for n, v in event.items() if isinstance(v, float) and not math.isfinite(v)]
+    if invalid:
+        warn(f"NaN or infinite: {', '.join(invalid)}")
+    finite = {name: value for name, value in event.items() if name not in invalid}
+    sys.stdout.write(json.dumps(finite) + "\n")
     sys.stdout.flush()

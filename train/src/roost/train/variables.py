@@ -1,8 +1,8 @@
-"""Where a script keeps its model.
+"""Access to the variable in which a script holds its model.
 
-Libraries whose arrays never change, such as JAX, return the trained model as a new object:
-``params = step(params)``. The round was given the one before. What the script's variable holds at
-the end of the block is what it has trained, and what it shall begin with is put there as well.
+Libraries with immutable arrays, such as JAX, return the trained model as a new object:
+``params = step(params)``. The round therefore writes its parameters to the script's variable on
+entering the block, and reads the trained model from that variable on leaving it.
 """
 
 import ctypes
@@ -11,24 +11,24 @@ from collections.abc import Iterator
 from types import FrameType
 from typing import Any
 
-#: From this version of Python on, a function's variables can be set from outside.
 _WRITES_THROUGH = (3, 13)
+"""The first Python version in which writing to ``f_locals`` changes a function's variables."""
 
 
 def caller(depth: int) -> FrameType:
-    """Return the code that called so many functions above this one."""
+    """Return the stack frame that is ``depth`` levels above the calling function."""
     return sys._getframe(depth + 1)  # noqa: SLF001 - as debuggers and loggers do
 
 
 class Place:
-    """The variable that holds a model, or the attribute of what a variable holds.
+    """The variables, or attributes of variables, that refer to a script's model.
 
     Args:
-        frame: The script's code that is running.
-        model: What it holds now.
+        frame: The script's current stack frame.
+        model: The model to look for.
 
     Attributes:
-        model: The same, or what was put there.
+        model: That model, or the replacement passed to ``put``.
     """
 
     def __init__(self, frame: FrameType, model: object) -> None:
@@ -38,28 +38,28 @@ class Place:
 
     @property
     def is_known(self) -> bool:
-        """Whether there is one."""
+        """Whether any variable or attribute refers to the model."""
         return bool(self._names)
 
     def put(self, model: object) -> None:
-        """Let the script go on with another object."""
+        """Rebind the script's references to another object."""
         for name, attribute in self._names:
             if attribute is None:
                 _assign(self._frame, name, model)
             else:
-                # Also into a state that is said to be frozen, such as Flax's.
+                # This also works for frozen dataclasses, such as Flax's train state.
                 object.__setattr__(_variables(self._frame)[name], attribute, model)
         self.model = model
 
     def now(self) -> object:
-        """Return what the script holds there now, if it is of the same kind, else what it had."""
+        """Return the object now bound there if it has the same type, else the known model."""
         variables = _variables(self._frame)
         for name, attribute in self._names:
-            found = variables.get(name)
+            value = variables.get(name)
             if attribute is not None:
-                found = getattr(found, attribute, None)
-            if found is not self.model and type(found) is type(self.model):
-                return found
+                value = getattr(value, attribute, None)
+            if value is not self.model and type(value) is type(self.model):
+                return value
         return self.model
 
 
@@ -68,17 +68,17 @@ def _variables(frame: FrameType) -> dict[str, Any]:
 
 
 def _holding(frame: FrameType, model: object) -> Iterator[tuple[str, str | None]]:
-    """Yield names of variables, and of attributes, that are this very object."""
+    """Yield (variable, attribute or None) for each reference to the model in a frame."""
     variables = _variables(frame)
     yield from ((name, None) for name, value in variables.items() if value is model)
     for name, value in variables.items():
-        inside = getattr(value, "__dict__", None)
-        if type(inside) is dict and not isinstance(value, type(sys)):
-            yield from ((name, key) for key, held in inside.items() if held is model)
+        attributes = getattr(value, "__dict__", None)
+        if type(attributes) is dict and not isinstance(value, type(sys)):
+            yield from ((name, key) for key, held in attributes.items() if held is model)
 
 
 def _assign(frame: FrameType, name: str, value: object) -> None:
-    """Set a variable of code that is running."""
+    """Set a variable in a running frame."""
     variables = frame.f_locals
     if name not in variables:
         variables = frame.f_globals
