@@ -1,4 +1,4 @@
-"""What the tasks of a proplet say while it is away: their last news may be weeks old."""
+"""Status messages for the tasks of an offline proplet, whose last report may be weeks old."""
 
 from dataclasses import replace
 
@@ -12,23 +12,23 @@ from roost.protocol.task.state import TaskStatus
 
 
 def why_away(proplet_id: str) -> str:
-    """Say why nothing is heard of a task, or why it waits."""
+    """Return the status message for a task whose proplet is offline."""
     return f"proplet '{proplet_id}' is not online"
 
 
 def tell(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> None:
-    """Let tasks that were given to a proplet say that it has gone, until it is back."""
-    gone = _is_gone(proplet)
-    if before.presence is not None and gone == _is_gone(before):
+    """Set the offline message on a proplet's dispatched tasks, or clear it when it returns."""
+    is_offline = _is_gone(proplet)
+    if before.presence is not None and is_offline == _is_gone(before):
         return
-    why, code = (why_away(proplet.id), MessageCode.PROPLET_OFFLINE) if gone else (None, None)
+    message, code = (why_away(proplet.id), MessageCode.PROPLET_OFFLINE) if is_offline else (None, None)
     for task in changes.tasks_at(proplet.id):
-        if task.status is not TaskStatus.QUEUED and gone != is_marked_offline(task, proplet.id):
-            told = replace(task, message=why, message_code=code)
-            changes.keep(told)
-            changes.emit(state_of(told, at))
+        if task.status is not TaskStatus.QUEUED and is_offline != is_marked_offline(task, proplet.id):
+            updated = replace(task, message=message, message_code=code)
+            changes.keep(updated)
+            changes.emit(state_of(updated, at))
 
 
 def _is_gone(proplet: Proplet) -> bool:
-    card = proplet.presence
-    return card is not None and card.status is PresenceStatus.OFFLINE
+    presence = proplet.presence
+    return presence is not None and presence.status is PresenceStatus.OFFLINE

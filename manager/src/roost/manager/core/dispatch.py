@@ -1,4 +1,4 @@
-"""Which task goes to which proplet, and what life signs and silence mean for tasks."""
+"""Task placement, and the handling of proplet reports, heartbeats and lease expiry."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -48,22 +48,22 @@ from roost.protocol.task.request import Readers, TaskRequest
 from roost.protocol.task.state import Launch, TaskStatus
 
 STOPS_AT_ONCE: Final = 10
-"""Of what one presence names."""
+"""The maximum number of stop requests sent in response to one presence."""
 _LISTEN_S: Final = 1.0
 _NAMED: Final = 20
 _WHY_KEPT_S: Final = 10.0
-"""After that it is found anew, as proplets fall silent without a word."""
+"""How long a waiting reason is cached. It expires because proplets can go silent unannounced."""
 
 
 def add_task(changes: Changes, request: TaskRequest, launch: Launch, at: float) -> None:
-    """Take a task in; it goes to a proplet at once where one can take it."""
+    """Accept a task and dispatch it immediately if a proplet can take it."""
     _take_in(changes, new_task(request, launch, at), at)
 
 
 def _take_in(changes: Changes, task: Task, at: float) -> None:
     task = changes.follow_on(task)
-    waits = task_queues.queue_of(task) is not None and task_queues.is_behind(changes, task)
-    placed = task if waits else place(changes, task, at)
+    must_queue = task_queues.queue_of(task) is not None and task_queues.is_behind(changes, task)
+    placed = task if must_queue else place(changes, task, at)
     if placed is not task:
         changes.emit(*timer(placed, None))
         return
@@ -72,7 +72,7 @@ def _take_in(changes: Changes, task: Task, at: float) -> None:
 
 
 def _wait(changes: Changes, task: Task, at: float) -> Task:
-    """Keep a task queued, say why, and look at it again when time alone may have changed that."""
+    """Queue a task, publish the reason, and schedule a retry if time alone may unblock it."""
     again_at = None
     if task.request.proplets is not None:
         again_at = task_group_proplets.settles_until(changes.link, at)
@@ -80,16 +80,16 @@ def _wait(changes: Changes, task: Task, at: float) -> Task:
         again_at = at + FELT_EVERY_S
     code, message = _why_waiting(changes, task, at)
     waiting = replace(task, message=message, message_code=code, again_at=again_at)
-    known = changes.get(TASK, task.id)
+    stored = changes.get(TASK, task.id)
     changes.keep(waiting)
-    if known is None or replace(known, again_at=again_at) != waiting:
+    if stored is None or replace(stored, again_at=again_at) != waiting:
         changes.emit(state_of(waiting, at))
     changes.emit(*timer(waiting, None))
     return waiting
 
 
 def place(changes: Changes, task: Task, at: float) -> Task:
-    """Give a queued task to a proplet if one can take it; return what became of it."""
+    """Dispatch a queued task if a proplet can take it; return the resulting task."""
     if task.status is not TaskStatus.QUEUED or at < (task.again_at or 0.0):
         return task
     if task.request.proplets is not None:
@@ -101,10 +101,10 @@ def place(changes: Changes, task: Task, at: float) -> Task:
 
 
 def _may_yet_tell(changes: Changes, proplet: Proplet, at: float) -> bool:
-    """Whether only reports or telemetry of a proplet came, and its presence is on its way.
+    """Return whether a proplet has sent only reports or telemetry and its presence is still due.
 
-    After a restart the broker hands over queued reports before retained presences, and only a
-    presence tells that a proplet is being drained.
+    After a restart, the broker delivers queued reports before retained presences, and only a
+    presence shows that a proplet is being drained.
     """
     return (
         proplet.presence is None and task_group_proplets.settles_until(changes.link, at) is not None
@@ -112,9 +112,9 @@ def _may_yet_tell(changes: Changes, proplet: Proplet, at: float) -> bool:
 
 
 def _give(changes: Changes, task: Task, target: Proplet, at: float) -> Task:
-    why = why_refused(changes, task.request, target, at)
-    if why is not None:
-        return changes.advance(task, ImageMissing(at, FailureReason.IMAGE_REFUSED, why))
+    refusal = why_refused(changes, task.request, target, at)
+    if refusal is not None:
+        return changes.advance(task, ImageMissing(at, FailureReason.IMAGE_REFUSED, refusal))
     image = choose_image(task, target) if target.reachable(at) else None
     if image is None or may_move(image) or not reaches(changes, image, target.id, at):
         return task
@@ -122,17 +122,17 @@ def _give(changes: Changes, task: Task, target: Proplet, at: float) -> Task:
 
 
 def why_refused(changes: Changes, request: TaskRequest, target: Proplet, at: float) -> str | None:
-    """Say why a proplet will never run a task, as far as that is certain."""
-    images, card = request.images, target.presence
+    """Return the reason that a proplet can never run a task, or None if there is no certain one."""
+    images, presence = request.images, target.presence
     if target.refuses(images, at):
-        who = changes.all_proplets(at).who_can(images)
-        return f"proplet '{target.id}' cannot run {placement_reasons.name(images)}; {who}"
-    lack = None if card is None else next(_lacks(request, card), None)
-    return None if lack is None else f"proplet '{target.id}' {lack}"
+        alternatives = changes.all_proplets(at).who_can(images)
+        return f"proplet '{target.id}' cannot run {placement_reasons.name(images)}; {alternatives}"
+    missing = None if presence is None else next(_lacks(request, presence), None)
+    return None if missing is None else f"proplet '{target.id}' {missing}"
 
 
 def _lacks(request: TaskRequest, card: Presence) -> Iterator[str]:
-    """Yield what a proplet cannot do that a task needs."""
+    """Yield a description of each capability that the task needs and the proplet lacks."""
     stream, update = request.stream, "update Roost there"
     if stream is not None and not card.reads_topics:
         yield f"cannot run it: {placement_reasons.NO_STREAMS}"
@@ -151,14 +151,14 @@ def _lacks(request: TaskRequest, card: Presence) -> Iterator[str]:
 
 
 def place_or_wait(changes: Changes, task: Task, at: float) -> None:
-    """Give a queued task to a proplet, or say why it waits now."""
+    """Dispatch a queued task, or publish the current reason that it is waiting."""
     after = place(changes, task, at)
     if after.status is TaskStatus.QUEUED:
         _wait(changes, after, at)
 
 
 def fill(changes: Changes) -> None:
-    """Give what waits for any proplet to those that have room, or have come."""
+    """Dispatch queued, unpinned tasks to proplets that have freed a slot or come online."""
     while changes.freed:
         proplet_id, at = changes.freed.popitem()
         proplet = changes.proplet(proplet_id)
@@ -176,9 +176,9 @@ def _fits(changes: Changes, proplet: Proplet, task_id: str) -> bool:
 
 
 def _spread(changes: Changes, task: Task, at: float) -> Task:
-    """Launch one task for each proplet that a task for several is for, once they are known."""
-    asked = any(map(may_move, task.request.images))
-    if asked or task_group_proplets.settles_until(changes.link, at) is not None:
+    """Expand a group task into one task per selected proplet, once the proplets are known."""
+    is_unresolved = any(map(may_move, task.request.images))
+    if is_unresolved or task_group_proplets.settles_until(changes.link, at) is not None:
         return task
     chosen = task_group_proplets.choose(changes, task, at)
     if isinstance(chosen, Unmatched):
@@ -191,7 +191,7 @@ def _spread(changes: Changes, task: Task, at: float) -> Task:
 
 
 def _target(changes: Changes, task: Task, at: float) -> Proplet | None:
-    """Return the proplet that a task is pinned to, or the best one for it now."""
+    """Return the proplet that a task is pinned to, or else the best available one."""
     pinned = task.request.proplet
     if pinned is not None:
         return changes.proplet(pinned)
@@ -199,20 +199,20 @@ def _target(changes: Changes, task: Task, at: float) -> Proplet | None:
 
 
 def _tried(task: Task) -> set[str | None]:
-    """Return where a task has failed, and where it was last."""
-    return {task.proplet, *(each.proplet for each in task.failures)}
+    """Return the proplets on which a task has failed, and its most recent proplet."""
+    return {task.proplet, *(failure.proplet for failure in task.failures)}
 
 
 def _why_waiting(changes: Changes, task: Task, at: float) -> tuple[MessageCode, str]:
-    about_image = why_waiting(changes, task)
-    if about_image is not None:
-        return MessageCode.AWAITING_IMAGE, about_image
+    image_reason = why_waiting(changes, task)
+    if image_reason is not None:
+        return MessageCode.AWAITING_IMAGE, image_reason
     pinned = task.request.proplet
     proplet = None if pinned is None else changes.proplet(pinned)
-    unheard = proplet is not None and _may_yet_tell(changes, proplet, at)
-    if task.request.proplets is not None or unheard:
-        why = "the manager has just connected, and hears which proplets there are"
-        return MessageCode.MANAGER_CONNECTING, why
+    awaits_presence = proplet is not None and _may_yet_tell(changes, proplet, at)
+    if task.request.proplets is not None or awaits_presence:
+        reason = "the manager has just connected, and hears which proplets there are"
+        return MessageCode.MANAGER_CONNECTING, reason
     if pinned is None:
         return _why_nobody(changes, task.request, at)
     if proplet is None:
@@ -224,36 +224,36 @@ def _why_waiting(changes: Changes, task: Task, at: float) -> tuple[MessageCode, 
 
 
 def _why_nobody(changes: Changes, request: TaskRequest, at: float) -> tuple[MessageCode, str]:
-    """Say why no proplet takes a task; thousands may want the same, one after the other."""
-    wanted = repr(placement_reasons.wanted_by(request))
-    told: tuple[float, MessageCode, str] | None = changes.get(WHY, wanted)
-    if told is None or at >= told[0] + _WHY_KEPT_S:
-        why, slow = (
+    """Explain why no proplet takes a task. Cached, since thousands may have the same needs."""
+    cache_key = repr(placement_reasons.wanted_by(request))
+    cached: tuple[float, MessageCode, str] | None = changes.get(WHY, cache_key)
+    if cached is None or at >= cached[0] + _WHY_KEPT_S:
+        reason, slow = (
             changes.all_proplets(at).why_none(request),
             capacity.slow_to_get(changes, request.images),
         )
         if slow:
-            why += f"; its image is long on its way to {', '.join(slow[:_NAMED])}"
-        told = (at, changes.all_proplets(at).reason_code(request), why)
-        changes.put(WHY, wanted, told)
-    return told[1], told[2]
+            reason += f"; its image is long on its way to {', '.join(slow[:_NAMED])}"
+        cached = (at, changes.all_proplets(at).reason_code(request), reason)
+        changes.put(WHY, cache_key, cached)
+    return cached[1], cached[2]
 
 
 def _forget_answers(changes: Changes, *, learnt: bool) -> None:
-    """Drop why tasks wait; and who fits them, if a proplet has told something new."""
+    """Clear the cached waiting reasons and, if ``learnt``, the cache of suitable proplets."""
     if learnt:
         capacity.forget_fitting(changes)
-    for wanted in changes.all(WHY):
-        changes.put(WHY, wanted, None)
+    for cache_key in changes.all(WHY):
+        changes.put(WHY, cache_key, None)
 
 
 def on_report(changes: Changes, event: ReportArrived) -> None:
-    """Apply a report, or answer it so that it is not repeated."""
+    """Apply a report to its task; if the task is unknown, reply with a stop request."""
     task = changes.task(event.task_id)
     if task is not None:
-        order = changes.get(ORDER, task.id)
+        start_request = changes.get(ORDER, task.id)
         after = changes.advance(task, Reported(event.at, event.proplet, event.report))
-        start_orders.heard(changes, order, after, event.at)
+        start_orders.heard(changes, start_request, after, event.at)
         look_again(changes, after, event.at)
     else:
         changes.emit(
@@ -266,18 +266,18 @@ def on_report(changes: Changes, event: ReportArrived) -> None:
                 proplet=event.proplet,
             ),
         )
-    # Only now: what waits for this proplet must not take the report for its own.
+    # Do this last, or a task dispatched to this proplet now could mistake the report for its own.
     _show_life(changes, event.proplet, event.at)
 
 
 def on_presence(changes: Changes, event: PresenceArrived) -> None:
-    """Learn what a proplet is, has and holds."""
+    """Update a proplet's state and reconcile its tasks from a presence message."""
     presence, at = event.presence, event.at
     known = changes.proplet(presence.proplet_id) or Proplet(presence.proplet_id)
     if event.retained:
         if known.presence is None or not known.online(at):
             hinted = replace(known, presence=presence, hinted_at=at)
-            if known.online(at):  # by telemetry or a report: newer than what the broker kept
+            if known.online(at):  # telemetry or a report is newer than the retained presence
                 hinted = replace(hinted.alive(at), seen_at=known.seen_at)
             _update(changes, hinted, known, at)
             _take_back(changes, hinted, presence, at)
@@ -287,14 +287,14 @@ def on_presence(changes: Changes, event: PresenceArrived) -> None:
     rebooted = known.presence is not None and known.presence.boot_id != presence.boot_id
     alive = presence.status is not PresenceStatus.OFFLINE
     if rebooted and not alive and known.online(at):
-        # The last will of a process whose successor has spoken already.
+        # This is the last will of a process whose successor has already announced itself.
         changes.emit(note("presence.ignored", "info", "earlier_process", proplet=known.id))
         return
     if not alive and known.presence is not None:
-        # No last will tells of a drain, and those of earlier proplets not of their programs.
-        learnt = ("draining", "mounts", "programs", "runtimes")
+        # Last wills omit the drain state, and those of older proplets also omit their programs.
+        carried_over = ("draining", "mounts", "programs", "runtimes")
         presence = presence.model_copy(
-            update={name: getattr(known.presence, name) for name in learnt}
+            update={name: getattr(known.presence, name) for name in carried_over}
         )
     seen = replace(known, presence=presence)
     if alive:
@@ -307,7 +307,7 @@ def on_presence(changes: Changes, event: PresenceArrived) -> None:
 
 
 def _take_back(changes: Changes, proplet: Proplet, presence: Presence, at: float) -> None:
-    """Give what a proplet will not accept any more to another one, or let it wait and say why."""
+    """Reassign or requeue the unaccepted tasks of a proplet that no longer takes tasks."""
     if proplet.takes_tasks:
         return
     held = {(entry.task_id, entry.attempt) for entry in presence.running}
@@ -324,50 +324,51 @@ def _take_back(changes: Changes, proplet: Proplet, presence: Presence, at: float
 
 
 def _stop_unknown(changes: Changes, presence: Presence) -> None:
-    """End what nobody here knows, though it may be over by now: a proplet says its presence once.
+    """Stop attempts of unknown tasks that a retained presence lists, even if they may be over.
 
-    A manager that lost its state would else hear of it at its end only.
+    A proplet sends its presence only once, so a manager that lost its state would otherwise not
+    find out about these attempts until they finish.
     """
     held = ((entry.task_id, entry.attempt) for entry in presence.running)
-    unknown = ((*each, StopReason.STALE) for each in held if changes.task(each[0]) is None)
+    unknown = ((*entry, StopReason.STALE) for entry in held if changes.task(entry[0]) is None)
     _stop_some(changes, presence.proplet_id, unknown)
 
 
 def _stop_some(
     changes: Changes, proplet_id: str, unwanted: Iterable[tuple[str, int, StopReason]]
 ) -> None:
-    """End a few attempts; the others are in the next presence, which follows these ends.
+    """Stop up to ``STOPS_AT_ONCE`` attempts; the presence that follows lists the rest again.
 
-    It may name thousands, and be a lie.
+    The limit exists because a presence is untrusted and may list thousands of attempts.
     """
     for task_id, attempt, reason in islice(unwanted, STOPS_AT_ONCE):
         changes.emit(stop_order(proplet_id, task_id, attempt, reason))
 
 
 def on_life_sign(changes: Changes, event: LifeSign) -> None:
-    """Note that a proplet is there, and how its device does."""
+    """Record a proplet's heartbeat and telemetry."""
     if event.ended:
         known_proplets.feels(changes, event.proplet, event.trouble, event.at)
         return
     known = changes.proplet(event.proplet) or Proplet(event.proplet)
-    feels = replace(
+    updated = replace(
         known.alive(event.at),
         memory_free_mb=event.memory_free_mb,
         felt_at=event.at,
         rests=event.rests,
         strain=event.strain,
     )
-    _update(changes, feels, known, event.at)
-    if feels.rests and not known.rests:
-        _take_from_resting(changes, feels, event.at)
-    known_proplets.follow(changes, feels, known, event.at)
+    _update(changes, updated, known, event.at)
+    if updated.rests and not known.rests:
+        _take_from_resting(changes, updated, event.at)
+    known_proplets.follow(changes, updated, known, event.at)
     known_proplets.feels(changes, known.id, event.trouble, event.at)
     if event.clock is not None:
         known_proplets.tells_time(changes, known.id, event.clock - event.at, event.at)
 
 
 def _take_from_resting(changes: Changes, proplet: Proplet, at: float) -> None:
-    """Give what a device has not begun, and will not begin soon, to another one."""
+    """Reassign the unpinned tasks that a paused device has not started."""
     for task in changes.tasks_at(proplet.id):
         if task.status is TaskStatus.DISPATCHED and not task.pinned:
             _lose(changes, task, at, f"proplet '{proplet.id}' rests, and had not begun it")
@@ -381,61 +382,61 @@ def _show_life(changes: Changes, proplet_id: str, at: float) -> None:
 
 
 def recall(changes: Changes, at: float) -> None:
-    """Count on the proplets that are known here and that the broker has forgotten."""
+    """Restore, as offline, the stored proplets for which the broker has no retained presence."""
     for id_, known in changes.all(KNOWN).items():
         if changes.proplet(id_) is None:
-            card = known.card.model_copy(update={"status": PresenceStatus.OFFLINE})
-            _update(changes, Proplet(id_, presence=card), Proplet(id_), at)
+            presence = known.card.model_copy(update={"status": PresenceStatus.OFFLINE})
+            _update(changes, Proplet(id_, presence=presence), Proplet(id_), at)
 
 
 def _update(
     changes: Changes, proplet: Proplet, before: Proplet, at: float, *, again: bool = False
 ) -> None:
-    """Keep what is known of a proplet; if it came back, give it what waits for it."""
+    """Store a proplet's state and, if it became available, dispatch the tasks waiting for it."""
     if changes.proplet(proplet.id) is None:
         forgetting.make_room(changes, at)
     changes.put(PROPLET, proplet.id, replace(proplet, heard_at=at))
     absence.tell(changes, proplet, before, at)
-    learnt = proplet.differs(before)
-    if learnt or proplet.rests != before.rests or proplet.serves_now(at) != before.serves_now(at):
-        _forget_answers(changes, learnt=learnt)
+    changed = proplet.differs(before)
+    if changed or proplet.rests != before.rests or proplet.serves_now(at) != before.serves_now(at):
+        _forget_answers(changes, learnt=changed)
     if not proplet.takes_tasks:
         if not proplet.draining and (before.presence is None or before.takes_tasks):
             reason = PROTOCOL_VERSION.name
             changes.emit(note("proplet.refused", "warning", reason, why=proplet.why_not))
         return
-    met = before.presence is None and proplet.presence is not None
-    woke = before.rests is not None and proplet.rests is None
-    came = proplet.online(at) and (met or woke or not before.online(at))
-    reached = proplet.reachable(at) and not before.reachable(at)
-    unnamed = proplet.presence is None  # nothing else may ever come of it
-    if not (came or reached or again or learnt or unnamed):
+    first_presence = before.presence is None and proplet.presence is not None
+    resumed = before.rests is not None and proplet.rests is None
+    came_online = proplet.online(at) and (first_presence or resumed or not before.online(at))
+    became_reachable = proplet.reachable(at) and not before.reachable(at)
+    no_presence = proplet.presence is None  # its presence may never arrive
+    if not (came_online or became_reachable or again or changed or no_presence):
         return
     if proplet.online(at):
         changes.freed[proplet.id] = at
     for task in changes.tasks_at(proplet.id):
         if task.status is TaskStatus.QUEUED:
             place(changes, task, at)
-        elif not task.accepted and (reached or again):
+        elif not task.accepted and (became_reachable or again):
             start_orders.give(changes, task, StartDue(at))
 
 
 def _compare(changes: Changes, presence: Presence, at: float) -> None:
-    """Hold what a proplet says that it holds against what it should hold."""
+    """Reconcile the attempts listed in a presence with those assigned to the proplet."""
     proplet_id = presence.proplet_id
     held = {entry.task_id: entry.attempt for entry in presence.running}
     for task in changes.tasks_at(proplet_id):
         if task.accepted and (task.missing_at is not None or held.get(task.id) != task.number):
             changes.advance(task, Listed(at, proplet_id, held.get(task.id)))
     judged = (
-        (*each, _unwanted(changes.task(each[0]), proplet_id, each[1])) for each in held.items()
+        (*entry, _unwanted(changes.task(entry[0]), proplet_id, entry[1])) for entry in held.items()
     )
-    unwanted = ((id_, attempt, why) for id_, attempt, why in judged if why is not None)
+    unwanted = ((id_, attempt, reason) for id_, attempt, reason in judged if reason is not None)
     _stop_some(changes, proplet_id, unwanted)
 
 
 def _unwanted(task: Task | None, proplet_id: str, attempt: int) -> StopReason | None:
-    """Say why a proplet should not hold an attempt any more."""
+    """Return the reason to stop an attempt on a proplet, or None if it may continue."""
     if task is None or task.proplet != proplet_id or task.number != attempt:
         return StopReason.STALE
     if task.reason == FailureReason.LOST.value:
@@ -448,14 +449,14 @@ def _unwanted(task: Task | None, proplet_id: str, attempt: int) -> StopReason | 
 
 
 def on_task_timer(changes: Changes, task: Task, at: float, heard_at: float) -> None:
-    """Do all that is due for a task.
+    """Handle a task's due deadline, lease check or placement retry.
 
     Args:
-        changes: What is decided so far.
-        task: The task.
-        at: The present.
-        heard_at: Until when all that proplets said was taken in: after thousands of launches at
-            once that may be a while ago, and nobody has been silent since.
+        changes: The changes of the current event.
+        task: The task whose timer fired.
+        at: The current time.
+        heard_at: The time up to which proplet messages have been processed. It can lag after
+            thousands of launches, and the lag must not count as silence.
     """
     if at >= task.deadline_at:
         changes.advance(task, DeadlinePassed(at))
@@ -471,31 +472,31 @@ def on_task_timer(changes: Changes, task: Task, at: float, heard_at: float) -> N
     if task.again_at is not None and at >= task.again_at:
         place_or_wait(changes, task, at)
         return
-    # A timer that came early, or whose reason is gone, is set again.
+    # Reset a timer that fired early or is obsolete.
     changes.emit(*timer(task, None))
 
 
 def _look_at_lease(changes: Changes, task: Task, at: float, heard_at: float) -> Task:
-    """Renew the lease if there were life signs, else give the task to another proplet."""
-    quiet = quiet_since(changes.proplet(task.proplet or ""), changes.link)
-    until = quiet + LEASE_S if changes.link.up else at + LEASE_S
-    if until <= heard_at:
+    """Renew a task's lease, or reassign the task if its proplet is silent or slow to start it."""
+    silent_since = quiet_since(changes.proplet(task.proplet or ""), changes.link)
+    expires_at = silent_since + LEASE_S if changes.link.up else at + LEASE_S
+    if expires_at <= heard_at:
         return _lose(changes, task, at, f"proplet '{task.proplet}' shows no life")
     if _is_better_elsewhere(changes, task, at, heard_at):
-        why = f"proplet '{task.proplet}' had not begun it after {LEASE_S:g} s"
-        return _lose(changes, task, at, why)
-    return changes.advance(task, LeaseKept(at, until))
+        reason = f"proplet '{task.proplet}' had not begun it after {LEASE_S:g} s"
+        return _lose(changes, task, at, reason)
+    return changes.advance(task, LeaseKept(at, expires_at))
 
 
 def _is_better_elsewhere(changes: Changes, task: Task, at: float, heard_at: float) -> bool:
-    """Tell whether a task has waited long at its proplet, while another one has room for it.
+    """Return whether a task has waited a full lease to start while another proplet has capacity.
 
-    It moves once for this reason: a large image may take as long at each of them.
+    A task moves only once for this reason, since a large image may be equally slow everywhere.
     """
     is_first = task.attempt == len(task.failures) + 1
-    not_begun = task.status is TaskStatus.DISPATCHED and not task.compiling
-    waits = not_begun and task.since + LEASE_S <= heard_at
-    if not (is_first and waits and changes.link.up):
+    not_started = task.status is TaskStatus.DISPATCHED and not task.compiling
+    is_overdue = not_started and task.since + LEASE_S <= heard_at
+    if not (is_first and is_overdue and changes.link.up):
         return False
     other = capacity.choose(changes, task.request, _tried(task), at)
     return other is not None and other.id not in _tried(task)
@@ -509,7 +510,7 @@ def _lose(changes: Changes, task: Task, at: float, why: str) -> Task:
 
 
 def on_link(changes: Changes, *, up: bool, at: float) -> None:
-    """Begin to count silence anew: nobody could be heard while there was no connection."""
+    """Record a connection change. On reconnect, renew all leases: no heartbeat could arrive."""
     changes.put(LINK, THE, Link(up=up, since=at))
     if up:
         changes.emit(

@@ -1,7 +1,7 @@
-"""Every proplet that ever joined: since when it is there or away, why, and what it was like.
+"""The persistent record of each enrolled proplet: its status, since when, why, and last presence.
 
-The broker's copy of a presence tells neither, and may be lost with the broker's disk. So this is
-stored, until an operator revokes the proplet.
+A retained presence has neither the time nor the cause of a status change, and is lost with the
+broker's disk. The manager therefore stores these records until an operator revokes the proplet.
 """
 
 from dataclasses import replace
@@ -24,12 +24,12 @@ from roost.wire.ids import derive
 TIMER: Final = "known"
 LOOK_EVERY_S: Final = 60.0
 SILENT_S: Final = 60.0
-"""Longer than tasks are left with a silent proplet: after a restart of the broker all come back."""
+"""Silence that marks a proplet offline. Longer than a lease, to outlast a broker restart."""
 HEARD_EVERY_S: Final = 600.0
 RIVALS_TOLD_S: Final = 180.0
-"""So long after the last time; two that run take turns within seconds."""
+"""How long a duplicate id stays flagged. Two running duplicates alternate within seconds."""
 JUMP_S: Final = 240.0
-"""Longer than a telemetry may wait at the broker."""
+"""The clock change that counts as a jump; longer than telemetry can wait at the broker."""
 _STARTS: Final = 4
 _LOST_KEPT: Final = 8
 _LOST_CHARS: Final = 200
@@ -39,17 +39,17 @@ _LOST: Final = "it went without a goodbye: no network, no power, or a crash"
 
 
 def follow(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> None:
-    """Take in what a proplet has just said, or its last will."""
-    card = proplet.presence
-    is_same = card is before.presence and proplet.online(at) == before.online(at)
-    if card is None or is_same:
-        return  # nearly all life signs
+    """Update a proplet's record after a message from it or its last will."""
+    presence = proplet.presence
+    is_same = presence is before.presence and proplet.online(at) == before.online(at)
+    if presence is None or is_same:
+        return  # the common case for heartbeats
     known: KnownProplet | None = changes.get(KNOWN, proplet.id)
-    after = _compare(known or KnownProplet(_without_tasks(card), since=at), card, at)
-    if known is None or known.rivals_at is None:  # else two take turns, several times a second
-        drained_since = _drained_since(after, card, at)
-        lost = _lost(after, card, at)
-        after = replace(_told(after, card, at), drained_since=drained_since, lost=lost)
+    after = _compare(known or KnownProplet(_without_tasks(presence), since=at), presence, at)
+    if known is None or known.rivals_at is None:  # duplicates alternate several times a second
+        drained_since = _drained_since(after, presence, at)
+        lost = _lost(after, presence, at)
+        after = replace(_told(after, presence, at), drained_since=drained_since, lost=lost)
         if offline_code(after) == OfflineCode.STOPPED and _is_updating(changes, proplet.id):
             after = replace(after, why=_UPDATING, why_code=OfflineCode.UPDATING)
     _keep(changes, after, known)
@@ -63,13 +63,13 @@ def _is_updating(changes: Changes, proplet_id: str) -> bool:
 
 
 def kept_by_broker(changes: Changes, card: Presence) -> None:
-    """Get to know a proplet by its retained presence, which may be of any age."""
+    """Create a record for an unknown proplet from its retained presence, which may be stale."""
     if changes.get(KNOWN, card.proplet_id) is None:
         _keep(changes, KnownProplet(_without_tasks(card)), None)
 
 
 def feels(changes: Changes, proplet_id: str, trouble: str | None, at: float) -> None:
-    """Note what keeps a proplet from its work, or that nothing does any more."""
+    """Record the fault that a proplet reports, or clear it if ``trouble`` is None."""
     known: KnownProplet | None = changes.get(KNOWN, proplet_id)
     if known is not None and known.trouble != trouble:
         since = None if trouble is None else at
@@ -77,35 +77,35 @@ def feels(changes: Changes, proplet_id: str, trouble: str | None, at: float) -> 
 
 
 def tells_time(changes: Changes, proplet_id: str, ahead_s: float, at: float) -> None:
-    """Note when a proplet's clock jumps; which of two clocks is right, only a person knows."""
+    """Record a jump in a proplet's clock offset, without judging which clock is right."""
     known: KnownProplet | None = changes.get(KNOWN, proplet_id)
     if known is not None and abs(ahead_s - known.clock_ahead_s) > JUMP_S:
         _keep(changes, replace(known, clock_ahead_s=ahead_s, clock_since=at), known)
 
 
 def forget(changes: Changes, proplet_id: str) -> None:
-    """Drop a proplet that its operator gave up."""
+    """Delete a proplet's record and clear its retained state."""
     if changes.get(KNOWN, proplet_id) is not None:
         changes.put(KNOWN, proplet_id, None)
         changes.emit(Publish(PROPLET_STATE.format(proplet_id=proplet_id), retain=True))
 
 
 def look(changes: Changes, at: float, heard_at: float) -> None:
-    """Find who went without a word, or while nobody listened.
+    """Mark silent proplets as offline and expire duplicate-id flags.
 
     Args:
-        changes: What is decided so far.
-        at: The present.
-        heard_at: Until when all that proplets said was taken in.
+        changes: The changes of the current event.
+        at: The current time.
+        heard_at: The time up to which proplet messages have been processed.
     """
     begin(changes, at)
     if not changes.link.up:
-        return  # until it is, silence means nothing
+        return  # silence is meaningless without a broker connection
     for id_, known in list(changes.all(KNOWN).items()):
         proplet = changes.proplet(id_)
         if known.rivals_at is not None and known.rivals_at + RIVALS_TOLD_S <= at:
-            card = (proplet and proplet.presence) or known.card
-            _keep(changes, _told(replace(known, rivals_at=None), card, at), known)
+            presence = (proplet and proplet.presence) or known.card
+            _keep(changes, _told(replace(known, rivals_at=None), presence, at), known)
         if quiet_since(proplet, changes.link) + SILENT_S <= heard_at:
             _miss(changes, known, proplet)
     if at - (changes.get(HEARD, THE) or 0.0) >= HEARD_EVERY_S:
@@ -113,38 +113,43 @@ def look(changes: Changes, at: float, heard_at: float) -> None:
 
 
 def begin(changes: Changes, at: float) -> None:
-    """Look again soon."""
+    """Schedule the next check for silent proplets."""
     changes.emit(SetTimer(TIMER, at + LOOK_EVERY_S, durable=False))
 
 
 def on_disconnected(changes: Changes, at: float) -> None:
-    """Remember until when proplets could be heard."""
-    if changes.link.up and changes.link.since + SILENT_S <= at:  # else some are not missed yet
+    """Record the last time at which proplet messages could be received."""
+    if changes.link.up and changes.link.since + SILENT_S <= at:  # else too early to detect silence
         changes.put(HEARD, THE, at)
 
 
 def _miss(changes: Changes, known: KnownProplet, proplet: Proplet | None) -> None:
-    """Note that a proplet is away, if that is news."""
-    said = (proplet and proplet.presence) or known.card
-    card = said if said.status is not PresenceStatus.ONLINE else _offline(said)
-    if card.status is known.card.status:
+    """Record that a silent proplet is offline or asleep, if its status changed."""
+    last_presence = (proplet and proplet.presence) or known.card
+    presence = (
+        last_presence
+        if last_presence.status is not PresenceStatus.ONLINE
+        else _offline(last_presence)
+    )
+    if presence.status is known.card.status:
         return
     seen_at = (proplet and proplet.seen_at) or changes.get(HEARD, THE)
-    _keep(changes, _told(known, card, max(seen_at or 0.0, known.since or 0.0) or None), known)
+    _keep(changes, _told(known, presence, max(seen_at or 0.0, known.since or 0.0) or None), known)
 
 
 def _compare(known: KnownProplet, card: Presence, at: float) -> KnownProplet:
-    """Find out whether two devices use one id, such as after a memory card was copied.
+    """Detect two devices that share one id, for example after a memory card was cloned.
 
-    What started again never speaks as before. The broker lets one of the two in at a time.
+    A restarted device never reuses an earlier boot id, whereas duplicates alternate because the
+    broker admits only one of them at a time.
     """
     start = (card.device_boot_id or card.boot_id, card.boot_id)
     if card.status is PresenceStatus.OFFLINE or start in known.starts[-1:]:
         return known
     is_rival = any(
-        one == other != last
+        new_id == earlier_id != last_id
         for earlier in known.starts[:-1]
-        for one, other, last in zip(start, earlier, known.starts[-1], strict=True)
+        for new_id, earlier_id, last_id in zip(start, earlier, known.starts[-1], strict=True)
     )
     if is_rival and known.rivals_at is not None and at < known.rivals_at + LOOK_EVERY_S:
         return known
@@ -153,7 +158,7 @@ def _compare(known: KnownProplet, card: Presence, at: float) -> KnownProplet:
 
 
 def _told(known: KnownProplet, card: Presence, since: float | None) -> KnownProplet:
-    """Return what is known of a proplet after its presence, or its last will."""
+    """Return a proplet's record updated with a presence or last will."""
     card = _without_tasks(card)
     if card.status is known.card.status:
         return replace(known, card=card)
@@ -172,20 +177,20 @@ def _told(known: KnownProplet, card: Presence, since: float | None) -> KnownProp
 
 def _drained_since(known: KnownProplet, card: Presence, at: float) -> float | None:
     if card.status is PresenceStatus.OFFLINE:
-        return known.drained_since  # a last will may be from before the order
+        return known.drained_since  # a last will may predate the drain request
     if not card.draining:
         return None
     return known.drained_since or (None if known.card.draining else at)
 
 
 def _lost(known: KnownProplet, card: Presence, at: float) -> tuple[tuple[str, float], ...]:
-    """Return what a proplet had once and has no more, the latest last."""
+    """Return the labels, mounts and programs that a proplet has lost, and when, oldest first."""
     if card.status is not PresenceStatus.ONLINE:
         return known.lost  # a last will is as old as its connection
-    has, lost = _possessions(card), dict(known.lost)
-    for each in sorted(_possessions(known.card) - has):
-        lost.setdefault(each, at)
-    return tuple(each for each in lost.items() if each[0] not in has)[-_LOST_KEPT:]
+    current, lost = _possessions(card), dict(known.lost)
+    for item in sorted(_possessions(known.card) - current):
+        lost.setdefault(item, at)
+    return tuple(item for item in lost.items() if item[0] not in current)[-_LOST_KEPT:]
 
 
 def _possessions(card: Presence) -> set[str]:
@@ -203,21 +208,21 @@ def _why_gone(card: Presence) -> tuple[OfflineCode | None, str | None]:
 
 
 def _why_away(known: KnownProplet, card: Presence) -> str:
-    """Say why a proplet was away that has come back: it is another process, or device, or not."""
+    """Infer why a returning proplet was offline, from its process and device boot ids."""
     before = known.card
     if card.boot_id == before.boot_id:
-        why = "it had no connection"
+        cause = "it had no connection"
     elif None in (card.device_boot_id, before.device_boot_id) or (
-        card.device_boot_id == before.device_boot_id  # an older Roost does not tell it
+        card.device_boot_id == before.device_boot_id  # older releases do not report it
     ):
-        why = "its proplet was stopped" if before.stopped else "its proplet ended and began anew"
+        cause = "its proplet was stopped" if before.stopped else "its proplet ended and began anew"
         if offline_code(known) == OfflineCode.UPDATING:
-            why = "it restarted to change its release of Roost"
+            cause = "it restarted to change its release of Roost"
     elif before.stopped:
-        why = "its device was shut down, or restarted"
+        cause = "its device was shut down, or restarted"
     else:
-        why = "its device began anew without a goodbye: it lost power, or crashed"
-    return why if known.trouble is None else f"{why}; before that it said: {known.trouble}"
+        cause = "its device began anew without a goodbye: it lost power, or crashed"
+    return cause if known.trouble is None else f"{cause}; before that it said: {known.trouble}"
 
 
 def _offline(card: Presence) -> Presence:
@@ -225,12 +230,12 @@ def _offline(card: Presence) -> Presence:
 
 
 def _without_tasks(card: Presence) -> Presence:
-    """Leave out what changes with each task."""
+    """Return a presence without its list of running tasks, which changes constantly."""
     return card.model_copy(update={"running": ()}) if card.running else card
 
 
 def _keep(changes: Changes, after: KnownProplet, before: KnownProplet | None) -> None:
-    """Store what is known of a proplet, and tell it, if that is news."""
+    """Store a proplet's record and publish its state, if they changed."""
     if after == before:
         return
     id_ = after.card.proplet_id

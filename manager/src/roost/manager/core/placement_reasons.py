@@ -1,4 +1,4 @@
-"""All proplets as they are at one moment, to say why none of them can run a task."""
+"""Explanations of why no proplet can run a task, based on a snapshot of all proplets."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
@@ -14,29 +14,29 @@ _SHOWN: Final = 20
 _IMAGE_CHARS: Final = 80
 NO_STREAMS: Final = "phones, and devices whose Roost is older, cannot read topics as they come"
 _NEW_DATA: Final = "a new folder is seen within 20 s"
-"""Proplets look for data as often as they send telemetry, which is not more seldom."""
+"""Proplets scan for data whenever they send telemetry, which is at least this often."""
 _CURE: Final = ": the owner of a device allows a program there with `roost program allow`"
 
 GPU_CURE: Final = "if a device has one that Roost does not find, give it the label gpu=yes"
 
 Wanted: TypeAlias = tuple[object, ...]
-"""Labels, images, data folders and hardware of a task, and whether it reads topics."""
+"""A task's requirements: labels, images, mounts, use of streams, and hardware."""
 
 
 class AllProplets:
-    """What is known of all proplets; thousands of tasks may ask within one event."""
+    """A snapshot of all proplets, shared by the many tasks that one event may affect."""
 
     def __init__(self, proplets: Iterable[Proplet], at: float) -> None:
-        """Take the proplets as they are at this time."""
-        self._proplets, self._at = sorted(proplets, key=lambda each: each.id), at
+        """Capture the proplets at time ``at``."""
+        self._proplets, self._at = sorted(proplets, key=lambda proplet: proplet.id), at
         self._who_can: dict[tuple[str, ...], str] = {}
 
     def matching(self, request: TaskRequest) -> list[Proplet]:
-        """Return the proplets that have what a task wants, online or not."""
+        """Return the proplets that meet a task's requirements, online or not."""
         return [proplet for proplet in self._proplets if proplet.fits(request)]
 
     def why_none(self, request: TaskRequest) -> str:
-        """Say why there is no such proplet."""
+        """Explain why no proplet can take a task now."""
         if not self._are_busy(request):
             return self._what_is_missing(request)
         memory = request.memory_free_mb
@@ -59,45 +59,47 @@ class AllProplets:
         return any(each.serves_now(self._at) and each.fits(request) for each in self._proplets)
 
     def _what_is_missing(self, request: TaskRequest) -> str:
-        named = ", ".join(f"{label}={value}" for label, value in request.selector.items())
+        labels = ", ".join(f"{label}={value}" for label, value in request.selector.items())
         serving = self._serving(request)
-        able = [proplet for proplet in serving if proplet.pick(request.images)]
-        equipped = [proplet for proplet in able if _is_equipped(proplet, request)]
-        others, who = [*_turned_away(equipped, self._at)], f"no proplet{_hardware(request)}"
-        if able and not equipped:
-            others.extend(_what_they_have(able, request))
-        if len(able) < len(serving):
-            who += f" that can run {name(request.images)}"
-            others.append(self.who_can(request.images))
-        if able and not any(p.presence and p.presence.has_mounts(request.mounts) for p in able):
-            who += f" with the data {', '.join(request.mounts)}"
-            others.append(_known_data(able))
+        capable = [proplet for proplet in serving if proplet.pick(request.images)]
+        equipped = [proplet for proplet in capable if _is_equipped(proplet, request)]
+        hints, subject = [*_turned_away(equipped, self._at)], f"no proplet{_hardware(request)}"
+        if capable and not equipped:
+            hints.extend(_what_they_have(capable, request))
+        if len(capable) < len(serving):
+            subject += f" that can run {name(request.images)}"
+            hints.append(self.who_can(request.images))
+        if capable and not any(
+            p.presence and p.presence.has_mounts(request.mounts) for p in capable
+        ):
+            subject += f" with the data {', '.join(request.mounts)}"
+            hints.append(_known_data(capable))
         if request.stream is not None and not self.matching(request):
-            others.append(NO_STREAMS)
-        if named and not serving:
-            others.append(self._known_values(request))
-        but = "".join(f"; {text}" for text in others)
-        return f"{who} is online{f' with {named}' if named else ''}{but}"
+            hints.append(NO_STREAMS)
+        if labels and not serving:
+            hints.append(self._known_values(request))
+        details = "".join(f"; {text}" for text in hints)
+        return f"{subject} is online{f' with {labels}' if labels else ''}{details}"
 
     def _known_values(self, request: TaskRequest) -> str:
-        """Name the values of the labels that a task asks for: one may be mistyped."""
-        found = self._labels_named_in(request)
+        """List the known values of the labels in a task's selector, to help spot a typo."""
+        known = self._labels_named_in(request)
         return (
-            f"there are {', '.join(sorted(found)[:_SHOWN])}" if found else "none has such a label"
+            f"there are {', '.join(sorted(known)[:_SHOWN])}" if known else "none has such a label"
         )
 
     def _labels_named_in(self, request: TaskRequest) -> set[str]:
         """Return the known proplets' ``name=value`` labels whose names are in the selector."""
-        cards = [each.presence.selected_by for each in self._proplets if each.presence is not None]
+        label_sets = [each.presence.selected_by for each in self._proplets if each.presence is not None]
         return {
-            f"{label}={card[label]}"
-            for card in cards
+            f"{label}={labels[label]}"
+            for labels in label_sets
             for label in request.selector
-            if label in card
+            if label in labels
         }
 
     def who_can(self, images: tuple[str, ...]) -> str:
-        """Name the proplets that can run one of these images, online or not."""
+        """Describe which proplets can run one of these images, online or not."""
         if images not in self._who_can:
             able = sorted(proplet.id for proplet in self._proplets if proplet.pick(images))
             program = any(image.startswith(PROGRAM_SCHEME) for image in images)
@@ -106,27 +108,29 @@ class AllProplets:
         return self._who_can[images]
 
     def _programs(self) -> str:
-        """Name the programs that there are: the one that a task asks for may be mistyped."""
-        cards = [each.presence for each in self._proplets if each.presence is not None]
-        known = sorted({f"{PROGRAM_SCHEME}{name}" for card in cards for name in card.programs})
+        """List the known programs, to help spot a typo."""
+        presences = [proplet.presence for proplet in self._proplets if proplet.presence is not None]
+        known = sorted(
+            {f"{PROGRAM_SCHEME}{name}" for presence in presences for name in presence.programs}
+        )
         return f"; there are {', '.join(known[:_SHOWN])}" if known else ""
 
     @cached_property
     def names(self) -> str:
-        """The first ids, for people."""
-        return ", ".join(sorted(each.id for each in self._proplets)[:_SHOWN]) or "none"
+        """The first few proplet ids, formatted for a message."""
+        return ", ".join(sorted(proplet.id for proplet in self._proplets)[:_SHOWN]) or "none"
 
     def _serving(self, request: TaskRequest) -> list[Proplet]:
         return [proplet for proplet in self._proplets if proplet.serves(request.selector)]
 
 
 def name(images: Iterable[str]) -> str:
-    """Return a task's images for people."""
+    """Format a task's images for a message."""
     return " or ".join(image[:_IMAGE_CHARS] for image in images)
 
 
 def wanted_by(request: TaskRequest) -> Wanted:
-    """Return what decides which proplets can run a task."""
+    """Return the requirements that determine which proplets can run a task."""
     labels = tuple(request.selector.items())
     streams = request.stream is not None
     hardware = request.memory_free_mb, request.cores, request.gpu
@@ -134,8 +138,8 @@ def wanted_by(request: TaskRequest) -> Wanted:
 
 
 def _is_equipped(proplet: Proplet, request: TaskRequest) -> bool:
-    card = proplet.presence
-    return card is None or card.has_hardware(request.cores, gpu=request.gpu)
+    presence = proplet.presence
+    return presence is None or presence.has_hardware(request.cores, gpu=request.gpu)
 
 
 def _hardware(request: TaskRequest) -> str:
@@ -145,31 +149,31 @@ def _hardware(request: TaskRequest) -> str:
 
 
 def _what_they_have(proplets: Iterable[Proplet], request: TaskRequest) -> Iterator[str]:
-    """Say how near these come to the hardware that a task wants."""
-    cards = [each.presence for each in proplets if each.presence is not None]
-    near = [card for card in cards if card.has_gpu or not request.gpu]
-    if near:
-        best = max(near, key=lambda card: card.cores)
+    """Yield a hint on how close these proplets come to a task's hardware requirements."""
+    presences = [proplet.presence for proplet in proplets if proplet.presence is not None]
+    candidates = [presence for presence in presences if presence.has_gpu or not request.gpu]
+    if candidates:
+        best = max(candidates, key=lambda presence: presence.cores)
         yield f"{best.proplet_id} has the most cores: {best.cores}"
     else:
         yield GPU_CURE
 
 
 def _known_data(proplets: Iterable[Proplet]) -> str:
-    """Name the data that these have: what a task asks for may be mistyped."""
-    cards = [each.presence for each in proplets if each.presence is not None]
-    known = sorted({mount for card in cards for mount in card.mounts})
+    """List the mounts that these proplets have, to help spot a typo."""
+    presences = [proplet.presence for proplet in proplets if proplet.presence is not None]
+    known = sorted({mount for presence in presences for mount in presence.mounts})
     return f"known data: {', '.join(known[:_SHOWN]) or 'none'}; {_NEW_DATA}"
 
 
 def _turned_away(proplets: Sequence[Proplet], at: float) -> Iterator[str]:
-    """Name those that would do, but for what they said of themselves."""
+    """Describe the otherwise suitable proplets that are draining, paused or incompatible."""
     drained = sorted(proplet.id for proplet in proplets if proplet.draining)
     if drained:
         yield f"being drained: {', '.join(drained[:_SHOWN])}"
-    resting = sorted(f"{p.id} ({p.rests})" for p in proplets if p.rests and p.online(at))
-    if resting:
-        yield f"resting until battery and heat allow work: {', '.join(resting[:_SHOWN])}"
-    others = [p for p in proplets if not p.draining and not p.takes_tasks]
-    if others:
-        yield min(others, key=lambda proplet: proplet.id).why_not
+    paused = sorted(f"{p.id} ({p.rests})" for p in proplets if p.rests and p.online(at))
+    if paused:
+        yield f"resting until battery and heat allow work: {', '.join(paused[:_SHOWN])}"
+    incompatible = [p for p in proplets if not p.draining and not p.takes_tasks]
+    if incompatible:
+        yield min(incompatible, key=lambda proplet: proplet.id).why_not

@@ -1,6 +1,6 @@
-"""What the manager remembers: the names of its kinds of states, and which of them are stored.
+"""The kinds of entities in the manager's state, and which of them are persisted.
 
-Tasks, proplets, schedules and updates have modules of their own.
+Tasks, proplets, schedules and updates are defined in their own modules.
 """
 
 from collections.abc import Mapping
@@ -14,14 +14,14 @@ from roost.protocol.task.presence import Presence
 from roost.protocol.task.workloads import BindingState, RefusedLaunch
 
 THE: Final = "the"
-"""The id where there is one of a kind."""
+"""The id of a singleton entity."""
 
 TASK: Final = "task"
 """The open tasks."""
 ENDED: Final = "ended"
 """The tasks that have ended."""
 REQUEST: Final = "request"
-"""What a task that has ended was asked to do, so that it can be done again."""
+"""The request of an ended task, retained so that it can be rerun."""
 WAITING: Final = "waiting"
 """The tasks that wait for others to end."""
 LAUNCH: Final = "launch"
@@ -32,52 +32,52 @@ RESOLVING: Final = "resolving"
 OFFERED: Final = "offer"
 """The images that devices can get from the broker."""
 KNOWN: Final = "known"
-"""The proplets that ever joined."""
+"""The record of every enrolled proplet."""
 HEARD: Final = "heard"
-"""Until when proplets could be heard, at least."""
+"""A time until which the manager is known to have received proplet messages."""
 
-# What is learnt again after a start:
+# Volatile state, rebuilt after each start:
 
 PROPLET: Final = "proplet"
 LINK: Final = "link"
 BINDINGS: Final = "bindings"
 CLOCK: Final = "clock"
 PLACE: Final = "place"
-"""Ids of the open tasks that are at a proplet or wait for it alone."""
+"""Ids of the open tasks that are assigned to a proplet or queued for it alone."""
 ORDER: Final = "order"
-"""Start orders that were not accepted yet."""
+"""Start requests that have not been accepted yet."""
 PACE: Final = "pace"
-"""How far the reading of acceptances has come."""
+"""The progress in processing acceptances."""
 WHY: Final = "why"
-"""Why nobody can run what tasks want, and when that was found."""
+"""Cached reasons that no proplet meets a set of requirements, with their timestamps."""
 FOLLOWERS: Final = "followers"
-"""Which tasks wait for one."""
+"""The ids of the tasks that depend on a task."""
 QUEUE: Final = "queue"
 QUEUED: Final = "queued"
-"""Each task's place in its queue."""
+"""Each task's position in its queue."""
 TICKET: Final = "ticket"
-"""How many tasks have entered queues."""
+"""The number of tasks that have entered a queue."""
 LOAD: Final = "load"
-"""How many tasks each proplet has."""
+"""The number of run slots in use on each proplet."""
 RANK: Final = "rank"
-"""The proplets with room that are as good as each other."""
+"""The lists of equally ranked proplets that have a free slot."""
 RANKED: Final = "ranked"
-"""Each proplet's place among these."""
+"""Each proplet's position in its rank's list."""
 FITTING: Final = "fitting"
-"""The proplets that have what tasks want, where many others have not."""
+"""Cached ids of the proplets that meet requirements which many others do not."""
 SLOW: Final = "slow"
-"""How many tasks are long in preparation, by their proplet and image."""
+"""The number of slow-to-prepare tasks, by proplet and image."""
 
 
 @dataclass(frozen=True, slots=True)
 class Launched:
-    """The memory of a launch, kept for ever.
+    """The permanent record of a launch.
 
     Attributes:
-        sha256: Digest of the message that launched it.
-        at: When.
-        tasks: How many tasks it launched.
-        stays_up: Whether it launched a service, whose id is free again once that has ended.
+        sha256: Digest of the launch message.
+        at: The time of the launch.
+        tasks: The number of tasks launched.
+        stays_up: Whether it launched a service, whose id can be reused after it ends.
     """
 
     sha256: str
@@ -88,12 +88,12 @@ class Launched:
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """A task that waits for others.
+    """A task that is waiting for its dependencies.
 
     Attributes:
-        task: The task, queued.
-        left: The tasks that have not ended yet.
-        failed: One that did not succeed, if there is one.
+        task: The queued task.
+        left: The ids of the dependencies that have not ended.
+        failed: A description of the first dependency that did not succeed, if any.
     """
 
     task: Task
@@ -103,18 +103,18 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Workloads:
-    """What ``workloads/state`` shows.
+    """The state behind the ``workloads/state`` topic.
 
     Attributes:
-        bindings: The files in force.
+        bindings: The active binding files.
         launches: Topic filters of their launch rules.
-        forwards: Sources of their forward rules.
-        refused: Why the last reload was refused.
-        reload_id: Id of the last reload.
-        refusals: Orders and forwards refused, by reason.
-        last_refusal: The last of them.
-        refused_launches: The last launching messages that bindings refused.
-        published_at: When this was last published.
+        forwards: Source filters of their forward rules.
+        refused: The reason that the last reload was rejected.
+        reload_id: The id of the last reload.
+        refusals: Counts of rejected requests and forwards, by reason.
+        last_refusal: The most recent rejection.
+        refused_launches: The most recent launch messages that bindings rejected.
+        published_at: When this state was last published.
         folders: The folders that the files were read from.
     """
 
@@ -132,12 +132,12 @@ class Workloads:
 
 @dataclass(frozen=True, slots=True)
 class Resolving:
-    """A registry is being asked what a reference stands for.
+    """A pending lookup of an image's digest.
 
     Attributes:
-        image: The reference.
-        tasks: Ids of the tasks of one launch that wait for the answer.
-        update: The service whose update waits for it.
+        image: The image reference.
+        tasks: Ids of the launch's tasks that wait for the result.
+        update: The id of the service whose update waits for the result.
     """
 
     image: str
@@ -147,11 +147,11 @@ class Resolving:
 
 @dataclass(frozen=True, slots=True)
 class OfferedImage:
-    """An image that devices without a way to its registry get from the broker.
+    """An image offered through the broker to devices that cannot reach its registry.
 
     Attributes:
-        used_at: When a task wanted it and it was looked after, to the minute.
-        ready: Whether the broker has it.
+        used_at: When the offer was last refreshed for a task, accurate to a minute.
+        ready: Whether the broker has the image.
         blobs: Digests of its blobs, once they are known.
     """
 
@@ -162,22 +162,22 @@ class OfferedImage:
 
 @dataclass(frozen=True, slots=True)
 class KnownProplet:
-    """A proplet that joined once.
+    """The persistent record of an enrolled proplet.
 
     Attributes:
-        card: What it said of itself last, but for its tasks.
-        since: Since when it is online, offline or asleep; None: it was so before it was known.
-        why: Why it is away; once it is back, why it was.
-        away_since: Once it is back: when it had gone.
-        trouble: What keeps it from its work, as far as it has said.
-        trouble_since: When it first said so.
-        drained_since: When it began to take no new tasks; None: it takes them, or nobody knows.
-        starts: The last starts of devices, each with that of its process, that said this id.
-        rivals_at: When one of them spoke again after another one; None: that is long ago.
-        alerted: What a person was told of last, until it is over.
-        clock_ahead_s: How far its clock was ahead when it last jumped.
-        clock_since: When that was.
-        lost: The last labels, mounts and programs that it has no more, and since when.
+        card: Its last presence, without the running tasks.
+        since: When its current status began; None if that was before it was first seen.
+        why: Why it is offline or, after it returns, why it was.
+        away_since: After it returns, when it had gone offline.
+        trouble: The fault that it reports, if any.
+        trouble_since: When it first reported that fault.
+        drained_since: When it began draining; None if it is not draining or the time is unknown.
+        starts: The most recent (device boot id, process boot id) pairs seen with this id.
+        rivals_at: When two devices were last seen sharing this id; None if not recently.
+        alerted: The problem that was last alerted, until it is resolved.
+        clock_ahead_s: How far its clock was ahead after its last jump.
+        clock_since: When that jump was detected.
+        lost: The labels, mounts and programs that it lost most recently, and when.
         why_code: The `OfflineCode` of `why`; None unless it is offline.
     """
 
@@ -211,7 +211,7 @@ STORED: Final[Mapping[str, type[Any]]] = {
     KNOWN: KnownProplet,
     HEARD: float,
 }
-# Launches are remembered for ever: 427 bytes each on disk, none in memory.
+# Launches are stored permanently: 427 bytes each on disk, none in memory.
 ON_DISK_ONLY: Final = frozenset({LAUNCH, REQUEST})
 LEARNT_AGAIN: Final = frozenset(
     {PROPLET, LINK, BINDINGS, CLOCK, PLACE, ORDER, PACE, WHY, FOLLOWERS, QUEUE, QUEUED, TICKET,

@@ -1,10 +1,11 @@
-"""A task, what can happen to it, and the table of its transitions.
+"""The task state machine: task state, events and transition table.
 
-``TRANSITIONS`` is the whole machine; ``step`` obeys it, and the diagram in specs/ is drawn from it.
+``TRANSITIONS`` defines the whole machine. ``step`` follows it, and the diagram in specs/ is
+generated from it.
 
-A task is bound to one (proplet, attempt) at a time. The start order is repeated until the proplet
-accepts it; from then on only reports of this attempt count, and a proplet that no longer holds
-the task gets a new attempt after a while. The deadline ends everything.
+A task is bound to one (proplet, attempt) pair at a time. The start request is repeated until the
+proplet accepts it, and only reports for that attempt count. If the proplet no longer has the task,
+a new attempt starts after a grace period. The deadline ends a task in any state.
 """
 
 from dataclasses import dataclass, replace
@@ -21,7 +22,7 @@ from roost.protocol.task.update import UpdateStatus
 
 
 class Trigger(StrEnum):
-    """What can happen to a task."""
+    """The kinds of event that can cause a task transition."""
 
     IMAGE_KNOWN = "image_known"
     IMAGE_MISSING = "image_missing"
@@ -51,13 +52,13 @@ class Trigger(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Transition:
-    """One row of the machine.
+    """One row of the transition table.
 
     Attributes:
-        source: State before.
-        trigger: What happens.
-        target: State after.
-        about: Why, for the diagram.
+        source: The state before.
+        trigger: The triggering event.
+        target: The state after.
+        about: The label in the diagram.
     """
 
     source: TaskStatus
@@ -117,40 +118,40 @@ TRANSITIONS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Task:
-    """Everything the manager keeps of a task.
+    """The stored state of a task.
 
     Attributes:
-        request: What shall run.
-        status: Its state.
-        deadline_at: When it expires.
-        since: When it entered its state.
-        launch: Which message launched it.
-        proplet: Where the present attempt is, or the last one was.
-        attempt: Counts the assignments from 1; 0 before the first.
-        counted_from: What proplets know the present attempt by is so much more.
-        image: What the present attempt runs, of those that the request names.
-        accepted: Whether the proplet accepted the present attempt.
-        preparing: Whether image or inputs are long on their way there: it takes no run slot.
-        compiling: Whether its image is being compiled there.
-        lease_at: When the lease of a task that may move is looked at.
-        missing_at: When it is lost, unless its proplet names it again.
-        queued_s: Seconds spent queued, up to ``since``; so the next two.
+        request: The task request.
+        status: The current state.
+        deadline_at: When the task expires.
+        since: When it entered its current state.
+        launch: The message that launched it.
+        proplet: The proplet of the current or last attempt.
+        attempt: The number of assignments so far; 0 before the first.
+        counted_from: The offset added to ``attempt`` to form the number that proplets see.
+        image: The image of the current attempt, chosen from those in the request.
+        accepted: Whether the proplet accepted the current attempt.
+        preparing: Whether its image or inputs are slow to arrive; it then takes no run slot.
+        compiling: Whether the proplet is compiling its image.
+        lease_at: When the lease of an unpinned task is next checked.
+        missing_at: When it counts as lost, unless its proplet lists it again.
+        queued_s: Seconds spent queued. Like the next two, counted up to ``since``.
         dispatched_s: Seconds spent dispatched.
         running_s: Seconds spent running.
-        reason: Name of the failure, or why it was cancelled.
-        message: What happened.
-        exit_code: The guest's.
+        reason: The reason code if it failed, expired or was cancelled.
+        message: A description of its status for users.
+        exit_code: The guest's exit code.
         stderr_tail: The end of the guest's stderr.
-        stdout_tail: The end of what a task without outputs printed.
-        failures: Earlier attempts that failed, and were followed by others.
+        stdout_tail: The end of the guest's stdout, for a task without outputs.
+        failures: Earlier attempts that failed and were retried.
         progress: The guest's last progress report.
-        usage: What the run took.
-        group: The task for several proplets that it belongs to.
-        tally: Of such a task: how it stands, once its proplets are chosen.
-        again_at: While it is queued: it is given to no proplet before then.
-        service: How its program does, if it stays up.
-        ends: When that began to end again and again, and when it did last.
-        update: How its last update stands.
+        usage: The resources that the run used.
+        group: The id of the group task that it is a member of.
+        tally: For a group task, the member counts once its proplets are chosen.
+        again_at: For a queued task, the earliest time at which it can be dispatched.
+        service: For a service, the status of its program.
+        ends: For a service, the times of the first and last exit of a crash loop.
+        update: For a service, the status of its last update.
         refused_images: Guests that the policy of its pinned proplet refused before they started.
         first_refusal: The message of the first such refusal.
         message_code: The `MessageCode` of `message`, if it has one; set the two together.
@@ -195,7 +196,7 @@ class Task:
 
     @property
     def number(self) -> int:
-        """What its proplet knows the present attempt by."""
+        """The attempt number that the proplet sees."""
         return self.counted_from + self.attempt
 
     @property
@@ -210,17 +211,17 @@ class Task:
 
     @property
     def outputs(self) -> tuple[TaskOutput, ...]:
-        """What it publishes, on topics that name the proplet that runs it now."""
+        """The outputs, with the current proplet's id substituted into their topics."""
         if self.proplet is None:
             return self.request.outputs
         return tuple(
-            each.model_copy(update={"topic": each.topic.replace(PROPLET_FIELD, self.proplet)})
-            for each in self.request.outputs
+            output.model_copy(update={"topic": output.topic.replace(PROPLET_FIELD, self.proplet)})
+            for output in self.request.outputs
         )
 
     @property
     def stream(self) -> TaskStream | None:
-        """What it reads and prints, on a topic that names the proplet that runs it now."""
+        """The stream, with the current proplet's id substituted into its output topic."""
         stream = self.request.stream
         if stream is None or self.proplet is None:
             return stream
@@ -228,7 +229,7 @@ class Task:
 
     @property
     def wake_at(self) -> float | None:
-        """When something is due for it; None after its end."""
+        """When its timer is next due; None for an ended task or an expanded group task."""
         if self.status.final or self.tally is not None:
             return None
         times = (self.deadline_at, self.lease_at, self.missing_at, self.again_at)
@@ -237,12 +238,12 @@ class Task:
 
 @dataclass(frozen=True, slots=True)
 class ImageKnown:
-    """A registry answered what one of its images stands for.
+    """The digest lookup for one of the task's images finished.
 
     Attributes:
-        at: When.
-        reference: The image, as the request names it.
-        image: The same with its digest; None: it cannot be had, and this task does without it.
+        at: The time of the event.
+        reference: The image as named in the request.
+        image: The image pinned to its digest; None to drop an unavailable image from the task.
     """
 
     at: float
@@ -252,7 +253,7 @@ class ImageKnown:
 
 @dataclass(frozen=True, slots=True)
 class ImageMissing:
-    """Its image cannot be had, or not by whom it is for."""
+    """The task's image is unavailable, or its proplet cannot run it."""
 
     at: float
     reason: FailureReason
@@ -261,13 +262,13 @@ class ImageMissing:
 
 @dataclass(frozen=True, slots=True)
 class Assigned:
-    """A proplet was chosen, or the pinned one can be reached.
+    """A proplet was chosen for the task, or its pinned proplet became reachable.
 
     Attributes:
-        at: When.
-        proplet: Which.
-        image: What it shall run, of the images that the request names.
-        counted_from: What this process counts attempts from.
+        at: The time of the event.
+        proplet: The proplet's id.
+        image: The image to run, chosen from those in the request.
+        counted_from: This process's base for attempt numbers.
     """
 
     at: float
@@ -278,7 +279,7 @@ class Assigned:
 
 @dataclass(frozen=True, slots=True)
 class StartDue:
-    """The start order was not accepted in time, or its proplet came back."""
+    """The start request was not accepted in time, or the proplet reconnected."""
 
     at: float
 
@@ -294,7 +295,7 @@ class Reported:
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """A proplet told which attempt of this task it holds; None: none."""
+    """A presence listed the proplet's attempt of this task; ``attempt`` is None if absent."""
 
     at: float
     proplet: str
@@ -303,7 +304,7 @@ class Listed:
 
 @dataclass(frozen=True, slots=True)
 class LeaseKept:
-    """The proplet of a task that may move showed life; look again at ``until``."""
+    """An unpinned task's lease was renewed until ``until``."""
 
     at: float
     until: float
@@ -311,7 +312,7 @@ class LeaseKept:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """The proplet no longer holds the task, or shows no life."""
+    """The proplet no longer has the task, or has gone silent."""
 
     at: float
     why: str
@@ -319,7 +320,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class CancelAsked:
-    """Somebody wants the task to end."""
+    """Cancellation of the task was requested."""
 
     at: float
     reason: str
@@ -327,12 +328,12 @@ class CancelAsked:
 
 @dataclass(frozen=True, slots=True)
 class Replaced:
-    """A service gets another version, as its next attempt on the same proplet.
+    """A service switches to another version, as its next attempt on the same proplet.
 
     Attributes:
-        at: When.
-        request: That version.
-        launch: Which message asked for it.
+        at: The time of the event.
+        request: The new version.
+        launch: The message that requested it.
     """
 
     at: float
@@ -342,7 +343,7 @@ class Replaced:
 
 @dataclass(frozen=True, slots=True)
 class DeadlinePassed:
-    """Its time is over."""
+    """The task's deadline has passed."""
 
     at: float
 
@@ -369,10 +370,10 @@ def new_task(
     request: TaskRequest, launch: Launch | None, at: float, group: Task | None = None
 ) -> Task:
     """Return a queued task whose deadline counts from now, or is that of its group."""
-    own = at + (FOREVER_S if request.stays_up else request.deadline_s)
-    deadline_at = own if group is None else group.deadline_at
-    named = None if group is None else group.id
-    return Task(request, TaskStatus.QUEUED, deadline_at, since=at, launch=launch, group=named)
+    own_deadline = at + (FOREVER_S if request.stays_up else request.deadline_s)
+    deadline_at = own_deadline if group is None else group.deadline_at
+    group_id = None if group is None else group.id
+    return Task(request, TaskStatus.QUEUED, deadline_at, since=at, launch=launch, group=group_id)
 
 
 REQUEST_BYTES: Final = 32 * 1024
@@ -382,21 +383,21 @@ _EMPTY: Final[dict[str, Any]] = {"limits": Limits(), "env": {}, "selector": {}}
 
 
 def kept_request(task: Task) -> str | None:
-    """Return what is kept to run an ended task once more: its request, as JSON; None: too large."""
+    """Return a task's request as JSON for reruns, or None if it is too large to retain."""
     request = task.request.encode()
     return request.decode() if len(request) <= REQUEST_BYTES else None
 
 
 def is_free(task: Task) -> bool:
-    """Tell whether the id of a task can be given to a service: to one that was there before."""
+    """Return whether a task is an ended service, whose id a new service may reuse."""
     return task.status.final and task.request.stays_up
 
 
 def slim(task: Task) -> Task:
-    """Return what is still needed of a task that has ended: to answer its proplet, and resend."""
+    """Strip an ended task down to what is needed to answer its proplet and resend outputs."""
     names = _KEPT_OF_SERVICES if task.request.stays_up else _KEPT
     kept = {name: getattr(task.request, name) for name in names}
-    # Thousands of these stay in memory: what is empty is shared.
+    # Thousands of these stay in memory, so share the empty values.
     request = TaskRequest.model_construct(set(names), **_EMPTY, **kept)
     return replace(
         task,

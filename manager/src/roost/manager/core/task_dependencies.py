@@ -1,7 +1,7 @@
-"""Tasks that wait for others to end.
+"""Task dependencies: tasks that wait for others to end.
 
-A waiting task is queued to everybody who asks, but no proplet can get it: it lies apart from the
-tasks that look for one until what it waits for has ended. Then its deadline begins to count.
+A waiting task is reported as queued but is stored apart from the dispatchable tasks until its
+dependencies have ended. Its deadline starts to count only then.
 """
 
 from collections.abc import Iterable, Sequence
@@ -34,20 +34,22 @@ _ENDS: Final = {
 
 
 def refuse_unknown(changes: Changes, requests: Iterable[TaskRequest]) -> None:
-    """Refuse a launch whose tasks wait for what is not there, or for each other in a circle.
+    """Reject a launch in which a task depends on an unknown task or on itself.
 
-    A task can only wait for one that was launched before, so there are no circles.
+    A task can depend only on tasks launched before it, so cycles are impossible.
 
     Raises:
-        Refused: unknown_task or launch_task.
+        Refused: If a dependency is unknown (unknown_task) or is the task itself (launch_task).
     """
     earlier: set[str] = set()
     for request in requests:
-        for awaited in request.after:
-            if awaited == request.task_id:
-                raise Refused(LAUNCH_TASK, f"task '{awaited}' would wait for itself")
-            if awaited not in earlier and changes.task(awaited) is None:
-                text = f"task '{request.task_id}' shall run after '{awaited}', which is not known"
+        for dependency in request.after:
+            if dependency == request.task_id:
+                raise Refused(LAUNCH_TASK, f"task '{dependency}' would wait for itself")
+            if dependency not in earlier and changes.task(dependency) is None:
+                text = (
+                    f"task '{request.task_id}' shall run after '{dependency}', which is not known"
+                )
                 raise Refused(UNKNOWN_TASK, f"{text}: launch that one first")
         earlier.add(request.task_id)
 
@@ -55,16 +57,16 @@ def refuse_unknown(changes: Changes, requests: Iterable[TaskRequest]) -> None:
 def take_in(
     changes: Changes, record: str, requests: Sequence[TaskRequest], launch: Launch, at: float
 ) -> None:
-    """Take the tasks of a launch in; those that need not wait look for a proplet at once.
+    """Accept a launch's tasks, and try to dispatch those without dependencies immediately.
 
     Args:
-        changes: What is decided so far.
-        record: Names the launch.
-        requests: Its tasks.
-        launch: The launching message.
-        at: When it came.
+        changes: The changes of the current event.
+        record: The id of the launch record.
+        requests: The launch's task requests.
+        launch: The launch message.
+        at: The time at which it arrived.
     """
-    look_up(changes, record, [each for each in requests if not each.after])
+    look_up(changes, record, [request for request in requests if not request.after])
     for request in requests:
         if request.after:
             _wait(changes, Waiting(new_task(request, launch, at), request.after), at)
@@ -73,7 +75,7 @@ def take_in(
 
 
 def _wait(changes: Changes, waiting: Waiting, at: float) -> None:
-    """Begin to wait, unless all that is waited for has ended already."""
+    """Register a task as waiting, unless its dependencies have already ended."""
     for awaited in waiting.left:
         task = changes.task(awaited)
         if task is not None and task.status.final:
@@ -90,13 +92,13 @@ def _follow(changes: Changes, waiting: Waiting) -> None:
 
 
 def find_followers(changes: Changes) -> None:
-    """Learn anew which tasks wait for which; that is not stored."""
+    """Rebuild the index of dependent tasks, which is not persisted."""
     for waiting in changes.all(WAITING).values():
         _follow(changes, waiting)
 
 
 def on_end(changes: Changes, ended: Task, at: float) -> None:
-    """Tell the tasks that wait for one that it has ended."""
+    """Re-evaluate the tasks that depend on an ended task."""
     followers: tuple[str, ...] | None = changes.get(FOLLOWERS, ended.id)
     if followers is None:
         return
@@ -108,27 +110,27 @@ def on_end(changes: Changes, ended: Task, at: float) -> None:
 
 
 def _heard(waiting: Waiting, ended: Task) -> Waiting:
-    left = tuple(each for each in waiting.left if each != ended.id)
+    remaining = tuple(task_id for task_id in waiting.left if task_id != ended.id)
     if ended.status is TaskStatus.SUCCEEDED or waiting.failed is not None:
-        return replace(waiting, left=left)
-    return replace(waiting, left=left, failed=f"task '{ended.id}' has {_ENDS[ended.status]}")
+        return replace(waiting, left=remaining)
+    return replace(waiting, left=remaining, failed=f"task '{ended.id}' has {_ENDS[ended.status]}")
 
 
 def _judge(changes: Changes, waiting: Waiting, at: float) -> None:
-    """Let a task run, give it up, or let it wait on."""
+    """Release, cancel or keep holding a task, depending on its dependencies and ``run_if``."""
     task, run_if = waiting.task, waiting.task.request.run_if
     if run_if is RunIf.SUCCEEDED and waiting.failed is not None:
-        why = f"{waiting.failed}, and this one runs only after a success"
-        changes.advance(task, CancelAsked(at, why))
+        reason = f"{waiting.failed}, and this one runs only after a success"
+        changes.advance(task, CancelAsked(at, reason))
     elif waiting.left:
         others = f" and {len(waiting.left) - 1} more" if waiting.left[1:] else ""
         message = f"waits for task '{waiting.left[0]}'{others} {_WANTED[run_if]}"
-        shown = replace(task, message=message, message_code=MessageCode.AWAITING_TASKS)
-        changes.put(WAITING, task.id, replace(waiting, task=shown))
-        changes.emit(state_of(shown, at))
+        updated = replace(task, message=message, message_code=MessageCode.AWAITING_TASKS)
+        changes.put(WAITING, task.id, replace(waiting, task=updated))
+        changes.emit(state_of(updated, at))
     elif run_if is RunIf.FAILED and waiting.failed is None:
-        why = "all that it waited for has succeeded, and this one runs only after a failure"
-        changes.advance(task, CancelAsked(at, why))
+        reason = "all that it waited for has succeeded, and this one runs only after a failure"
+        changes.advance(task, CancelAsked(at, reason))
     else:
         assert task.launch is not None  # a message launched it
         changes.put(WAITING, task.id, None)

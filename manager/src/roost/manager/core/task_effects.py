@@ -1,4 +1,4 @@
-"""What follows from a task's steps: orders to its proplet, its retained state, its timer."""
+"""The effects of task transitions: requests to the proplet, retained state and timers."""
 
 from dataclasses import replace
 from math import ceil
@@ -16,7 +16,7 @@ from roost.protocol.task.topics import RESEND_OUTPUTS, START, STATE, STOP
 
 STATE_KEPT_S: Final = 7 * 86_400.0
 MAX_SECONDS: Final = 604_800.0
-# A proplet that is away need not find every repetition of a start order when it comes back.
+# Start requests expire, so that a returning proplet does not receive every repetition.
 START_EXPIRY_S: Final = 60.0
 STOP_EXPIRY_S: Final = 3600.0
 TIMER_PREFIX: Final = "task "
@@ -44,7 +44,7 @@ _STOP_OF: Final = {
 
 
 def advance(task: Task, event: TaskEvent) -> tuple[Task, tuple[Effect, ...]]:
-    """Apply one event to a task; return the task and what is to be done."""
+    """Apply an event to a task; return the new task and the effects to perform."""
     result = step(task, event)
     if not result.moved:
         return task, _unmoved(task, event, result.trigger)
@@ -63,14 +63,14 @@ def _orders(before: Task, result: Step, at: float) -> tuple[Effect, ...]:
         return (start_order(after, at),)
     if result.trigger in _STOPS and before.status is not TaskStatus.QUEUED:
         if before.proplet is None:
-            return ()  # it stands for others, which are told themselves
+            return ()  # a group task; its members are stopped individually
         reason = _STOPS[result.trigger]
         return (stop_order(before.proplet, before.id, before.number, reason),)
     return ()
 
 
 def _unmoved(task: Task, event: TaskEvent, trigger: Trigger) -> tuple[Effect, ...]:
-    """Answer a report that changes nothing, so that its proplet stops repeating it."""
+    """Log an event that changes nothing; answer a report so that it is not repeated."""
     if not isinstance(event, Reported):
         return (note("task.event_ignored", "debug", trigger.value, task_id=task.id),)
     reason = _answer(task, event.proplet, event.report)
@@ -94,11 +94,11 @@ def _answer(task: Task, proplet: str, report: Report) -> StopReason | None:
 
 
 def start_order(task: Task, at: float) -> Publish:
-    """Return the order to run the present attempt, with the time it has left."""
+    """Build the start request for the current attempt, including its remaining time."""
     assert task.proplet is not None  # it was assigned
     remaining = min(max(0.0, task.deadline_at - at), MAX_SECONDS)
-    told = {"outputs": task.outputs, "stream": task.stream}
-    spec = task.request.spec(task.image).model_copy(update=told)
+    overrides = {"outputs": task.outputs, "stream": task.stream}
+    spec = task.request.spec(task.image).model_copy(update=overrides)
     message = StartTask(attempt=task.number, remaining_s=remaining, task=spec)
     return Publish(
         START.format(proplet_id=task.proplet, task_id=task.id),
@@ -110,32 +110,32 @@ def start_order(task: Task, at: float) -> Publish:
 
 
 def stop_order(proplet: str, task_id: str, attempt: int, reason: StopReason) -> Publish:
-    """Return the order to end an attempt, or the news that its end is recorded."""
+    """Build the request that stops an attempt or confirms that its end was recorded."""
     return Publish(
         STOP.format(proplet_id=proplet, task_id=task_id),
         StopTask(attempt=attempt, reason=reason).encode(),
         expiry_s=STOP_EXPIRY_S,
-        # Answers are given again when the report is repeated; a cancel is not.
+        # A repeated report triggers its reply again, but a cancellation is sent only once.
         durable=reason in (StopReason.CANCELLED, StopReason.EXPIRED),
     )
 
 
 def discard_order(task: Task) -> Publish:
-    """Return the order to delete the kept outputs: what is due at the deadline, only now."""
+    """Build the request that deletes a task's stored outputs before its deadline."""
     assert task.proplet is not None  # it succeeded somewhere
     order = stop_order(task.proplet, task.id, task.number, StopReason.EXPIRED)
     return replace(order, durable=False)
 
 
 def resend_order(task: Task) -> Publish:
-    """Return the order to publish the kept outputs again."""
+    """Build the request that republishes a task's stored outputs."""
     assert task.proplet is not None  # it succeeded somewhere
     topic = RESEND_OUTPUTS.format(proplet_id=task.proplet, task_id=task.id)
     return Publish(topic, expiry_s=START_EXPIRY_S, durable=False)
 
 
 def state_of(task: Task, at: float) -> Publish:
-    """Return the retained state of a task; after its end the broker drops it after a week."""
+    """Build a task's retained state message. A final state expires after a week."""
     return Publish(
         STATE.format(task_id=task.id),
         _state_message(task, at).encode(),
@@ -185,7 +185,7 @@ def _moments(times: tuple[float, float]) -> tuple[str, str]:
 
 
 def timer(task: Task, before: float | None) -> tuple[Effect, ...]:
-    """Return what sets the task's only timer to its next due time."""
+    """Return the effects that move the task's single timer to its next due time."""
     key = TIMER_PREFIX + task.id
     if task.wake_at is None:
         return (ClearTimer(key),)
@@ -193,20 +193,20 @@ def timer(task: Task, before: float | None) -> tuple[Effect, ...]:
 
 
 def _log_event(task: Task, trigger: Trigger) -> Note:
-    """Return one wide log event at the end of a task, and short ones on the way."""
+    """Return a detailed log event for an ended task, or a brief debug event otherwise."""
     if not task.status.final:
         return note(
             f"task.{trigger.value}", "debug", task_id=task.id, proplet=task.proplet,
             attempt=task.attempt,
         )  # fmt: skip
-    known = {"proplet": task.proplet, "message": task.message, "exit_code": task.exit_code}
+    details = {"proplet": task.proplet, "message": task.message, "exit_code": task.exit_code}
     return note(
         f"task.{task.status.value}",
         "info" if task.status is TaskStatus.SUCCEEDED else "warning",
         task.reason,
         task_id=task.id,
         attempt=task.attempt,
-        **{name: value for name, value in known.items() if value not in (None, "")},
+        **{name: value for name, value in details.items() if value not in (None, "")},
         queued_s=round(task.queued_s, 3),
         dispatched_s=round(task.dispatched_s, 3),
         running_s=round(task.running_s, 3),

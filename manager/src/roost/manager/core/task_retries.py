@@ -1,4 +1,4 @@
-"""Failures that may pass: which they are, and when and where a task is tried again."""
+"""Retry policy: which failures are transient, and when and where a task is retried."""
 
 from dataclasses import replace
 from typing import Final
@@ -20,15 +20,15 @@ _TOLD_CHARS: Final = 200
 
 
 def may_retry(task: Task, event: Reported) -> bool:
-    """Tell whether this failure is followed by another attempt, before the task's deadline."""
+    """Return whether a reported failure should be retried before the task's deadline."""
     report = event.report
     if may_try_another_guest(task, event):
         return True
     if report.status is not ReportStatus.FAILED or len(task.failures) >= task.request.retries:
         return False
     reason = report.reason or FailureReason.INTERNAL
-    passes = reason in _PASSING or (reason in _OF_ONE_DEVICE and not task.pinned)
-    return passes and event.at + _pause_s(task) < task.deadline_at
+    is_transient = reason in _PASSING or (reason in _OF_ONE_DEVICE and not task.pinned)
+    return is_transient and event.at + _pause_s(task) < task.deadline_at
 
 
 def _pause_s(task: Task) -> float:
@@ -54,22 +54,22 @@ def _with_next_guest(task: Task, event: Reported) -> Task:
 
 
 def retried(task: Task, event: Reported) -> Task:
-    """Return the task after a failure that is followed by another attempt."""
+    """Record a failed attempt and return the task, prepared for its retry."""
     if may_try_another_guest(task, event):
         return _with_next_guest(task, event)
     report, pause_s = event.report, _pause_s(task)
     reason = report.reason or FailureReason.INTERNAL
-    said = None if report.message is None else report.message[:_TOLD_CHARS]
+    detail = None if report.message is None else report.message[:_TOLD_CHARS]
     failure = FailedAttempt(
-        attempt=task.attempt, proplet=event.proplet, reason=reason, message=said
+        attempt=task.attempt, proplet=event.proplet, reason=reason, message=detail
     )
     left = task.request.retries - len(task.failures)
-    told = f"failed on {event.proplet} ({reason.value}); {left} more to try, next in {pause_s:g} s"
+    text = f"failed on {event.proplet} ({reason.value}); {left} more to try, next in {pause_s:g} s"
     return replace(
         task,
         failures=(*task.failures, failure),
         again_at=event.at + pause_s,
-        message=told,
+        message=text,
         message_code=MessageCode.AWAITING_RETRY,
         accepted=False,
         lease_at=None,

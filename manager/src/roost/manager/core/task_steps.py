@@ -1,7 +1,7 @@
-"""One step of a task's life, by the table of its transitions.
+"""Application of one event to a task, using the transition table.
 
-What happens is first named by a trigger, which depends on the task only for the question "does
-this concern its present attempt?". A trigger without a row changes nothing.
+An event is first classified as a trigger, which depends mainly on whether it concerns the task's
+current attempt. A trigger without a row in the table changes nothing.
 """
 
 from collections.abc import Callable, Mapping
@@ -55,12 +55,12 @@ _PLAIN: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """What one event made of a task.
+    """The result of applying an event to a task.
 
     Attributes:
-        task: The task afterwards.
-        trigger: What the event meant to it.
-        moved: Whether the machine has a row for it; False: nothing changed.
+        task: The resulting task.
+        trigger: The trigger that the event was classified as.
+        moved: Whether the table has a matching row; if not, nothing changed.
     """
 
     task: Task
@@ -69,7 +69,7 @@ class Step:
 
 
 def step(task: Task, event: TaskEvent) -> Step:
-    """Apply one event."""
+    """Apply an event to a task."""
     trigger = classify(task, event)
     target = _TARGETS.get((task.status, trigger))
     if target is None:
@@ -78,7 +78,7 @@ def step(task: Task, event: TaskEvent) -> Step:
 
 
 def classify(task: Task, event: TaskEvent) -> Trigger:
-    """Say what an event means to this task."""
+    """Return the trigger that an event represents for this task."""
     match event:
         case Reported():
             return _classify_report(task, event)
@@ -96,7 +96,7 @@ def classify(task: Task, event: TaskEvent) -> Trigger:
 
 
 def is_current(task: Task, proplet: str, attempt: int) -> bool:
-    """Tell whether this is the one (proplet, attempt) that counts."""
+    """Return whether the proplet and attempt number are those of the task's current attempt."""
     return (
         task.status is not TaskStatus.QUEUED and task.proplet == proplet and task.number == attempt
     )
@@ -111,7 +111,7 @@ def _classify_report(task: Task, event: Reported) -> Trigger:
 
 
 def _classify_listing(task: Task, proplet: str, attempt: int | None) -> Trigger:
-    """Absence counts only after the proplet accepted the task."""
+    """Classify a presence listing. A task can be missing only after it was accepted."""
     if task.proplet != proplet or not task.accepted:
         return Trigger.STALE
     if attempt == task.number:
@@ -138,9 +138,9 @@ def _moved(task: Task, event: TaskEvent, trigger: Trigger, target: TaskStatus) -
 
 
 def _image_known(task: Task, event: ImageKnown) -> Task:
-    images = (event.image if each == event.reference else each for each in task.request.images)
-    known = " ".join(each for each in images if each is not None)
-    return replace(task, request=task.request.model_copy(update={"image": known}))
+    images = (event.image if image == event.reference else image for image in task.request.images)
+    resolved = " ".join(image for image in images if image is not None)
+    return replace(task, request=task.request.model_copy(update={"image": resolved}))
 
 
 def _image_missing(task: Task, event: ImageMissing) -> Task:
@@ -169,13 +169,13 @@ def _assigned(task: Task, event: Assigned) -> Task:
 
 
 def _started_again(task: Task, _event: StartDue) -> Task:
-    return task  # what is on its way is not kept with the task
+    return task  # pending start requests are tracked separately
 
 
 def _ends(task: Task, event: Reported) -> tuple[float, float] | None:
-    """Return when a service began to end again and again, and when it did last."""
+    """Return the times of the first and last exit of a service's crash loop, if any."""
     before, now = (
-        0 if each is None else each.restarts for each in (task.service, event.report.service)
+        0 if status is None else status.restarts for status in (task.service, event.report.service)
     )
     if now <= before:
         return task.ends
@@ -185,9 +185,9 @@ def _ends(task: Task, event: Reported) -> tuple[float, float] | None:
 
 def _reported(task: Task, event: Reported) -> Task:
     report = event.report
-    # What a service or a preparation said before is over when it says how it does now.
-    said = None if task.preparing or task.compiling or report.service is not None else task.message
-    kept_code = None if said is None else task.message_code
+    # A new status report supersedes a message from preparation or from a service.
+    previous = None if task.preparing or task.compiling or report.service is not None else task.message
+    kept_code = None if previous is None else task.message_code
     changed = replace(
         task,
         accepted=True,
@@ -196,7 +196,7 @@ def _reported(task: Task, event: Reported) -> Task:
         missing_at=None,
         progress=report.progress if report.progress is not None else task.progress,
         usage=report.usage or task.usage,
-        message=report.message or said,
+        message=report.message or previous,
         message_code=report.message_code if report.message else kept_code,
         service=report.service or task.service,
         ends=_ends(task, event),
@@ -230,7 +230,7 @@ def _lease_kept(task: Task, event: LeaseKept) -> Task:
 
 
 def _times_lost(task: Task) -> int:
-    """Return how often it is lost with this time: attempts that failed are no loss."""
+    """Return how many attempts were lost, including this one. Failed attempts do not count."""
     return task.attempt - len(task.failures) - len(task.refused_images)
 
 
@@ -280,7 +280,7 @@ def _cancelled(task: Task, event: CancelAsked) -> Task:
 
 
 def _replaced(task: Task, event: Replaced) -> Task:
-    """Its proplet runs the version before until it gets the next attempt."""
+    """Switch to a new version; the proplet runs the old one until it gets the next attempt."""
     return replace(
         task,
         request=event.request,
@@ -315,7 +315,7 @@ def _why_expired(task: Task) -> str:
 
 
 def _clocked(task: Task, at: float) -> Task:
-    """Book the time spent in the present state."""
+    """Add the time spent in the current state to the task's totals."""
     name = f"{task.status.value}_s"
     return replace(task, **{name: getattr(task, name) + max(0.0, at - task.since)})
 
