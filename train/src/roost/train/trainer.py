@@ -309,7 +309,7 @@ class Trainer:
     def steps(self, otherwise: int) -> int:
         """Return the steps that the round assigns to this device (``--work``); call it per round.
 
-        Use this if the script counts steps itself. A step can be any unit, such as a batch or epoch.
+        Use this if the script counts steps itself. A step is any unit, such as a batch or epoch.
 
         Args:
             otherwise: The value to return in rounds without a step budget, and when run standalone.

@@ -21,9 +21,13 @@ def tell(changes: Changes, proplet: Proplet, before: Proplet, at: float) -> None
     is_offline = _is_gone(proplet)
     if before.presence is not None and is_offline == _is_gone(before):
         return
-    message, code = (why_away(proplet.id), MessageCode.PROPLET_OFFLINE) if is_offline else (None, None)
+    message, code = (
+        (why_away(proplet.id), MessageCode.PROPLET_OFFLINE) if is_offline else (None, None)
+    )
     for task in changes.tasks_at(proplet.id):
-        if task.status is not TaskStatus.QUEUED and is_offline != is_marked_offline(task, proplet.id):
+        if task.status is not TaskStatus.QUEUED and is_offline != is_marked_offline(
+            task, proplet.id
+        ):
             updated = replace(task, message=message, message_code=code)
             changes.keep(updated)
             changes.emit(state_of(updated, at))

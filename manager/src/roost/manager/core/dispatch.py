@@ -216,8 +216,8 @@ def _why_waiting(changes: Changes, task: Task, at: float) -> tuple[MessageCode, 
     if pinned is None:
         return _why_nobody(changes, task.request, at)
     if proplet is None:
-        why = f"proplet '{pinned}' was never seen; known: {changes.all_proplets(at).names}"
-        return MessageCode.UNKNOWN_PROPLET, why
+        reason = f"proplet '{pinned}' was never seen; known: {changes.all_proplets(at).names}"
+        return MessageCode.UNKNOWN_PROPLET, reason
     if not proplet.takes_tasks:
         return MessageCode.PROPLET_UNAVAILABLE, proplet.why_not
     return MessageCode.PROPLET_OFFLINE, absence.why_away(pinned)

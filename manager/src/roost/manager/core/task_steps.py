@@ -186,7 +186,9 @@ def _ends(task: Task, event: Reported) -> tuple[float, float] | None:
 def _reported(task: Task, event: Reported) -> Task:
     report = event.report
     # A new status report supersedes a message from preparation or from a service.
-    previous = None if task.preparing or task.compiling or report.service is not None else task.message
+    previous = (
+        None if task.preparing or task.compiling or report.service is not None else task.message
+    )
     kept_code = None if previous is None else task.message_code
     changed = replace(
         task,
