@@ -1,16 +1,16 @@
-"""A broker that devices reach: its certificates, users, rights and configuration.
+"""A site's network-facing broker: its certificates, users, ACL and configuration.
 
-Everything lies in one folder, written by `roost broker setup` and by nothing else:
+Everything is stored in one directory, which only `roost broker setup` writes:
 
-    site.json          what the rest is generated from: addresses, ports, prefix, workloads
-    users.json         who may connect, as what; passwords as hashes
-    ca.pem             certificate of the folder's own authority, or of the given one
-    authority/ca-key.pem    its key, if it is the folder's own
+    site.json          source of the generated files: addresses, ports, prefix, workloads
+    users.json         users, with their roles and password hashes
+    ca.pem             certificate of the site's own CA, or of an external one
+    authority/ca-key.pem    the CA's private key, if the site has its own CA
     server.pem  server-key.pem
-    store/             what mosquitto writes
+    store/             files that Mosquitto writes
     mosquitto.conf  devices.passwd  people.passwd  everyone.passwd  acl
-    services/NAME.env  people/NAME.env    settings of those who connect, with their passwords
-    links.pem          newer authorities as signed by older ones
-    invites/           one file an invitation, named by the hash of its token
-    teams/NAME/        team.json, and that team's own users, rights, settings and invitations
+    services/NAME.env  people/NAME.env    connection settings, including passwords
+    links.pem          newer CAs, cross-signed by older ones
+    invites/           one file per invitation, named after the hash of its token
+    teams/NAME/        team.json, and the team's users, ACL, settings and invitations
 """

@@ -1,12 +1,12 @@
-"""The ACL file for mosquitto, from the topic tables and the workload bindings.
+"""Generate Mosquitto's ACL file from the topic tables and the workload bindings.
 
-Every user is named: ``manager`` and ``manager-fwd`` (forwarding has a connection of its own, and
-rights of its own), ``coordinator``, ``model-server``, operators, viewers, and proplets, whose user
-name is their id. Who is not named may nothing. There are no ``pattern`` lines: mosquitto applies
-those to every user.
+The file lists every user by name: ``manager``, ``manager-fwd`` (forwarding has its own
+connection and permissions), ``coordinator``, ``model-server``, operators, viewers and proplets,
+whose user name is their id. Unlisted users have no permissions. There are no ``pattern`` lines,
+because Mosquitto applies them to every user.
 
-The manager's rights come from the task protocol's table and from the bindings, never from the
-tables of a workload's own protocol: it can do what bindings name and nothing else.
+The manager's permissions come from the task protocol's table and from the bindings, never from
+the tables of a workload's own protocol, so it can access only the workload topics in bindings.
 """
 
 from collections.abc import Iterable, Iterator
@@ -31,19 +31,21 @@ from roost.wire.topic import Topic, overlaps
 
 MANAGER, FORWARDER = "manager", "manager-fwd"
 OPERATOR = "operator"
-_OTHERS: Final = tuple(each for each in TABLE if not each.runs_tasks and each.name != MANAGER)
+_OTHERS: Final = tuple(
+    service for service in TABLE if not service.runs_tasks and service.name != MANAGER
+)
 SERVICES: Final = (MANAGER, FORWARDER, *names(_OTHERS))
-"""The users of all services that run no tasks."""
+"""The user names of all services that do not run tasks."""
 BRIDGE, PHONES = "ios-bridge", "phones"
-"""The bridge for phones, and the user that all phones share behind it."""
+"""The user of the phone bridge, and the user that all phones behind it share."""
 PROPLET, OWNER, ANYONE = "proplet", "owner", "anyone"
 
 _SELF: Final = frozenset({"proplet_id", "owner", "service"})
-"""Fields that name the user itself."""
+"""Topic fields that hold the user's own name."""
 _PUBLIC_OWNERS: Final = (OPERATOR, MANAGER, *names(_OTHERS))
-"""Whose blobs everyone may read: images, inputs, models. A proplet's own are what it answers."""
+"""Owners whose blobs (images, inputs, models) are public. A proplet's blobs are private results."""
 _RESULTS: Final = f"outputs/{USER}/#"
-"""Below its name a proplet may put out the files of tasks that no binding describes."""
+"""Where a proplet may publish the output files of tasks that no binding describes."""
 _TASK_SIDE: Final = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _SERVED: Final = (*_TASK_SIDE, *ROUND_TOPICS)
 _ALL_TOPICS: Final = (*_SERVED, *PHONE_TOPICS)
@@ -52,7 +54,7 @@ _STATES: Final = (*TASK_TOPICS, *SERVICE_TOPICS, *ROUND_TOPICS, *PHONE_TOPICS)
 
 @dataclass
 class _Rights:
-    """What one user may read and write, as filters."""
+    """One user's permissions, as MQTT topic filters."""
 
     read: list[str] = field(default_factory=list)
     write: list[str] = field(default_factory=list)
@@ -73,15 +75,15 @@ def mosquitto_acl(
     """Return the text of mosquitto's ``acl_file``.
 
     Args:
-        workloads: The topics that the bindings in force name.
-        prefix: ``ROOST_TOPIC_PREFIX``, with its slash.
-        proplets: Ids of the proplets.
-        operators: Users who give orders. Their blobs belong to ``operator``, whoever it is.
-        viewers: Users who read what everyone may read, and write nothing but to themselves.
-        sensors: Users whose OwnTracks app tells the bridge of their phones' batteries.
-        anonymous: Whether who connects without a name may do everything: for a listener that
-            takes such connections from this machine alone.
-        user_prefix: What goes before each user's name at the broker, as for those of a team.
+        workloads: The topics used by the active bindings.
+        prefix: ``ROOST_TOPIC_PREFIX``, including its trailing slash.
+        proplets: The proplet ids.
+        operators: Users who may submit requests. All their blobs belong to ``operator``.
+        viewers: Users who may read the public topics and write only to their own reply topic.
+        sensors: Users whose OwnTracks app reports a phone's battery to the bridge.
+        anonymous: Whether anonymous clients get full access. Use this only if they can connect
+            on a loopback listener alone.
+        user_prefix: The prefix of every user name at the broker, as used for teams.
     """
     users = _service_rights(workloads)
     users |= dict.fromkeys(operators, _operator_rights(workloads))
@@ -100,22 +102,22 @@ def mosquitto_acl(
 
 
 def topics_of_its_own(proplet: str, workloads: WorkloadTopics) -> list[str]:
-    """Return the filters of all that a proplet may write, and no other one."""
-    written = _proplet_rights(workloads).write
-    return [each.replace(USER, proplet) for each in written if USER in each]
+    """Return the topic filters that only this proplet may write."""
+    writable = _proplet_rights(workloads).write
+    return [topic.replace(USER, proplet) for topic in writable if USER in topic]
 
 
 def topics_it_reads(proplet: str, workloads: WorkloadTopics) -> list[str]:
-    """Return the filters of all that a proplet may read."""
+    """Return the topic filters that a proplet may read."""
     return _named(_proplet_rights(workloads), proplet).read
 
 
 def _topic_lines(rights: _Rights, prefix: str) -> Iterator[str]:
-    # Mosquitto looks at denials first, wherever they stand.
+    # Mosquitto checks deny rules first, regardless of their position.
     verbs = (("deny", rights.deny), ("read", rights.read), ("write", rights.write))
     for verb, filters in verbs:
-        for each in sorted(set(filters)):
-            yield f"topic {verb} {prefix}{each}"
+        for topic in sorted(set(filters)):
+            yield f"topic {verb} {prefix}{topic}"
 
 
 def _service_rights(workloads: WorkloadTopics) -> dict[str, _Rights]:
@@ -124,44 +126,44 @@ def _service_rights(workloads: WorkloadTopics) -> dict[str, _Rights]:
     return {
         MANAGER: manager,
         FORWARDER: _Rights(list(workloads.sources), list(workloads.destinations)),
-        **{each.name: _rights_by_roles(each, workloads) for each in _OTHERS},
+        **{service.name: _rights_by_roles(service, workloads) for service in _OTHERS},
     }
 
 
 def _rights_by_roles(service: Service, workloads: WorkloadTopics) -> _Rights:
-    """What the tables give to a service's roles; to an operator's, workloads' topics as well."""
+    """Return the permissions of a service's roles. The operator role adds workload topics."""
     if OPERATOR not in service.roles:
         rights = _of_table(_SERVED, *service.roles, OWNER, SERVICE, ANYONE)
         if SUM_SERVER in service.roles:  # it publishes for devices
             rights.write += (*workloads.totals, _RESULTS)
         return _named(rights, service.name)
-    orders = _of_table(_ALL_TOPICS, *service.roles, OWNER, SERVICE, ANYONE)
-    return _with_workloads(_named(orders, service.name), workloads)
+    operator_rights = _of_table(_ALL_TOPICS, *service.roles, OWNER, SERVICE, ANYONE)
+    return _with_workloads(_named(operator_rights, service.name), workloads)
 
 
 def _operator_rights(workloads: WorkloadTopics) -> _Rights:
-    orders = _of_table(_ALL_TOPICS, OPERATOR, OWNER, ANYONE)
-    return _with_workloads(_named(orders, OPERATOR), workloads)
+    rights = _of_table(_ALL_TOPICS, OPERATOR, OWNER, ANYONE)
+    return _with_workloads(_named(rights, OPERATOR), workloads)
 
 
 def _with_workloads(rights: _Rights, workloads: WorkloadTopics) -> _Rights:
-    """Add launches, and what workloads put out where no topic table says who may read it."""
+    """Add write access to launch topics, and read access to outputs that no topic table covers."""
     written = (_RESULTS, *workloads.outputs, *workloads.totals, *workloads.destinations)
-    results = (each.replace(USER, ANY) for each in written)
+    results = (pattern.replace(USER, ANY) for pattern in written)
     tables = [topic.filter for topic in _ALL_TOPICS]
-    readable = [each for each in results if not any(overlaps(each, t) for t in tables)]
+    readable = [pattern for pattern in results if not any(overlaps(pattern, t) for t in tables)]
     return _Rights([*rights.read, *readable], [*rights.write, *workloads.launches])
 
 
 def _viewer_rights(name: str, workloads: WorkloadTopics) -> _Rights:
-    """What everyone may read, and a topic to send itself a message on (see LAUNCH_REPLY)."""
+    """Return read access to public topics, and access to the viewer's own LAUNCH_REPLY topic."""
     rights = _of_table(_STATES, ANYONE)
-    mine = as_filter(LAUNCH_REPLY.template, lambda _field: name)
-    return _Rights([*rights.read, *_public_blobs(workloads), mine], [mine])
+    reply_topic = as_filter(LAUNCH_REPLY.template, lambda _field: name)
+    return _Rights([*rights.read, *_public_blobs(workloads), reply_topic], [reply_topic])
 
 
 def _proplet_rights(workloads: WorkloadTopics) -> _Rights:
-    """Its own orders and answers, with %u for its name, and what everyone may read."""
+    """Return access to a proplet's own topics, with %u for its name, and to public topics."""
     rights = _of_table(_STATES, PROPLET, SERVICE, ANYONE)
     rights.read += (*_public_blobs(workloads), *workloads.inputs, _RESULTS)
     rights.write += (*_of_table(BLOB_TOPICS, OWNER).write, *workloads.outputs, _RESULTS)
@@ -169,22 +171,25 @@ def _proplet_rights(workloads: WorkloadTopics) -> _Rights:
 
 
 def _bridge_rights(workloads: WorkloadTopics, proplets: Iterable[str]) -> _Rights:
-    """What the proplets that it speaks for may, whatever their names: all but those of devices.
+    """Return the bridge's permissions: those of any proplet except the enrolled devices.
 
-    A denial counts for reading, too. Blobs of devices are inputs where workloads are chained.
+    A deny rule also blocks reading, so devices' blobs are not denied when workloads are chained,
+    because they are then inputs.
     """
-    speaks = _of_table((*TASK_TOPICS, *ROUND_TOPICS), PROPLET, ANYONE)
-    speaks.read += workloads.inputs
-    speaks.write += (*workloads.outputs, _RESULTS)
+    as_proplet = _of_table((*TASK_TOPICS, *ROUND_TOPICS), PROPLET, ANYONE)
+    as_proplet.read += workloads.inputs
+    as_proplet.write += (*workloads.outputs, _RESULTS)
     blobs = _of_table(BLOB_TOPICS, OWNER).write
-    own = [each for each in (*speaks.read, *speaks.write) if USER in each]
-    own += () if _is_chained(workloads) else blobs
-    mine = _named(_of_table((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, ANYONE), BRIDGE)
-    anybody = _named(_Rights(speaks.read, [*speaks.write, *blobs]), ANY)
+    per_proplet = [topic for topic in (*as_proplet.read, *as_proplet.write) if USER in topic]
+    per_proplet += () if _is_chained(workloads) else blobs
+    as_bridge = _named(
+        _of_table((*PHONE_TOPICS, *SERVICE_TOPICS), BRIDGE_ROLE, SERVICE, ANYONE), BRIDGE
+    )
+    any_proplet = _named(_Rights(as_proplet.read, [*as_proplet.write, *blobs]), ANY)
     return _Rights(
-        [*mine.read, OWNTRACKS.filter, *anybody.read, *_public_blobs(workloads)],
-        [*mine.write, *anybody.write],
-        [each.replace(USER, name) for name in proplets for each in own],
+        [*as_bridge.read, OWNTRACKS.filter, *any_proplet.read, *_public_blobs(workloads)],
+        [*as_bridge.write, *any_proplet.write],
+        [topic.replace(USER, name) for name in proplets for topic in per_proplet],
     )
 
 
@@ -193,17 +198,17 @@ def _owntracks_of(name: str) -> str:
 
 
 def _public_blobs(workloads: WorkloadTopics) -> Iterator[str]:
-    """Yield the blobs that proplets and viewers read: others' answers are none of their business.
+    """Yield the filters of blobs that proplets and viewers may read, excluding proplets' results.
 
-    Where a task reads what another one wrote, that may come as a blob of any proplet.
+    If one task reads another's output, the blobs of every proplet are readable.
     """
     for owner in (ANY,) if _is_chained(workloads) else _PUBLIC_OWNERS:
         yield from (_blobs_of(owner, topic) for topic in BLOB_TOPICS)
 
 
 def _is_chained(workloads: WorkloadTopics) -> bool:
-    inputs = [each.replace(USER, ANY) for each in workloads.inputs]
-    written = [each.replace(USER, ANY) for each in (*workloads.outputs, *workloads.destinations)]
+    inputs = [topic.replace(USER, ANY) for topic in workloads.inputs]
+    written = [topic.replace(USER, ANY) for topic in (*workloads.outputs, *workloads.destinations)]
     return any(overlaps(read, wrote) for read in inputs for wrote in written)
 
 
@@ -212,15 +217,15 @@ def _blobs_of(owner: str, topic: Topic) -> str:
 
 
 def _named(rights: _Rights, user: str) -> _Rights:
-    """Write the user's name for %u."""
+    """Substitute the user's name for %u."""
     return _Rights(
-        [each.replace(USER, user) for each in rights.read],
-        [each.replace(USER, user) for each in rights.write],
+        [topic.replace(USER, user) for topic in rights.read],
+        [topic.replace(USER, user) for topic in rights.write],
     )
 
 
 def _of_table(topics: Iterable[Topic], *roles: str) -> _Rights:
-    """Return what a table gives to these roles."""
+    """Return the permissions that a topic table grants to `roles`."""
     rights = _Rights()
     for topic in topics:
         if readers := frozenset(roles).intersection(topic.readers):
@@ -231,6 +236,6 @@ def _of_table(topics: Iterable[Topic], *roles: str) -> _Rights:
 
 
 def _filter(topic: Topic, roles: frozenset[str]) -> str:
-    """Narrow a topic to the user's own where the role is one among many like it."""
+    """Return a topic's filter, narrowed to the user's own name for roles that many users share."""
     own = roles <= {PROPLET, OWNER, SERVICE}
     return as_filter(topic.template, lambda name: USER if own and name in _SELF else ANY)

@@ -1,8 +1,8 @@
-"""On the board: exchange an invitation, keep what comes back, and try it.
+"""Device-side enrollment: redeem an invitation, store the credentials and test them.
 
-The first connection trusts nobody and fetches the authority's certificate. If that has the
-fingerprint in the invitation it is the right one, whoever sent it, and everything after that is
-verified with it. The token goes out on such a connection only.
+The first connection is unverified and only fetches the CA certificate. If that matches the
+fingerprint in the invitation, it is authentic regardless of who sent it, and it verifies all
+later connections. The token is sent only over a verified connection.
 """
 
 import getpass
@@ -50,74 +50,74 @@ _IDLE_S = 300
 
 @dataclass(frozen=True)
 class Board:
-    """Where a board keeps what it needs to be a proplet; `root` is absolute."""
+    """The directory with an enrolled device's settings and state. `root` must be absolute."""
 
     root: Path
 
     @property
     def authority(self) -> Path:
-        """The certificate it trusts."""
+        """The CA certificate that the device trusts."""
         return self.root / "ca.pem"
 
     @property
     def state(self) -> Path:
-        """What the proplet keeps."""
+        """The proplet's state directory."""
         return self.root / "state"
 
     @property
     def sum_keys(self) -> SumKeys:
-        """Its keys for private sums, made when they are first read."""
+        """The device's secure aggregation keys, generated on first use."""
         return SumKeys(self.state / "sums", self.authority)
 
     @property
     def settings(self) -> Path:
-        """The proplet's environment, with its password."""
+        """The proplet's environment file, which contains its password."""
         return self.root / SETTINGS
 
     @property
     def unit(self) -> Path:
-        """A systemd unit that runs it."""
+        """The systemd unit that runs the proplet."""
         return self.root / UNIT
 
     @property
     def _asking(self) -> Path:
-        """The password that goes with an invitation, until the broker has taken it."""
+        """The file that holds the password for an invitation until the broker has accepted it."""
         return self.root / "joining"
 
     def is_taken(self, line: JoinLine) -> bool:
-        """Whether this is a proplet's already, and not on its way to be one by this invitation."""
+        """Return whether a proplet is set up here, other than by an unfinished use of `line`."""
         return self.settings.exists() and self._asked(line) is None
 
     def is_of(self, line: JoinLine) -> bool:
-        """Whether it trusts the authority that this invitation names."""
-        known = self.authority.read_bytes() if self.authority.exists() else b""
+        """Return whether the device trusts the CA named in the invitation."""
+        trusted = self.authority.read_bytes() if self.authority.exists() else b""
         pems = re.findall(
-            r"-----BEGIN CERTIFICATE.*?END CERTIFICATE-----", known.decode(), re.DOTALL
+            r"-----BEGIN CERTIFICATE.*?END CERTIFICATE-----", trusted.decode(), re.DOTALL
         )
-        found = (hashlib.sha256(ssl.PEM_cert_to_DER_cert(each)).digest() for each in pems)
-        return line.fingerprint in found
+        fingerprints = (hashlib.sha256(ssl.PEM_cert_to_DER_cert(pem)).digest() for pem in pems)
+        return line.fingerprint in fingerprints
 
     def _asked(self, line: JoinLine) -> str | None:
-        """The password that was asked for with this invitation, if one was."""
+        """Return the password already generated for this invitation, if any."""
         if not self._asking.exists():
             return None
-        of, _, password = self._asking.read_text("utf-8").partition("\n")
-        return password if of == digest(line.token) else None
+        token_digest, _, password = self._asking.read_text("utf-8").partition("\n")
+        return password if token_digest == digest(line.token) else None
 
     def password_for(self, line: JoinLine) -> str:
-        """The password to ask for with this invitation, the same at each attempt.
+        """Return the password to register with this invitation, the same for every attempt.
 
-        An answer may be lost on its way, after the invitation was used.
+        This allows a retry if the response is lost after the invitation has been redeemed.
         """
-        if (asked := self._asked(line)) is not None:
-            return asked
+        if (saved := self._asked(line)) is not None:
+            return saved
         password = new_password()
         private_folder(self.root)
         write_private(self._asking, f"{digest(line.token)}\n{password}")
         return password
 
     def write(self, joined: Joined, password: str, authority: bytes) -> dict[str, str]:
-        """Keep everything; returns the settings."""
+        """Store the enrollment's settings, CA certificate and unit, and return the settings."""
         private_folder(self.root)
         settings = {
             "ROOST_BROKER": joined.broker,
@@ -149,24 +149,24 @@ class Board:
         return settings
 
     def keep(self, settings: Mapping[str, str]) -> None:
-        """Write the proplet's environment; its folder is this user's alone."""
+        """Write the proplet's environment file, readable only by the current user."""
         private_folder(self.root)
-        # Quoted where need be, as both a shell and systemd read it.
+        # Quote values so that both a shell and systemd can read them.
         lines = (f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
         write_private(self.settings, "".join(lines))
 
     def read(self) -> dict[str, str]:
-        """The proplet's environment, as `keep` wrote it."""
+        """Read the environment file that `keep` wrote."""
         lines = (line.partition("=") for line in self.settings.read_text("utf-8").splitlines())
         return {name: "".join(shlex.split(value)[:1]) for name, _, value in lines if name}
 
     def finish(self) -> None:
-        """The broker lets it in: the invitation is of no use any more."""
+        """Delete the pending enrollment once the broker has accepted the device."""
         self._asking.unlink(missing_ok=True)
 
 
 def _user() -> str:
-    """Who runs this; by number where it has no name, as in a container. systemd takes both."""
+    """Return the current user's name, or the uid if there is none. systemd accepts both."""
     try:
         return getpass.getuser()
     except (KeyError, OSError):
@@ -176,7 +176,7 @@ def _user() -> str:
 
 
 def unit_text(board: Board, python: str, user: str) -> str:
-    """The systemd unit that runs the proplet, and lets it write nothing but its own folder."""
+    """Render a systemd unit that runs the proplet with write access only to its directory."""
     folder, settings = (str(path).replace("%", "%%") for path in (board.root, board.settings))
     return f"""\
 [Unit]
@@ -203,13 +203,16 @@ WantedBy=multi-user.target
 
 
 def enrol(place: Board, line: JoinLine) -> tuple[Joined, dict[str, str]]:
-    """Exchange an invitation for a user, keep it, and log in once; also its settings.
+    """Redeem an invitation, store the credentials and log in once.
 
-    May be tried again if an answer was lost on its way.
+    It is safe to retry if a response was lost.
+
+    Returns:
+        The server's response and the proplet's settings.
 
     Raises:
-        NoBroker: nobody answers there, or the broker does not let the new user in.
-        RoostError: the invitation is refused.
+        NoBroker: If the server is unreachable or the broker rejects the new user.
+        RoostError: If the invitation is rejected.
     """
     authority = fetch_authority(line)
     password = place.password_for(line)
@@ -218,8 +221,8 @@ def enrol(place: Board, line: JoinLine) -> tuple[Joined, dict[str, str]]:
     joined = join(line, password, authority, key)
     if joined.card is not None:
         trust = Trust(authorities_in(authority), 0)
-        if why := why_not_vouched(joined.name, key, joined.card, trust):
-            raise RoostError(f"the site does not vouch for this board as it should: {why}")
+        if reason := why_not_vouched(joined.name, key, joined.card, trust):
+            raise RoostError(f"the site does not vouch for this board as it should: {reason}")
     settings = place.write(joined, password, authority)
     if joined.card is not None:
         place.sum_keys.keep(joined.card)
@@ -229,16 +232,16 @@ def enrol(place: Board, line: JoinLine) -> tuple[Joined, dict[str, str]]:
 
 
 def fetch_authority(line: JoinLine) -> bytes:
-    """Return the authority's certificate (PEM), if it is the one that the invitation means.
+    """Fetch the CA certificate (PEM) and check it against the invitation's fingerprint.
 
     Raises:
-        NoBroker: nobody answers there.
-        RoostError: somebody else does.
+        NoBroker: If the server is unreachable.
+        RoostError: If the certificate does not match.
     """
-    anybody = ssl.create_default_context()
-    anybody.check_hostname = False
-    anybody.verify_mode = ssl.CERT_NONE  # what comes is compared with the fingerprint
-    status, body = _ask(line, anybody, "GET", AUTHORITY_PATH)
+    unverified = ssl.create_default_context()
+    unverified.check_hostname = False
+    unverified.verify_mode = ssl.CERT_NONE  # The fingerprint is checked below instead.
+    status, body = _ask(line, unverified, "GET", AUTHORITY_PATH)
     try:
         certificate = ssl.PEM_cert_to_DER_cert(body.decode("ascii"))
     except ValueError:
@@ -252,22 +255,22 @@ def fetch_authority(line: JoinLine) -> bytes:
 
 
 def join(line: JoinLine, password: str, authority: bytes, key: str | None = None) -> Joined:
-    """Exchange the token for a user with this password; may be tried again with the same one.
+    """Exchange the token for a broker user. It is safe to retry with the same password.
 
     Args:
         line: The invitation.
-        password: Made by the board.
-        authority: Whom to trust (PEM).
-        key: What signs for the board in private sums, for which the answer has a card.
+        password: The password that the device generated.
+        authority: The CA certificate to trust (PEM).
+        key: The device's signing key for secure aggregation, which the response certifies.
 
     Raises:
-        NoBroker: nobody answers there.
-        RoostError: the invitation is refused; the message is the server's.
+        NoBroker: If the server is unreachable.
+        RoostError: If the invitation is rejected. The message comes from the server.
     """
-    trusting = new_context(least_time(authority))
-    trusting.load_verify_locations(cadata=authority.decode("ascii"))
+    context = new_context(least_time(authority))
+    context.load_verify_locations(cadata=authority.decode("ascii"))
     request = JoinRequest(token=line.token, password=password, key=key)
-    status, body = _ask(line, trusting, "POST", JOIN_PATH, request.model_dump_json().encode())
+    status, body = _ask(line, context, "POST", JOIN_PATH, request.model_dump_json().encode())
     try:
         if status == _OK:
             return Joined.model_validate_json(body)
@@ -280,47 +283,47 @@ def join(line: JoinLine, password: str, authority: bytes, key: str | None = None
 
 
 def leave(settings: Mapping[str, str], authority: bytes) -> None:
-    """Tell the site that this board will not come back.
+    """Ask the site to remove this device permanently.
 
     Args:
-        settings: The proplet's.
-        authority: The certificates that it trusts.
+        settings: The proplet's settings.
+        authority: The CA certificates that the device trusts.
 
     Raises:
-        NoBroker: nobody answers there.
-        RoostError: the site refuses it; the message is the server's.
+        NoBroker: If the server is unreachable.
+        RoostError: If the site rejects the request. The message comes from the server.
     """
     host = urlsplit(settings["ROOST_BROKER"]).hostname or ""
     line = JoinLine(host, int(settings.get("ROOST_JOIN_PORT", "0")), "", b"")
-    trusting = new_context(int(settings.get("ROOST_LEAST_TIME", "0")))
-    trusting.load_verify_locations(cadata=authority.decode("ascii"))
+    context = new_context(int(settings.get("ROOST_LEAST_TIME", "0")))
+    context.load_verify_locations(cadata=authority.decode("ascii"))
     request = LeaveRequest(name=settings["ROOST_PROPLET_ID"], password=settings["ROOST_PASSWORD"])
-    status, body = _ask(line, trusting, "POST", LEAVE_PATH, request.model_dump_json().encode())
+    status, body = _ask(line, context, "POST", LEAVE_PATH, request.model_dump_json().encode())
     if status != _OK:
         raise RoostError(Refusal.model_validate_json(body).error)
 
 
 def least_time(authority: bytes, told: int = 0) -> int:
-    """Unix seconds that have passed for sure: the authority exists, and somebody has a clock."""
-    begin = certificates.begins(authority).timestamp()
-    return max(int(begin), told)
+    """Return a lower bound on the Unix time: the later of the CA's start and `told`."""
+    not_before = certificates.begins(authority).timestamp()
+    return max(int(not_before), told)
 
 
 def _ask(
     line: JoinLine, trust: ssl.SSLContext, method: str, path: str, body: bytes | None = None
 ) -> tuple[int, bytes]:
-    """Send one request; its status and the body of its answer."""
+    """Send one HTTPS request and return the response's status and body."""
     connection = http.client.HTTPSConnection(line.host, line.port, timeout=_ANSWER_S, context=trust)
     try:
         connection.request(method, path, body)
-        answer = connection.getresponse()
-        return answer.status, answer.read(_MAX_ANSWER)
-    except (OSError, http.client.HTTPException) as problem:
-        advice = permission_hint(problem) or (
+        response = connection.getresponse()
+        return response.status, response.read(_MAX_ANSWER)
+    except (OSError, http.client.HTTPException) as error:
+        advice = permission_hint(error) or (
             "Does `roost up --listen` run there, and does a firewall let this board through?"
         )
         raise NoBroker(
-            f"{line.host}:{line.port} does not answer as it should: {problem}. {advice}"
-        ) from problem
+            f"{line.host}:{line.port} does not answer as it should: {error}. {advice}"
+        ) from error
     finally:
         connection.close()

@@ -1,11 +1,11 @@
-"""Certificates: an authority of one's own, and what it signs for the broker.
+"""X.509 helpers for a site's certificate authority (CA) and the certificates that it issues.
 
-All of them are valid since 1970: a board without a clock believes that it is 1970 until somebody
-tells it the time, and must be able to join before that. Keys are on the curve P-256, which every
-TLS library of the last ten years has.
+Certificates are valid from 1970, because a device without a real-time clock starts at that date
+and must be able to enroll before its clock is set. Keys use the P-256 curve, which every TLS
+library of the last ten years supports.
 
-A new authority is signed by the old one as well (`cross_signed`). The broker sends that
-certificate along, so that who trusts either of them trusts the broker: no device has to be touched
+The old CA cross-signs a new one (`cross_signed`). The broker includes that certificate in its
+chain, so clients that trust either CA trust the broker, and no device needs to be reconfigured
 while both are in use.
 """
 
@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-#: How long certificates are good for.
+# Certificate lifetimes.
 AUTHORITY_DAYS = 3650
 SERVER_DAYS = 397
 _BEGIN = datetime(1970, 1, 1, tzinfo=UTC)
@@ -29,11 +29,11 @@ _LONGEST_NAME = 64
 
 @dataclass(frozen=True)
 class Authority:
-    """Who signs certificates.
+    """A certificate authority.
 
     Attributes:
-        certificate: PEM.
-        key: PEM, unencrypted: protect its file.
+        certificate: Its certificate (PEM).
+        key: Its private key (PEM). It is unencrypted, so protect the file that holds it.
     """
 
     certificate: bytes
@@ -41,7 +41,7 @@ class Authority:
 
 
 def make_authority(name: str, now: datetime) -> Authority:
-    """Make an authority that signs its own certificate."""
+    """Create a self-signed CA."""
     key = _new_key()
     subject, until = _name(name), now + timedelta(days=AUTHORITY_DAYS)
     builder = _build(subject, subject, key.public_key(), key.public_key(), until)
@@ -49,16 +49,16 @@ def make_authority(name: str, now: datetime) -> Authority:
 
 
 def cross_signed(new: Authority, old: Authority) -> bytes:
-    """Return the new authority's certificate as signed by the old one (PEM).
+    """Return the new CA's certificate, signed by the old CA (PEM).
 
-    It ends with the old one: nobody trusts that any longer.
+    It expires no later than the old CA, which no client trusts after that.
     """
-    mine = x509.load_pem_x509_certificate(new.certificate)
-    theirs, key = _load(old)
-    public = mine.public_key()
+    new_cert = x509.load_pem_x509_certificate(new.certificate)
+    old_cert, key = _load(old)
+    public = new_cert.public_key()
     assert isinstance(public, ec.EllipticCurvePublicKey)
-    until = min(mine.not_valid_after_utc, theirs.not_valid_after_utc)
-    builder = _build(mine.subject, theirs.subject, public, key.public_key(), until)
+    until = min(new_cert.not_valid_after_utc, old_cert.not_valid_after_utc)
+    builder = _build(new_cert.subject, old_cert.subject, public, key.public_key(), until)
     return _pem(_as_authority(builder).sign(key, hashes.SHA256()))
 
 
@@ -68,10 +68,10 @@ def issue(
     """Return a certificate for these names and addresses, and its key (both PEM).
 
     Args:
-        authority: Who signs.
-        hosts: What clients may call the server; the first is its name.
-        now: When it is signed.
-        begin: When it begins; iOS takes none that is valid for more than 825 days in all.
+        authority: The issuing CA.
+        hosts: The server's names and addresses. The first becomes the common name.
+        now: The time of issue.
+        begin: The start of validity. iOS rejects certificates valid for more than 825 days.
     """
     ca, ca_key = _load(authority)
     key = _new_key()
@@ -91,17 +91,17 @@ def issue(
 
 
 def begins(pem: bytes) -> datetime:
-    """When the first certificate of a PEM text begins."""
+    """Return the start of validity of the first certificate in `pem`."""
     return x509.load_pem_x509_certificate(pem).not_valid_before_utc
 
 
 def expires(pem: bytes) -> datetime:
-    """When the first certificate of a PEM text ends."""
+    """Return the expiry time of the first certificate in `pem`."""
     return x509.load_pem_x509_certificate(pem).not_valid_after_utc
 
 
 def is_issued_by(pem: bytes, authority: bytes) -> bool:
-    """Whether the first certificate of a PEM text is signed by that of an authority."""
+    """Return whether the first certificate in `pem` is directly signed by `authority`."""
     issuer = x509.load_pem_x509_certificate(authority)
     try:
         x509.load_pem_x509_certificate(pem).verify_directly_issued_by(issuer)
@@ -111,12 +111,12 @@ def is_issued_by(pem: bytes, authority: bytes) -> bool:
 
 
 def fingerprint(pem: bytes) -> bytes:
-    """SHA-256 over the first certificate of a PEM text, 32 bytes."""
+    """Return the 32-byte SHA-256 fingerprint of the first certificate in `pem`."""
     return x509.load_pem_x509_certificate(pem).fingerprint(hashes.SHA256())
 
 
 def hosts_of(pem: bytes) -> frozenset[str]:
-    """Names and addresses for which the first certificate of a PEM text is good."""
+    """Return the names and addresses that the first certificate in `pem` covers."""
     certificate = x509.load_pem_x509_certificate(pem)
     try:
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -127,23 +127,23 @@ def hosts_of(pem: bytes) -> frozenset[str]:
 
 
 def split(pem: bytes) -> list[bytes]:
-    """The certificates of a PEM text, each as a text of its own."""
-    return [_pem(each) for each in x509.load_pem_x509_certificates(pem)]
+    """Split a PEM bundle into individual certificates."""
+    return [_pem(certificate) for certificate in x509.load_pem_x509_certificates(pem)]
 
 
 def fits(certificate: bytes, key: bytes) -> bool:
-    """Whether a private key is that of a certificate (both PEM).
+    """Return whether a private key matches a certificate (both PEM).
 
     Raises:
-        ValueError: one of them is no such file, or the key has a passphrase.
+        ValueError: If either is malformed, or the key has a passphrase.
     """
-    mine = x509.load_pem_x509_certificate(certificate).public_key()
+    certified = x509.load_pem_x509_certificate(certificate).public_key()
     try:
-        theirs = serialization.load_pem_private_key(key, password=None).public_key()
+        derived = serialization.load_pem_private_key(key, password=None).public_key()
     except TypeError as problem:  # it has a passphrase
         raise ValueError(str(problem)) from problem
-    form = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
-    return mine.public_bytes(*form) == theirs.public_bytes(*form)
+    encoding = serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
+    return certified.public_bytes(*encoding) == derived.public_bytes(*encoding)
 
 
 def _new_key() -> ec.EllipticCurvePrivateKey:
@@ -164,7 +164,7 @@ def _build(
     until: datetime,
     begin: datetime = _BEGIN,
 ) -> x509.CertificateBuilder:
-    """Fill in what all certificates have."""
+    """Start a certificate with the fields that all certificates share."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -181,7 +181,7 @@ def _build(
 
 
 def _as_authority(builder: x509.CertificateBuilder) -> x509.CertificateBuilder:
-    """Let it sign servers, and the authority that follows it."""
+    """Add the CA extensions, which allow signing server certificates and a successor CA."""
     return builder.add_extension(
         x509.BasicConstraints(ca=True, path_length=None), critical=True
     ).add_extension(_usage(signs_certificates=True), critical=True)

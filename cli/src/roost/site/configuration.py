@@ -1,25 +1,25 @@
-"""The text of mosquitto.conf for a broker that devices reach.
+"""Generate mosquitto.conf for a network-facing broker.
 
-Mosquitto 2.1 reads passwords and rights by plugins, and has settings for one listener alone. Older
-releases have options instead, and `per_listener_settings`, all of which release 3.0 takes away.
+Mosquitto 2.1 loads passwords and ACLs through plugins and has listener-specific settings. Older
+releases use plain options and `per_listener_settings` instead, which release 3.0 removes.
 """
 
 from roost.site.mosquitto import ANY_RELEASE, Release, common_settings
 from roost.site.paths import SitePaths
 from roost.site.settings import Site
 
-#: At each port that others reach. One that says nothing takes 34 KB of the broker's memory.
 MOST_CONNECTIONS = 5000
+"""The connection limit per network listener. An idle connection uses 34 KB of broker memory."""
 _LOOPBACK = "127.0.0.1"
 
 
 def secured_config(site: Site, paths: SitePaths, release: Release = ANY_RELEASE) -> str:
-    """Return the text of mosquitto.conf: what all listeners share, then each of them.
+    """Render mosquitto.conf: the shared settings, followed by each listener.
 
     Args:
-        site: What is configured.
-        paths: Where its files are.
-        release: Which mosquitto will read it.
+        site: The site settings.
+        paths: The broker directory.
+        release: The Mosquitto release that will read the file.
     """
     run_as = [f"user {site.run_as}"] if site.run_as is not None else []
     kinds = ["everyone"] if site.loopback_port is not None else []
@@ -54,10 +54,10 @@ def secured_config(site: Site, paths: SitePaths, release: Release = ANY_RELEASE)
 
 
 def _security(kinds: list[str], paths: SitePaths, release: Release) -> list[str]:
-    """What must be said before the first listener."""
+    """Return the security settings that must precede the first listener."""
     if release.plugins is None:
         return ["per_listener_settings true"]
-    # Rights hold for the whole broker: a session that waits for its client has no listener.
+    # The ACL is global because an offline client's session belongs to no listener.
     lines = [
         f"global_plugin {release.rights_plugin}",
         f"plugin_opt_acl_file {paths.acl}",
@@ -74,7 +74,7 @@ def _security(kinds: list[str], paths: SitePaths, release: Release) -> list[str]
 def _who_is_let_in(
     kind: str, paths: SitePaths, release: Release, *, nameless: bool = False
 ) -> list[str]:
-    """The passwords of a listener, and whether it lets in who gives no name."""
+    """Return a listener's authentication settings. `nameless` allows anonymous clients."""
     allowed = str(nameless).lower()
     if release.plugins is not None:
         return [f"listener_allow_anonymous {allowed}", f"plugin_use {kind}"]

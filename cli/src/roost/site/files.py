@@ -1,4 +1,4 @@
-"""Files that hold secrets: whole or not at all, and readable by their owner alone."""
+"""Write secret files atomically, readable only by their owner."""
 
 import os
 import shutil
@@ -15,29 +15,29 @@ _PASSABLE_FOLDER = 0o711
 
 
 def is_root() -> bool:
-    """Whether this process runs as root, who can give files to others."""
+    """Return whether this process runs as root and so can change file ownership."""
     return sys.platform != "win32" and os.geteuid() == 0
 
 
 def write_private(file: Path, content: bytes | str, *, owner: str | None = None) -> None:
-    """Replace a file; readers see the old or the new one, whole.
+    """Replace a file atomically, making it readable only by its owner.
 
     Args:
-        file: Where it goes; only its owner may read it.
-        content: What it holds.
-        owner: Who shall own it, with the group of that user; None leaves it with who writes.
+        file: The path to write.
+        content: The new contents.
+        owner: The user who will own it, with that user's group. None means the current user.
     """
     data = content.encode() if isinstance(content, str) else content
     write_pair({file: data}, owner=owner)
 
 
 def write_pair(files: Mapping[Path, bytes], *, owner: str | None = None) -> None:
-    """Replace a certificate and its key, or other files of which each is useless without the rest.
+    """Replace files that are only valid together, such as a certificate and its key.
 
-    On a full disk all of them stay as they were.
+    If the disk is full, none of them changes.
 
     Args:
-        files: What each shall hold; only its owner may read it.
+        files: The new contents by path. Each file is readable only by its owner.
         owner: As for `write_private`.
     """
     write_together(files, mode=_OWNER_ONLY, owner=owner)
@@ -45,20 +45,20 @@ def write_pair(files: Mapping[Path, bytes], *, owner: str | None = None) -> None
 
 
 def give(files: Iterable[Path], owner: str | None) -> None:
-    """Let files that are there belong to a user; None leaves them as they are."""
+    """Change the owner of the files that exist. Do nothing if `owner` is None."""
     if owner is not None:
-        # Mosquitto wants its own group as well: it warns of another, and will refuse the file.
+        # Set the group too: Mosquitto warns about any other, and will refuse the file.
         for file in filter(Path.exists, files):
             shutil.chown(file, owner, _group_of(owner))
 
 
 def private_folder(folder: Path, *, owner: str | None = None, passable: bool = False) -> Path:
-    """Make a folder that only its owner may look into; one that is there keeps what is in it.
+    """Create a directory that only its owner can list, keeping any existing contents.
 
     Args:
-        folder: Where.
-        owner: Who shall own it; None leaves it with who makes it.
-        passable: Whether others may get to what is theirs in it.
+        folder: The directory's path.
+        owner: The user who will own it. None leaves the ownership unchanged.
+        passable: Whether other users may traverse it to reach their own files.
     """
     folder.mkdir(parents=True, exist_ok=True)
     folder.chmod(_PASSABLE_FOLDER if passable else _OWNER_FOLDER)
@@ -76,15 +76,15 @@ def _group_of(user: str) -> int:
 
 
 def setting_in(file: Path, name: str) -> str | None:
-    """The value of NAME=VALUE in a file of settings; None where there is none."""
+    """Return a variable's value from an environment file, or None if it is not there."""
     lines = file.read_text().splitlines() if file.exists() else []
-    mark = f"{name}="
-    return next((line.removeprefix(mark) for line in lines if line.startswith(mark)), None)
+    prefix = f"{name}="
+    return next((line.removeprefix(prefix) for line in lines if line.startswith(prefix)), None)
 
 
 @contextmanager
 def locked(folder: Path) -> Iterator[None]:
-    """Let one process at a time change what is in a folder; others wait."""
+    """Hold an exclusive lock on a directory, waiting for other processes to release it."""
     if sys.platform == "win32":
         raise OSError("no broker of Roost's runs on Windows")
     import fcntl  # noqa: PLC0415 - Windows has none

@@ -1,11 +1,11 @@
-"""A broker's folder: made once, then changed user by user while the broker runs.
+"""The broker directory, which is set up once and then updated while the broker runs.
 
-`users.json` and `site.json` are the truth; password files, ACL and configuration are generated
-from them. One process at a time changes them. Mosquitto reads passwords, ACL and certificates
-again at SIGHUP: who was added may connect, who was taken away is disconnected, and nobody else
-notices (ADR 0015).
+`users.json` and `site.json` are the source of truth. The password files, ACL and configuration are
+generated from them, by one process at a time. On SIGHUP, Mosquitto reloads the passwords, ACL and
+certificates: added users can connect, removed users are disconnected, and other clients are
+unaffected (ADR 0015).
 
-The folder of a team is used in the same way. Its passwords and rights are appended to the site's.
+A team's directory works the same way. Its passwords and ACL are appended to the site's.
 """
 
 import os
@@ -40,10 +40,10 @@ _TAKEN = "Roost has a service of that name"
 
 
 class BrokerFolder:
-    """The folder of a broker that devices reach.
+    """The directory of a network-facing broker, or of one of its teams.
 
     Attributes:
-        paths: Its files.
+        paths: The paths of its files.
     """
 
     def __init__(self, root: Path) -> None:
@@ -51,15 +51,15 @@ class BrokerFolder:
 
     @property
     def exists(self) -> bool:
-        """Whether it was ever set up."""
+        """Whether the site has been set up."""
         return self.paths.site.exists()
 
     def site(self) -> Site:
-        """What it is generated from.
+        """Load the site settings, with the team's prefix and workloads in a team's directory.
 
         Raises:
-            UsageProblem: it was never set up.
-            RoostError: the file is damaged.
+            UsageProblem: If the site has not been set up.
+            RoostError: If the file is corrupt.
         """
         try:
             site = Site.parse(self.paths.site.read_text())
@@ -80,28 +80,28 @@ class BrokerFolder:
         )
 
     def team(self) -> Team | None:
-        """Whose folder this is; None: the site's own.
+        """Load this directory's team, or return None for the site's own directory.
 
         Raises:
-            RoostError: the file is damaged.
+            RoostError: If the file is corrupt.
         """
         return Team.parse(self.paths.team.read_text()) if self.paths.of_team else None
 
     def teams(self) -> list["BrokerFolder"]:
-        """The folders of this site's teams, by name."""
-        found = (BrokerFolder(root) for root in sorted(self.paths.teams.glob("*")))
-        return [each for each in found if each.paths.of_team]
+        """Return the directories of this site's teams, sorted by name."""
+        folders = (BrokerFolder(root) for root in sorted(self.paths.teams.glob("*")))
+        return [folder for folder in folders if folder.paths.of_team]
 
     def user_name(self, name: str) -> str:
-        """What the broker knows a user of this folder by."""
+        """Return a user's name at the broker, including any team prefix."""
         team = self.team()
         return name if team is None else team.user_prefix + name
 
     def users(self) -> Users:
-        """Who may connect.
+        """Load the broker users.
 
         Raises:
-            RoostError: the file is damaged.
+            RoostError: If the file is corrupt.
         """
         try:
             return Users.parse(self.paths.users.read_text())
@@ -109,10 +109,10 @@ class BrokerFolder:
             return Users()
 
     def prepare(self, site: Site) -> None:
-        """Make the folders.
+        """Create the directory and its subdirectories.
 
         Raises:
-            UsageProblem: this is a team's.
+            UsageProblem: If this is a team's directory.
         """
         if self.paths.of_team:
             raise UsageProblem("the broker is the site's, and no team sets it up: leave --team out")
@@ -122,23 +122,23 @@ class BrokerFolder:
         private_folder(self.paths.vault)
 
     def setup(self, site: Site, now: datetime, release: Release = ANY_RELEASE) -> None:
-        """Write everything; certificates and users that are there already stay.
+        """Generate all files, keeping existing certificates and users.
 
         Args:
-            site: What it shall be generated from.
-            now: For the validity of certificates.
-            release: Which mosquitto will run on it.
+            site: The site settings.
+            now: The current time, for certificate validity.
+            release: The Mosquitto release that will use the directory.
 
         Raises:
-            UsageProblem: the workload bindings cannot be read.
+            UsageProblem: If the workload bindings cannot be read.
         """
         workloads = workload_topics(site)
         self.prepare(site)
         with locked(self.paths.root):
             ensure_certificates(self.paths, site, now)
-            # Somebody may have copied the folder, or run `chown -R` on it.
-            kept = (self.paths.certificate, self.paths.certificate_key)
-            give((*kept, *self.paths.store.glob("mosquitto.db*")), site.run_as)
+            # Restore ownership in case the directory was copied or changed with `chown -R`.
+            tls_files = (self.paths.certificate, self.paths.certificate_key)
+            give((*tls_files, *self.paths.store.glob("mosquitto.db*")), site.run_as)
             write_private(self.paths.site, site.dump())
             users = self._with_everyone(site)
             write_private(self.paths.users, users.dump())
@@ -148,10 +148,10 @@ class BrokerFolder:
         self.reload()
 
     def setup_team(self, team: Team) -> None:
-        """Write everything of a team into its folder; users that are there already stay.
+        """Generate all files of a team's directory, keeping existing users.
 
         Raises:
-            UsageProblem: the workload bindings cannot be read.
+            UsageProblem: If the workload bindings cannot be read.
         """
         _topics_in(team.workloads, team.builtin_workloads)
         private_folder(self.paths.invites)
@@ -161,12 +161,12 @@ class BrokerFolder:
 
     @contextmanager
     def changing(self) -> Iterator[Callable[[Users], None]]:
-        """Let nobody else change users meanwhile; call what is yielded with the new ones.
+        """Lock the directory and yield a function that saves users and reloads the broker.
 
         Raises:
-            UsageProblem: it was never set up, or the workload bindings cannot be read.
+            UsageProblem: If the site has not been set up, or the bindings cannot be read.
         """
-        self.site()  # else there is nothing to lock
+        self.site()  # Fail early if there is no directory to lock.
         with locked(self.paths.shared):
             site = self.site()
             workloads = workload_topics(site)
@@ -179,28 +179,28 @@ class BrokerFolder:
             yield store
 
     def follow_workloads(self) -> None:
-        """Let rights follow from the workload bindings as they are now.
+        """Regenerate the ACL from the current workload bindings.
 
         Raises:
-            UsageProblem: it was never set up, or the bindings cannot be read.
+            UsageProblem: If the site has not been set up, or the bindings cannot be read.
         """
         with self.changing() as store:
             store(self.users())
 
     def keep_up(self, now: datetime) -> bool:
-        """Follow changed addresses, and renew what ends soon; whether there was anything to do.
+        """Update changed addresses, renew expiring certificates and return whether any changed.
 
         Raises:
-            RoostError: the folder cannot be used, or mosquitto belongs to another user.
+            RoostError: If the directory cannot be used, or Mosquitto runs as another user.
         """
         if self.paths.of_team:
             return BrokerFolder(self.paths.shared).keep_up(now)
-        self.site()  # else there is nothing to lock
+        self.site()  # Fail early if there is no directory to lock.
         with locked(self.paths.root):
             before = self.site()
-            # Without the authority's key, as in containers, it can only tell what is due.
-            signs = self.paths.authority_key.exists()
-            site = replace(before, hosts=present_hosts(before)) if signs else before
+            # Without the CA's key, as in containers, a due renewal can only be reported.
+            can_sign = self.paths.authority_key.exists()
+            site = replace(before, hosts=present_hosts(before)) if can_sign else before
             if site == before and not is_due(self.paths, site, now):
                 return False
             ensure_certificates(self.paths, site, now)
@@ -209,19 +209,19 @@ class BrokerFolder:
         return True
 
     def add(self, name: str, role: Role, password: str) -> None:
-        """Let somebody connect from now on.
+        """Add a broker user.
 
         Raises:
-            UsageProblem: the name is taken or is none.
+            UsageProblem: If the name is taken or invalid.
         """
         if role is Role.VIEWER and len(name) <= _LONGEST < len(self.user_name(name)):
-            most = _LONGEST - len(self.user_name(""))  # its replies come below the whole name
-            raise UsageProblem(f"a viewer of this team has a name of {most} letters at most")
+            limit = _LONGEST - len(self.user_name(""))  # Its reply topic has the full name.
+            raise UsageProblem(f"a viewer of this team has a name of {limit} letters at most")
         with self.changing() as store:
             store(self.users().adding(User(name, role, hash_password(password))))
 
     def remove(self, name: str) -> None:
-        """Let a user connect no longer, invited again or not; its connection ends."""
+        """Remove a user and any invitation for its name, and disconnect it."""
         with self.changing() as store:
             store(self.users().without(name))
             Invitations(self.paths.invites).withdraw(name)
@@ -229,10 +229,10 @@ class BrokerFolder:
                 self.paths.settings(kind, name).unlink(missing_ok=True)
 
     def reload(self) -> bool:
-        """Let a running mosquitto read again what changed; False if none runs on this folder.
+        """Make Mosquitto reload its files. Return False if it is not running on this directory.
 
         Raises:
-            RoostError: it belongs to another user, or does not get to run.
+            RoostError: If Mosquitto runs as another user or does not finish starting.
         """
         pid = started_pid(self.paths)
         if sys.platform == "win32" or pid is None:
@@ -248,48 +248,48 @@ class BrokerFolder:
         return True
 
     def write_environment(self, kind: str, name: str, settings: dict[str, str]) -> Path:
-        """Keep settings with a password in a file that only its owner may read."""
+        """Write a user's environment file, readable only by its owner, and return its path."""
         file = self.paths.settings(kind, name)
         private_folder(file.parent)
         write_private(file, "".join(f"{key}={value}\n" for key, value in settings.items()))
         return file
 
     def read_environment(self, kind: str, name: str) -> dict[str, str]:
-        """Settings that were written for one who connects."""
+        """Read a user's environment file."""
         lines = self.paths.settings(kind, name).read_text().splitlines()
         return {key: value for key, _, value in (line.partition("=") for line in lines)}
 
     def environment(self, name: str, password: str, url: str) -> dict[str, str]:
-        """Settings of one who connects from this machine, or takes `ca.pem` along."""
+        """Build the connection settings of a user who is local or has a copy of `ca.pem`."""
         site = self.site()
         if self.paths.of_team and url == site.service_url:
-            url = site.url  # only there is the client id one that other teams cannot guess
-        found = {"ROOST_BROKER": url, "ROOST_USERNAME": self.user_name(name), _PASSWORD: password}
+            url = site.url  # Only this listener enforces client ids that other teams cannot guess.
+        env = {"ROOST_BROKER": url, "ROOST_USERNAME": self.user_name(name), _PASSWORD: password}
         if url.startswith("mqtts:"):
-            found["ROOST_CA_FILE"] = str(self.paths.authority)
+            env["ROOST_CA_FILE"] = str(self.paths.authority)
         if site.prefix:
-            found["ROOST_TOPIC_PREFIX"] = site.prefix
+            env["ROOST_TOPIC_PREFIX"] = site.prefix
         if name == MANAGER:
-            found["ROOST_GENERATED_ACL"] = "true"
-        return found
+            env["ROOST_GENERATED_ACL"] = "true"
+        return env
 
     def _with_everyone(self, site: Site) -> Users:
-        """Who is there, and the services and the first operator; all their settings anew.
+        """Add any missing service and first-operator users, and rewrite their environment files.
 
         Raises:
-            UsageProblem: a device has a name that a service needs by now.
+            UsageProblem: If a device has a name that is now reserved for a service.
         """
         users, passwords = self.users(), dict[str, str]()
         for name, role in MEANT_FOR.items():
             if name in users.by_name and users.by_name[name].role is not role:
                 if name in NEWER and users.by_name[name].role is not Role.DEVICE:
-                    continue  # a person had it first
+                    continue  # A person had this name before it was reserved.
                 raise UsageProblem(f"revoke {name}, and invite it under another name: {_TAKEN}")
-            known = (
+            saved = (
                 setting_in(self._settings_of(name), _PASSWORD) if name in users.by_name else None
             )
-            passwords[name] = known or new_password()
-            if known is None:
+            passwords[name] = saved or new_password()
+            if saved is None:
                 user = User(name, role, hash_password(passwords[name]))
                 users = users.without(name).adding(user)
         for name, password in passwords.items():
@@ -305,17 +305,17 @@ class BrokerFolder:
         return users
 
     def service_environments(self, names: Iterable[str]) -> dict[str, dict[str, str]]:
-        """Settings of services; none for one whose name a person had before it came."""
-        kept = (name for name in names if self.paths.settings("services", name).exists())
-        return {name: self.read_environment("services", name) for name in kept}
+        """Return each service's settings, omitting services whose name a person already had."""
+        configured = (name for name in names if self.paths.settings("services", name).exists())
+        return {name: self.read_environment("services", name) for name in configured}
 
     def local_devices(self, names: Sequence[str]) -> dict[str, dict[str, str]]:
-        """Let proplets of this machine connect; their settings by name.
+        """Create users for the proplets on this machine, and return their settings by name.
 
         Raises:
-            UsageProblem: somebody else has such a name.
+            UsageProblem: If another user has one of the names.
         """
-        site, found = self.site(), dict[str, dict[str, str]]()
+        site, environments = self.site(), dict[str, dict[str, str]]()
         with self.changing() as store:
             users = self.users()
             for name in names:
@@ -328,38 +328,38 @@ class BrokerFolder:
                 if name not in users.by_name or password is None:
                     password = new_password()
                     users = users.adding(User(name, Role.DEVICE, hash_password(password)))
-                found[name] = self.environment(name, password, site.service_url)
-                self.write_environment("services", name, found[name])
+                environments[name] = self.environment(name, password, site.service_url)
+                self.write_environment("services", name, environments[name])
             store(users)
-        return found
+        return environments
 
     def _settings_of(self, name: str) -> Path:
         return self.paths.settings("people" if name == OPERATOR else "services", name)
 
     def changed_by_others(self) -> list[Path]:
-        """The files of passwords and rights that are not what follows from its users.
+        """Return the password and ACL files that differ from what would be generated now.
 
         Raises:
-            RoostError: what they follow from cannot be read.
-            OSError: they are another user's.
+            RoostError: If the files they are generated from cannot be read.
+            OSError: If the files belong to another user.
         """
         with locked(self.paths.shared):
             site = self.site()
-            wanted = self._rights(site, self.users(), workload_topics(site))
-            found = {file: file.read_bytes() for file in wanted if file.exists()}
-        return [file for file, text in wanted.items() if found.get(file) != text.encode()]
+            expected = self._rights(site, self.users(), workload_topics(site))
+            actual = {file: file.read_bytes() for file in expected if file.exists()}
+        return [file for file, text in expected.items() if actual.get(file) != text.encode()]
 
     def _write_rights(self, site: Site, users: Users, workloads: WorkloadTopics) -> None:
         for file, text in self._rights(site, users, workloads).items():
             write_private(file, text, owner=site.run_as)
         if self.paths.of_team:
-            whole = BrokerFolder(self.paths.shared)
-            whole._write_rights(whole.site(), whole.users(), workload_topics(whole.site()))
+            parent = BrokerFolder(self.paths.shared)
+            parent._write_rights(parent.site(), parent.users(), workload_topics(parent.site()))
 
     def _rights(self, site: Site, users: Users, workloads: WorkloadTopics) -> dict[Path, str]:
-        """What the broker reads of who may connect, and what each may do."""
+        """Render the password files and the ACL, by path."""
         everyone, user_prefix = tuple(Role), self.user_name("")
-        teams = [each.paths for each in self.teams()]
+        teams = [team.paths for team in self.teams()]
         listeners = {
             "everyone": everyone,
             "devices": (Role.SERVICE, Role.DEVICE, Role.VIEWER, Role.SENSOR),
@@ -367,7 +367,7 @@ class BrokerFolder:
         }
         passwords = {
             self.paths.passwords(name): users.password_file(*roles, user_prefix=user_prefix)
-            + _joined(each.passwords(name) for each in teams)
+            + _joined(team.passwords(name) for team in teams)
             for name, roles in listeners.items()
         }
         acl = mosquitto_acl(
@@ -380,19 +380,19 @@ class BrokerFolder:
             anonymous=site.loopback_port is not None and not self.paths.of_team,
             user_prefix=user_prefix,
         )
-        return {**passwords, self.paths.acl: acl + _joined(each.acl for each in teams)}
+        return {**passwords, self.paths.acl: acl + _joined(team.acl for team in teams)}
 
 
 def _joined(files: Iterable[Path]) -> str:
-    """Return what teams have generated; one that is being made has nothing yet."""
+    """Concatenate the teams' generated files, skipping those that do not exist yet."""
     return "".join(file.read_text() for file in files if file.exists())
 
 
 def workload_topics(site: Site) -> WorkloadTopics:
-    """Return the topics that a site's workload bindings name.
+    """Return the topics that a site's workload bindings use.
 
     Raises:
-        UsageProblem: the bindings cannot be read.
+        UsageProblem: If the bindings cannot be read.
     """
     return _topics_in(site.workloads, site.builtin_workloads)
 

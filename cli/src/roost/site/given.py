@@ -1,7 +1,7 @@
-"""A broker's certificate that was made elsewhere: tried before it is taken.
+"""Validate and install an externally issued broker certificate.
 
-It is shown to a client in memory, who trusts what boards would trust: so whatever TLS demands of
-names, of those who signed, and of dates is judged here as it will be on the boards.
+Validation is an in-memory TLS handshake with a client that trusts the same CA as the devices, so
+host names, the chain and dates are checked exactly as they will be on a device.
 """
 
 import ssl
@@ -18,51 +18,51 @@ from roost.site.settings import Site
 def take_certificate(
     paths: SitePaths, site: Site, certificate: Path, key: Path, authority: Path
 ) -> None:
-    """Use a certificate that was made elsewhere.
+    """Validate an external certificate and copy it into the broker directory.
 
     Args:
-        paths: The folder.
-        site: Whose broker shall show it.
-        certificate: PEM: the server's, then those between it and the authority.
-        key: Its key, without a passphrase.
-        authority: PEM: what clients shall trust, one certificate.
+        paths: The broker directory.
+        site: The site whose broker will present the certificate.
+        certificate: A PEM file with the server certificate, followed by any intermediates.
+        key: Its private key, without a passphrase.
+        authority: A PEM file with the single CA certificate that clients will trust.
 
     Raises:
-        UsageProblem: a file cannot be read, or they do not belong together.
+        UsageProblem: If a file cannot be read, or the files do not match.
     """
     try:
-        texts = [file.read_bytes() for file in (certificate, key, authority)]
-        fitting = certificates.fits(texts[0], texts[1])
-        trusted = certificates.split(texts[2])
-    except (OSError, ValueError) as problem:
-        raise UsageProblem(f"the certificate cannot be used: {problem}") from problem
-    if not fitting:
+        pems = [file.read_bytes() for file in (certificate, key, authority)]
+        key_matches = certificates.fits(pems[0], pems[1])
+        trusted = certificates.split(pems[2])
+    except (OSError, ValueError) as error:
+        raise UsageProblem(f"the certificate cannot be used: {error}") from error
+    if not key_matches:
         raise UsageProblem(f"{key} is not the key of {certificate}")
-    if len(trusted) != 1:  # an invitation vouches for one
+    if len(trusted) != 1:  # An invitation carries only one fingerprint.
         raise UsageProblem(
             f"{authority} must hold one certificate, not {len(trusted)}: that which boards shall "
             f"trust. Those between it and the server's belong into {certificate}"
         )
     _require(certificate, key, authority, site.hosts[0], in_time=True)
-    write_private(paths.authority, texts[2])
-    write_pair({paths.certificate: texts[0], paths.certificate_key: texts[1]}, owner=site.run_as)
+    write_private(paths.authority, pems[2])
+    write_pair({paths.certificate: pems[0], paths.certificate_key: pems[1]}, owner=site.run_as)
 
 
 def require_accepted(paths: SitePaths, site: Site) -> None:
-    """See that the folder's certificate is good for the name in invitations, ended or not.
+    """Check that the installed certificate is valid for the invitation host, ignoring dates.
 
     Raises:
-        UsageProblem: it is not.
+        UsageProblem: If a client would reject it.
     """
     files = paths.certificate, paths.certificate_key, paths.authority
     _require(*files, site.hosts[0], in_time=False)
 
 
 def _require(certificate: Path, key: Path, authority: Path, host: str, *, in_time: bool) -> None:
-    why = _why_refused(certificate, key, authority, host, in_time=in_time)
-    if why is not None:
+    reason = _why_refused(certificate, key, authority, host, in_time=in_time)
+    if reason is not None:
         raise UsageProblem(
-            f"whoever connects to {host} would refuse {certificate}: {why}. It must be good for "
+            f"whoever connects to {host} would refuse {certificate}: {reason}. It must be good for "
             f"that name (--host says another one) and signed by {authority}; certificates between "
             f"the two belong into {certificate}, after the first"
         )
@@ -71,21 +71,21 @@ def _require(certificate: Path, key: Path, authority: Path, host: str, *, in_tim
 def _why_refused(
     certificate: Path, key: Path, authority: Path, host: str, *, in_time: bool
 ) -> str | None:
-    """Show a certificate to a client; why it refuses, None if it does not."""
-    showing = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    """Return why a TLS client rejects the certificate, or None if it accepts it."""
+    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    client_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if not in_time:
-        ignore_dates(trusting)
+        ignore_dates(client_context)
     to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
-        showing.load_cert_chain(certificate, key)
-        trusting.load_verify_locations(authority)
-        client = trusting.wrap_bio(to_client, to_server, server_hostname=host)
-        server = showing.wrap_bio(to_server, to_client, server_side=True)
+        server_context.load_cert_chain(certificate, key)
+        client_context.load_verify_locations(authority)
+        client = client_context.wrap_bio(to_client, to_server, server_hostname=host)
+        server = server_context.wrap_bio(to_server, to_client, server_side=True)
         for side in (client, server, client):
             try:
                 side.do_handshake()
-            except ssl.SSLWantReadError:  # now it is the other one's turn
+            except ssl.SSLWantReadError:  # It is the other side's turn.
                 continue
     except ssl.SSLCertVerificationError as refused:
         return refused.verify_message.rstrip(".")

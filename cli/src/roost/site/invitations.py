@@ -1,13 +1,12 @@
-"""Invitations: a token that one board may exchange for a user of its own, once and soon.
+"""Invitations: short-lived, single-use tokens that a device exchanges for a broker user.
 
-The token has 128 bits. Its SHA-256 is the name of the file that says what it is for, so that a
-copy of the folder lets nobody in. A board sends the password that it made for itself along with
-the token: should the answer be lost it may ask again with both, while a thief who has the token
-alone is too late.
+A token has 128 bits. Its file is named after its SHA-256, so a copy of the directory grants no
+access. A device sends a password that it generated along with the token. If the response is lost,
+the device can retry with both, but the token alone is no longer of use to a thief.
 
-The line that a person carries to the board is `roost-join://HOST:PORT/TOKEN.FINGERPRINT`, the
-fingerprint being that of the authority (SHA-256): the board's first connection is as safe as the
-way on which the line came.
+The invitation URL is `roost-join://HOST:PORT/TOKEN.FINGERPRINT`, where the fingerprint is the
+SHA-256 of the CA certificate. The device's first connection is therefore as secure as the channel
+that delivered the URL.
 """
 
 from __future__ import annotations
@@ -35,18 +34,18 @@ _LINE = re.compile(
 
 
 class JoinRefused(Exception):  # noqa: N818 - names what happened
-    """An invitation that lets nobody in; the message says why and what to do."""
+    """A rejected invitation. The message gives the reason and the fix."""
 
 
 @dataclass(frozen=True)
 class Invitation:
-    """What a token is good for.
+    """The enrollment that a token grants.
 
     Attributes:
-        name: The user, and proplet id, that it becomes.
-        expires_at: The end, by the clock of the broker's machine.
-        labels: What selectors shall see.
-        images: Where the board gets images of registries from. It reaches the broker for sure.
+        name: The user name and proplet id that the device will get.
+        expires_at: The expiry time, by the clock of the broker's machine.
+        labels: The proplet's labels, which selectors match.
+        images: Where the device gets registry images. The broker is always reachable.
     """
 
     name: str
@@ -60,13 +59,13 @@ _INVITATION = TypeAdapter(Invitation)
 
 @dataclass(frozen=True)
 class JoinLine:
-    """What a person carries to the board.
+    """An invitation URL.
 
     Attributes:
-        host: Where to exchange it.
-        port: The port there (HTTPS).
+        host: The join server's host.
+        port: The join server's HTTPS port.
         token: The secret.
-        fingerprint: SHA-256 of the authority's certificate.
+        fingerprint: The SHA-256 of the CA certificate.
     """
 
     host: str
@@ -81,76 +80,79 @@ class JoinLine:
 
     @classmethod
     def parse(cls, text: str) -> JoinLine:
-        """Read a line as it was printed.
+        """Parse an invitation URL.
 
         Raises:
-            UsageProblem: it is not whole.
+            UsageProblem: If it is incomplete or malformed.
         """
-        found = _LINE.fullmatch(text.strip())
-        if found is None:
+        match = _LINE.fullmatch(text.strip())
+        if match is None:
             raise UsageProblem(
                 "this invitation is not complete: copy all that `roost proplet invite` printed, "
                 f"from {_SCHEME} to its end"
             )
-        fingerprint = base64.urlsafe_b64decode(found["fingerprint"] + "=")
-        return cls(found["host"].strip("[]"), int(found["port"]), found["token"], fingerprint)
+        fingerprint = base64.urlsafe_b64decode(match["fingerprint"] + "=")
+        return cls(match["host"].strip("[]"), int(match["port"]), match["token"], fingerprint)
 
 
 @dataclass(frozen=True)
 class Invitations:
-    """The invitations of a broker's folder; lock the folder before using them."""
+    """The invitations of a broker directory. Lock the directory before using them."""
 
     folder: Path
 
     def create(self, invitation: Invitation, now: datetime) -> str:
-        """Invite; returns the token, which is kept nowhere. Ended ones are forgotten."""
+        """Store an invitation and return its token, which is not stored.
+
+        Expired and corrupt invitations, and earlier ones for the same name, are deleted.
+        """
         for file in self.folder.glob("*.json"):
-            found = _read(file)
-            if found is None or found.expires_at <= now or found.name == invitation.name:
+            existing = _read(file)
+            if existing is None or existing.expires_at <= now or existing.name == invitation.name:
                 file.unlink()
         token = make_token()
         write_private(self._file(token), _INVITATION.dump_json(invitation))
         return token
 
     def find(self, token: str, now: datetime) -> Invitation:
-        """What this token is good for.
+        """Return the invitation for a token.
 
         Raises:
-            JoinRefused: nothing, or nothing any more.
+            JoinRefused: If the token is unknown or has expired.
         """
-        found = _read(self._file(token))
-        if found is None:
+        invitation = _read(self._file(token))
+        if invitation is None:
             raise JoinRefused(
                 "this invitation is not known here: it was withdrawn, or a newer one was made; "
                 "ask for another one"
             )
-        if found.expires_at <= now:
+        if invitation.expires_at <= now:
             raise JoinRefused("this invitation has ended: ask for another one")
-        return found
+        return invitation
 
     def has(self, token: str) -> bool:
-        """Whether this token was made here, good still or not."""
+        """Return whether an invitation with this token is stored here, even an expired one."""
         return self._file(token).exists()
 
     def withdraw(self, name: str) -> bool:
-        """Let nobody become this user any more; whether somebody could have."""
-        mine = [file for file in self.folder.glob("*.json") if _is_of(file, name)]
-        for file in mine:
+        """Delete the invitations for a user name, and return whether there were any."""
+        files = [file for file in self.folder.glob("*.json") if _is_of(file, name)]
+        for file in files:
             file.unlink()
-        return bool(mine)
+        return bool(files)
 
     def waiting(self, now: datetime) -> list[Invitation]:
-        """Invitations that are good still, by name."""
-        found = [_read(file) for file in self.folder.glob("*.json")]
-        good = [each for each in found if each is not None and each.expires_at > now]
-        return sorted(good, key=lambda each: each.name)
+        """Return the unexpired invitations, sorted by name."""
+        stored = [_read(file) for file in self.folder.glob("*.json")]
+        valid = [entry for entry in stored if entry is not None and entry.expires_at > now]
+        return sorted(valid, key=lambda entry: entry.name)
 
     def _file(self, token: str) -> Path:
         return self.folder / f"{digest(token)}.json"
 
 
 def _read(file: Path) -> Invitation | None:
-    """An invitation; None where there is none, or a damaged one."""
+    """Read an invitation, or return None if the file is missing or corrupt."""
     try:
         return _INVITATION.validate_json(file.read_bytes())
     except (FileNotFoundError, ValidationError):
@@ -158,8 +160,8 @@ def _read(file: Path) -> Invitation | None:
 
 
 def _is_of(file: Path, name: str) -> bool:
-    found = _read(file)
-    return found is not None and found.name == name
+    invitation = _read(file)
+    return invitation is not None and invitation.name == name
 
 
 def _base64(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""On the broker's machine: let a board join, and take a proplet away again."""
+"""Invite devices and revoke proplets on the broker's machine."""
 
 import io
 import re
@@ -38,24 +38,24 @@ def invite(
     valid: timedelta,
     images: ImageSource = ImageSource.BROKER,
 ) -> tuple[JoinLine, str]:
-    """Return the line for the board, and the proplet that it will be.
+    """Create an invitation, and return its URL and the id that the proplet will get.
 
     Args:
-        folder: The broker's folder.
-        name: The proplet's id; None: the next free one.
-        labels: What selectors shall see.
-        now: The time.
-        valid: For how long the line is good.
-        images: Where the board gets images of registries from.
+        folder: The broker directory.
+        name: The proplet's id, or None for the next free one.
+        labels: The proplet's labels, which selectors match.
+        now: The current time.
+        valid: How long the invitation is valid.
+        images: Where the device gets registry images.
 
     Raises:
-        UsageProblem: there is such a user already, or the name is none.
+        UsageProblem: If the name is taken or invalid.
     """
     with folder.changing():
         users, invitations = folder.users(), Invitations(folder.paths.invites)
         if name is None:
-            taken = {*users.by_name, *(each.name for each in invitations.waiting(now))}
-            name = next(each for n in count(1) if (each := f"board-{n}") not in taken)
+            taken = {*users.by_name, *(pending.name for pending in invitations.waiting(now))}
+            name = next(candidate for n in count(1) if (candidate := f"board-{n}") not in taken)
         users.adding(User(name, Role.DEVICE, ""))
         token = invitations.create(Invitation(name, now + valid, dict(labels), images), now)
     site = folder.site()
@@ -64,21 +64,21 @@ def invite(
 
 
 def is_served(site: Site) -> bool:
-    """Whether invitations can be exchanged now."""
+    """Return whether the join server is accepting connections."""
     address = site.listen if site.listen not in WILDCARDS else "localhost"
     return is_open(address, site.join_port)
 
 
 def read_labels(pairs: Sequence[str]) -> dict[str, str]:
-    """Read `room=attic`, given once for each label.
+    """Parse labels of the form `room=attic`.
 
     Raises:
-        UsageProblem: one is not of this form.
+        UsageProblem: If a label is malformed.
     """
     labels = {}
     for pair in pairs:
-        name, mark, value = pair.partition("=")
-        if not mark or not all(re.fullmatch(ID_PATTERN, part) for part in (name, value)):
+        name, separator, value = pair.partition("=")
+        if not separator or not all(re.fullmatch(ID_PATTERN, part) for part in (name, value)):
             raise UsageProblem(
                 f"label {pair!r} is not NAME=VALUE, each of letters, digits, dots, dashes, "
                 "underscores"
@@ -88,39 +88,39 @@ def read_labels(pairs: Sequence[str]) -> dict[str, str]:
 
 
 def qr_code(text: str) -> str:
-    """A QR code of half blocks, for a terminal."""
+    """Render a QR code with half-block characters for a terminal."""
     out = io.StringIO()
     segno.make(text, error="l", micro=False).terminal(out, compact=True)
     return out.getvalue()
 
 
 def vouch(folder: BrokerFolder, names: Sequence[str]) -> dict[str, str]:
-    """Vouch for the keys of boards that joined without one; return marks of these keys, by name.
+    """Approve devices' pending signing keys, and return the keys' fingerprints by device name.
 
     Args:
-        folder: The broker's folder.
-        names: Whose; none: all that have asked, but for another key than they joined with.
+        folder: The broker directory.
+        names: The devices to approve. If empty, all that have a pending key and no approved one.
 
     Raises:
-        RoostError: one has not asked.
+        RoostError: If a named device has no pending key.
     """
     with folder.changing() as store:
         users = folder.users()
-        asked = {name: user.asked for name, user in users.by_name.items() if user.asked}
-        names = names or [name for name in asked if not users.by_name[name].key]
+        pending = {name: user.asked for name, user in users.by_name.items() if user.asked}
+        names = names or [name for name in pending if not users.by_name[name].key]
         for name in names:
-            if name not in asked:
+            if name not in pending:
                 raise RoostError(
                     f"{name} has asked for no card: it does within ten minutes of its start, once "
                     "it runs this version of Roost"
                 )
-            users = users.vouching(name, asked[name])
+            users = users.vouching(name, pending[name])
         store(users)
-    return {name: mark(asked[name]) for name in names}
+    return {name: mark(pending[name]) for name in names}
 
 
 class Revoked(Enum):
-    """What became of a proplet or of its invitation; the value is for people."""
+    """The outcome of revoking a proplet or its invitation. Values are user-facing text."""
 
     DISCONNECTED = "disconnected, and cannot connect any more"
     STOPPED = (
@@ -132,19 +132,19 @@ class Revoked(Enum):
 
 
 def revoke(folder: BrokerFolder, name: str) -> Revoked:
-    """Let a proplet in no longer.
+    """Revoke a proplet or withdraw its invitation.
 
-    It gets another password first, with which its session and what it said last are cleared: a
-    board that gets its name later inherits nothing.
+    The proplet's password is replaced first. The new one is used to clear its session and retained
+    messages, so that a later device with the same name inherits nothing.
 
     Raises:
-        RoostError: there is no such proplet.
+        RoostError: If the proplet does not exist.
     """
-    found = folder.users().by_name.get(name)
-    if found is None or found.role is not Role.DEVICE:
+    user = folder.users().by_name.get(name)
+    if user is None or user.role is not Role.DEVICE:
         with folder.changing():
             was_invited = Invitations(folder.paths.invites).withdraw(name)
-        if found is None and _forget(folder, name):
+        if user is None and _forget(folder, name):
             return Revoked.FORGOTTEN
         if not was_invited:
             raise RoostError(f"there is no proplet {name} here; `roost broker show` names them")
@@ -157,8 +157,8 @@ def revoke(folder: BrokerFolder, name: str) -> Revoked:
         if running_pid(folder.paths) is None:
             return Revoked.STOPPED
         settings = folder.environment(name, password, folder.site().service_url)
-        own = [topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS)]
-        clearing = (Publish(topic, retain=True) for topic in own)
+        own_topics = [topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS)]
+        clearing = (Publish(topic, retain=True) for topic in own_topics)
         log_in(settings, leave=[*_goodbye(folder.site(), name), *clearing])
         _clear_all(folder.site(), name)
         return Revoked.DISCONNECTED
@@ -167,59 +167,64 @@ def revoke(folder: BrokerFolder, name: str) -> Revoked:
 
 
 def _end_session(folder: BrokerFolder, name: str) -> None:
-    """Drop what waits for a proplet, before its password changes: else mosquitto 2.0 may crash.
+    """Discard a proplet's session before its password changes, to avoid a Mosquitto 2.0 crash.
 
-    It lists a waiting session for expiry once more when it finds its password wrong, and later
-    frees it once.
+    When Mosquitto finds that an offline session's password is wrong, it adds the session to its
+    expiry list a second time, but later frees it only once.
     """
     site = folder.site()
     if running_pid(folder.paths) is not None and site.loopback_port is not None:
-        anybody = BrokerSettings(
+        anonymous = BrokerSettings(
             broker=site.service_url, username=None, password=None, topic_prefix=""
         )
-        visit(anybody, folder.user_name(name))
+        visit(anonymous, folder.user_name(name))
 
 
 def _goodbye(site: Site, name: str) -> list[Publish]:
-    """Say for a proplet that it is gone: the manager forgets nobody who seems to be there."""
+    """Build an offline presence message, since the manager never forgets an online proplet."""
     if site.loopback_port is None:
         return []
-    with nameless(site) as wire:
-        card = kept(wire, PRESENCE, Presence, proplet_id=name)
-    if card is None:
+    with nameless(site) as connection:
+        presence = kept(connection, PRESENCE, Presence, proplet_id=name)
+    if presence is None:
         return []
-    gone = card.model_copy(update={"status": PresenceStatus.OFFLINE})
-    return [Publish(PRESENCE.format(proplet_id=name), gone.encode(), retain=True)]
+    offline = presence.model_copy(update={"status": PresenceStatus.OFFLINE})
+    return [Publish(PRESENCE.format(proplet_id=name), offline.encode(), retain=True)]
 
 
 def _forget(folder: BrokerFolder, name: str) -> bool:
-    """Clear what is told of a proplet that was revoked while no broker ran; False: nothing is."""
+    """Clear the retained state of a proplet that was revoked while the broker was down.
+
+    Returns:
+        Whether anything was cleared.
+    """
     site = folder.site()
     if running_pid(folder.paths) is None or site.loopback_port is None:
         return False
     presence, telemetry, keys, state = (
         topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS, PROPLET_STATE)
     )
-    with nameless(site) as wire:
-        if not retained_sizes(wire, [presence, state]):
+    with nameless(site) as connection:
+        if not retained_sizes(connection, [presence, state]):
             return False
-        clear(
-            wire, [presence, telemetry, keys]
-        )  # the manager hears it, and forgets the proplet, too
+        # The manager sees this and forgets the proplet too.
+        clear(connection, [presence, telemetry, keys])
     _clear_all(site, name)
     return True
 
 
 def _clear_all(site: Site, name: str) -> None:
-    """Clear what a proplet had the broker retain; only the nameless may read all of that."""
+    """Clear a proplet's retained messages. Only the anonymous user can read all of them."""
     if site.loopback_port is None:
         return
-    with nameless(site) as wire:
-        clear(wire, retained_sizes(wire, topics_of_its_own(name, workload_topics(site))))
+    with nameless(site) as connection:
+        clear(
+            connection, retained_sizes(connection, topics_of_its_own(name, workload_topics(site)))
+        )
 
 
 def nameless(site: Site) -> AbstractContextManager[Wire]:
-    """Connect at the loopback listener, with all rights below the prefix of a site or team."""
+    """Connect anonymously on the loopback listener, with full access under the site's prefix."""
     return Wire.connect_as(
         BrokerSettings(
             broker=site.service_url, username=None, password=None, topic_prefix=site.prefix

@@ -1,10 +1,15 @@
-"""Where boards exchange invitations: `python -m roost.site.join_server FOLDER`.
+"""The server where devices redeem invitations: `python -m roost.site.join_server FOLDER`.
 
-HTTPS with the broker's own certificate. `GET /v1/ca.pem` gives the authority's certificate, which a
-board compares with the fingerprint in its invitation, and `GET /v1/addresses` what devices may call
-this machine. `POST /v1/join` gives a user for a token, `POST /v1/card` a board its next card, and
-`POST /v1/leave` removes the board that sends it. Nothing else is answered. Strangers reach this
-port: a connection has 10 s in all, a request 4 KiB, and no more than 16 are served at once.
+It serves HTTPS with the broker's certificate, and has only these routes:
+
+* `GET /v1/ca.pem`: the CA certificate, which a device checks against its invitation.
+* `GET /v1/addresses`: the names and addresses by which devices can reach this machine.
+* `POST /v1/join`: exchange a token for a broker user.
+* `POST /v1/card`: renew a device's key certificate.
+* `POST /v1/leave`: remove the calling device.
+
+Untrusted clients can reach this port, so a connection is limited to 10 s, a request to 4 KiB,
+and the server to 16 concurrent connections.
 """
 
 import json
@@ -50,7 +55,7 @@ AT_ONCE = 16
 
 
 class JoinServer(ThreadingHTTPServer):
-    """Serves one broker's folder until `shutdown`."""
+    """The enrollment server for one broker directory. It runs until `shutdown` is called."""
 
     daemon_threads = True
     block_on_close = False
@@ -62,12 +67,12 @@ class JoinServer(ThreadingHTTPServer):
         *,
         connection_s: float = CONNECTION_S,
     ) -> None:
-        """Listen where the folder's site says.
+        """Listen on the site's address and join port.
 
         Args:
-            folder: The broker's folder.
-            now: Tells the time, by which invitations end.
-            connection_s: Seconds that a connection may last.
+            folder: The broker directory.
+            now: The clock used to check invitation expiry.
+            connection_s: The maximum duration of a connection, in seconds.
         """
         site = folder.site()
         self.address_family = socket.AF_INET6 if ":" in site.listen else socket.AF_INET
@@ -84,18 +89,18 @@ class JoinServer(ThreadingHTTPServer):
             self.shutdown_request(request)
 
     def take_place(self, patience_s: float) -> bool:
-        """Take one of the places for connections; tells whether one was free in time."""
+        """Acquire a connection slot, and return whether one was free within `patience_s`."""
         return self._slots.acquire(timeout=patience_s)
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
-        """Serve a connection; whatever becomes of it, its place is free again afterwards."""
+        """Serve a connection and always release its slot afterwards."""
         try:
             with request:
                 encrypted = self._context().wrap_socket(
                     request, server_side=True, do_handshake_on_connect=False
                 )
             self._serve(encrypted, client_address)
-        except OSError:  # no TLS, or gone, perhaps even before it was looked at
+        except OSError:  # The client does not use TLS, or has already disconnected.
             return
         except Exception:
             self.log.exception("join.failed", peer=client_address[0])
@@ -103,19 +108,19 @@ class JoinServer(ThreadingHTTPServer):
             self._slots.release()
 
     def _serve(self, encrypted: ssl.SSLSocket, client_address: Any) -> None:
-        """Serve a connection: TLS first, and not longer than allowed."""
-        cut = threading.Timer(self._connection_s, _cut, [encrypted])
-        cut.start()
+        """Perform the TLS handshake and serve the request within the connection's time limit."""
+        timer = threading.Timer(self._connection_s, _cut, [encrypted])
+        timer.start()
         try:
             with encrypted:
                 encrypted.do_handshake()
                 self.finish_request(encrypted, client_address)
                 _drain(encrypted)
         finally:
-            cut.cancel()
+            timer.cancel()
 
     def _context(self) -> ssl.SSLContext:
-        """Read the certificate each time: it may have been renewed."""
+        """Build a TLS context, rereading the certificate in case it has been renewed."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         paths = self.folder.paths
@@ -135,8 +140,8 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         if self.path == ADDRESSES_PATH:
             site = self.server.folder.site()
-            told = json.dumps([(host, site.port) for host in site.hosts[:MOST]])
-            self._answer(200, "application/json", told.encode())
+            addresses = json.dumps([(host, site.port) for host in site.hosts[:MOST]])
+            self._answer(200, "application/json", addresses.encode())
         elif self.path == AUTHORITY_PATH:
             authority = self.server.folder.paths.authority.read_bytes()
             self._answer(200, "application/x-pem-file", authority)
@@ -144,9 +149,9 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(404, _PATHS)
 
     def do_POST(self) -> None:
-        answers = {JOIN_PATH: self._join, LEAVE_PATH: self._leave, CARD_PATH: self._card}
-        answer = answers.get(self.path)
-        if answer is None:
+        handlers = {JOIN_PATH: self._join, LEAVE_PATH: self._leave, CARD_PATH: self._card}
+        handler = handlers.get(self.path)
+        if handler is None:
             self._refuse(404, _PATHS)
             return
         length = self.headers.get("Content-Length", "")
@@ -154,14 +159,14 @@ class _Handler(BaseHTTPRequestHandler):
             self._refuse(413, f"say in Content-Length how long it is, at most {_MAX_BODY} bytes")
             return
         try:
-            body = answer(self.rfile.read(int(length)))
+            body = handler(self.rfile.read(int(length)))
         except ValidationError:
             self._refuse(400, "this is not a request to join, or to leave")
         except JoinRefused as problem:
             self._refuse(403, str(problem))
-        except RoostError as problem:  # the folder cannot be used: ours to mend
-            ours = "the broker's machine cannot do that now: see its log"
-            self._refuse(500, ours, because=str(problem))
+        except RoostError as problem:  # The broker directory is unusable: a server-side fault.
+            message = "the broker's machine cannot do that now: see its log"
+            self._refuse(500, message, because=str(problem))
         else:
             self._answer(200, "application/json", body)
 
@@ -183,8 +188,8 @@ class _Handler(BaseHTTPRequestHandler):
         return answer.model_dump_json().encode()
 
     def _refuse(self, status: int, why: str, because: str | None = None) -> None:
-        said = because or why
-        self.server.log.warning("join.refused", status=status, why=said, peer=self._peer)
+        logged_reason = because or why
+        self.server.log.warning("join.refused", status=status, why=logged_reason, peer=self._peer)
         self._answer(status, "application/json", Refusal(error=why).model_dump_json().encode())
 
     def _answer(self, status: int, kind: str, body: bytes) -> None:
@@ -199,24 +204,24 @@ class _Handler(BaseHTTPRequestHandler):
         return str(self.client_address[0])
 
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002
-        """Say nothing: what matters is logged by name."""
+        """Suppress the default access log. Relevant events are logged explicitly."""
 
 
 def _cut(connection: ssl.SSLSocket) -> None:
-    """End a connection whose time is up; its thread then reads the end of it."""
-    with suppress(OSError):  # it has ended by itself
+    """Shut down a connection that has timed out, so that its thread reads EOF."""
+    with suppress(OSError):  # It is already closed.
         socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
 
 def _drain(connection: ssl.SSLSocket) -> None:
-    """Read what a refused request still sends: closed before that, the answer would be lost."""
+    """Discard the rest of a request, because closing with unread data would lose the response."""
     socket.socket.shutdown(connection, socket.SHUT_WR)
     while socket.socket.recv(connection, _MAX_BODY):
         pass
 
 
 def serve(folder: BrokerFolder) -> None:
-    """Serve a broker's folder until a signal ends the process; tell the local network of it."""
+    """Serve a broker directory and advertise it over mDNS until a signal stops the process."""
     from roost.chassis.discovery import Advertiser  # noqa: PLC0415 - a large library
 
     configure("join", "info", format_in_environment())
@@ -224,7 +229,7 @@ def serve(folder: BrokerFolder) -> None:
     server = JoinServer(folder, _now)
     server.log.info("join.listening", at=folder.site().join_address)
     Upkeep(folder, _now).start()
-    # A certificate from elsewhere has no name that boards could know the broker by.
+    # A site with an external certificate may have no name that devices could discover it by.
     if folder.site().name:
         Advertiser(lambda: describe(folder), BrokerSettings().mdns).start()
     with server:

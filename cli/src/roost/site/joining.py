@@ -1,4 +1,4 @@
-"""Who joins: an invitation becomes a user, on the broker's side."""
+"""Server-side enrollment: exchange an invitation for a broker user."""
 
 from datetime import datetime
 from typing import Annotated, Final, Literal
@@ -18,11 +18,11 @@ LEAVE_PATH: Final = "/v1/leave"
 
 
 _Word = Annotated[str, Field(pattern=r"""^[^\x00-\x20\x7f"'\\$`]*$""")]
-"""It becomes a line of a file of settings, and must stay one of them, whatever it says."""
+"""A string that is safe to write as a value on one line of an environment file."""
 
 
 class JoinRequest(BaseModel):
-    """What a board sends, after it knows whom it talks to."""
+    """A device's enrollment request, sent after it has verified the server."""
 
     model_config = ConfigDict(extra="ignore", strict=True, frozen=True)
 
@@ -32,7 +32,7 @@ class JoinRequest(BaseModel):
 
 
 class LeaveRequest(BaseModel):
-    """What a board sends that will not come back."""
+    """A device's request to be removed permanently."""
 
     model_config = ConfigDict(extra="ignore", strict=True, frozen=True)
 
@@ -41,13 +41,13 @@ class LeaveRequest(BaseModel):
 
 
 class CardRequest(LeaveRequest):
-    """What a board sends that needs another card."""
+    """A device's request for a new key certificate."""
 
     key: Point
 
 
 class Joined(BaseModel):
-    """What a board is told: who it is, and where its broker is."""
+    """The enrollment response: the device's identity and its broker's address."""
 
     model_config = ConfigDict(extra="ignore", strict=True, frozen=True)
 
@@ -66,7 +66,7 @@ class Joined(BaseModel):
 
 
 class Refusal(BaseModel):
-    """Why a board may not join."""
+    """The error response to a rejected request."""
 
     model_config = ConfigDict(extra="ignore", strict=True, frozen=True)
 
@@ -74,28 +74,30 @@ class Refusal(BaseModel):
 
 
 def redeem(folder: BrokerFolder, request: JoinRequest, now: datetime) -> Joined:
-    """Exchange a token for a user; the same board may ask again.
+    """Exchange a token for a broker user. The same device may repeat the request.
 
     Raises:
-        JoinRefused: the token is not known, has ended, or was used by another board.
+        JoinRefused: If the token is unknown, has expired or was used by another device.
     """
-    invited = (e for e in folder.teams() if Invitations(e.paths.invites).has(request.token))
+    invited = (
+        team for team in folder.teams() if Invitations(team.paths.invites).has(request.token)
+    )
     folder = next(invited, folder)
     with folder.changing() as store:
         invitation = Invitations(folder.paths.invites).find(request.token, now)
         users = folder.users()
-        known = users.by_name.get(invitation.name)
-        if known is not None and not matches_hash(request.password, known.password_hash):
+        existing = users.by_name.get(invitation.name)
+        if existing is not None and not matches_hash(request.password, existing.password_hash):
             raise JoinRefused(
                 f"this invitation was used already, for {invitation.name}: if that was not you, "
                 f"`roost proplet revoke {invitation.name}` at once; else ask for another one"
             )
-        if known is None:
+        if existing is None:
             hashed = hash_password(request.password)
             users = users.adding(User(invitation.name, Role.DEVICE, hashed, invitation.labels))
         if request.key is not None:
             users = users.vouching(invitation.name, request.key)
-        store(users)  # asked again, too: the first time may have been cut short
+        store(users)  # Also on a retry, because the first attempt may have been interrupted.
     site = folder.site()
     return Joined(
         name=invitation.name,
@@ -112,19 +114,19 @@ def redeem(folder: BrokerFolder, request: JoinRequest, now: datetime) -> Joined:
 
 
 def renew_card(folder: BrokerFolder, request: CardRequest, now: datetime) -> CardAnswer:
-    """Give a board another card for the key that it joined with.
+    """Issue a new certificate for the key that a device enrolled with.
 
-    For another key, or if it joined before there were any, a person has to vouch: the broker has
-    seen the password, too.
+    A different key, or the first key of a device that enrolled without one, needs an operator's
+    approval. The password is not enough proof, because the broker has seen it too.
 
     Raises:
-        JoinRefused: it is not this board.
-        RoostError: the folder cannot be used.
+        JoinRefused: If the device's credentials are wrong.
+        RoostError: If the broker directory cannot be used.
     """
-    folder, known = _require_device(folder, request)
-    if known.key == request.key:
+    folder, device = _require_device(folder, request)
+    if device.key == request.key:
         return CardAnswer(card=_card(folder, request.name, request.key, now))
-    if known.asked != request.key:
+    if device.asked != request.key:
         with folder.changing() as store:
             store(folder.users().asking(request.name, request.key))
     return CardAnswer(card=None)
@@ -135,11 +137,11 @@ def _card(folder: BrokerFolder, name: str, key: str | None, now: datetime) -> Ca
 
 
 def let_go(folder: BrokerFolder, request: LeaveRequest) -> None:
-    """Remove a board that says so itself, as `roost proplet revoke` does.
+    """Revoke a device at its own request, as `roost proplet revoke` does.
 
     Raises:
-        JoinRefused: it is not this board.
-        RoostError: the folder cannot be used.
+        JoinRefused: If the device's credentials are wrong.
+        RoostError: If the broker directory cannot be used.
     """
     from roost.site.inviting import revoke  # noqa: PLC0415 - not for boards that join
 
@@ -148,12 +150,12 @@ def let_go(folder: BrokerFolder, request: LeaveRequest) -> None:
 
 
 def _require_device(site: BrokerFolder, request: LeaveRequest) -> tuple[BrokerFolder, User]:
-    """Find a board by its password: the site and each of its teams may have one of that name."""
-    why = f"there is no proplet {request.name} here"
+    """Find a device by name and password, since the site and its teams may reuse a name."""
+    reason = f"there is no proplet {request.name} here"
     for folder in (site, *site.teams()):
-        known = folder.users().by_name.get(request.name)
-        if known is not None and known.role is Role.DEVICE:
-            if matches_hash(request.password, known.password_hash):
-                return folder, known
-            why = f"{request.name} has another password"
-    raise JoinRefused(why)
+        user = folder.users().by_name.get(request.name)
+        if user is not None and user.role is Role.DEVICE:
+            if matches_hash(request.password, user.password_hash):
+                return folder, user
+            reason = f"{request.name} has another password"
+    raise JoinRefused(reason)

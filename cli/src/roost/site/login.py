@@ -1,4 +1,4 @@
-"""Connect to a broker as one user, to see whether it lets that user in."""
+"""Check that a broker accepts a user's credentials."""
 
 import time
 from collections.abc import Mapping, Sequence
@@ -18,17 +18,17 @@ _PAUSE_S = 0.1
 def log_in(
     settings: Mapping[str, str], *, leave: Sequence[Publish] = (), within_s: float = _WITHIN_S
 ) -> None:
-    """Connect and go again; a broker may take a moment to know a new user.
+    """Connect and disconnect, retrying while the broker loads a new user.
 
-    The client id is the user name, and no session survives.
+    The client id is the user name, and the session is discarded afterwards.
 
     Args:
-        settings: ROOST_BROKER, ROOST_USERNAME and so on.
-        leave: What to publish meanwhile.
-        within_s: How long the broker may take to know it.
+        settings: Environment settings such as ROOST_BROKER and ROOST_USERNAME.
+        leave: Messages to publish while connected.
+        within_s: How long to retry, in seconds.
 
     Raises:
-        NoBroker: the broker cannot be reached, or does not let the user in.
+        NoBroker: If the broker is unreachable or rejects the user.
     """
     broker = broker_of(settings)
     deadline = time.monotonic() + within_s
@@ -42,11 +42,11 @@ def log_in(
 
 
 def broker_of(settings: Mapping[str, str]) -> BrokerSettings:
-    """Return how a user connects, from what was written for it.
+    """Build broker settings from a user's environment settings.
 
     Raises:
-        KeyError: something is missing.
-        ValueError: something cannot be used.
+        KeyError: If a required setting is missing.
+        ValueError: If a setting is invalid.
     """
     return BrokerSettings(
         broker=settings["ROOST_BROKER"],
@@ -60,8 +60,8 @@ def broker_of(settings: Mapping[str, str]) -> BrokerSettings:
 
 
 def why_refused(broker: BrokerSettings) -> str | None:
-    """Return why a board's broker does not let it in; None: it does.
+    """Return why a device cannot log in to its broker, or None if it can.
 
-    What waits there for the board goes on waiting.
+    The device's session and its queued messages are preserved.
     """
     return visit(broker, broker.username or "", session_s=SESSION_EXPIRY_S)

@@ -1,7 +1,7 @@
-"""Mosquitto: where it is, which release it is, and the settings that Roost gives it.
+"""Locate Mosquitto, detect its release and generate its common settings.
 
-`roost up` and `roost broker setup` write a configuration each; what both say is here. Releases
-differ in the settings that they know, so a configuration is written for the one that will read it.
+`roost up` and `roost broker setup` each write a configuration, and this module holds what they
+share. Releases support different settings, so each configuration targets a specific release.
 """
 
 import os
@@ -16,15 +16,12 @@ from typing import Final
 from roost.client.errors import UsageProblem
 from roost.site.files import is_root
 
-#: Where packages put it that an ordinary user's PATH lacks (Debian: /usr/sbin).
 _BESIDES_PATH = ("/usr/sbin", "/usr/local/sbin", "/opt/homebrew/sbin")
+"""Install locations that an ordinary user's PATH lacks, such as /usr/sbin on Debian."""
 
-#: Mosquitto reads numbers as a C int: 2.1 refuses a larger one, 2.0 takes it for no limit at all.
 LARGEST_NUMBER: Final = 2**31 - 1
+"""The largest C int. Mosquitto 2.1 rejects larger values, and 2.0 treats them as unlimited."""
 
-#: Measured to lose nothing. The default of 1,000 queued messages drops what was acknowledged,
-#: without a word. `max_packet_size` is announced to MQTT 5 clients, who check before they send;
-#: `message_size_limit` would acknowledge and drop.
 LIMITS: Final = (
     "persistent_client_expiration 7d",
     "max_packet_size 4194304",
@@ -32,14 +29,19 @@ LIMITS: Final = (
     "max_queued_messages 1000000",
     f"max_queued_bytes {LARGEST_NUMBER}",
 )
+"""Limits under which no message loss was measured.
 
-#: Seconds between two copies of the whole store on disk. Mosquitto writes all of it each time, also
-#: if nothing changed, and serves nobody meanwhile.
+The default of 1,000 queued messages silently drops acknowledged messages. `max_packet_size` is
+announced to MQTT 5 clients, which check it before sending, whereas `message_size_limit` would
+acknowledge a message and then drop it.
+"""
+
 SAVE_EVERY_S: Final = 1800
+"""Seconds between saves. Each writes the whole store, even if unchanged, and blocks clients."""
 
 _SWEEPS_EXPIRED = (2, 0, 21)
-#: From then on a session that waits for its client has no rights, if each listener has its own.
 _FORGETS = (2, 0, 12)
+"""The first release in which offline sessions have no permissions under per-listener ACLs."""
 _HAS_PLUGINS = (2, 1, 0)
 _PASSWORD_PLUGIN = "mosquitto_password_file.so"  # noqa: S105 - a file's name
 _RIGHTS_PLUGIN = "mosquitto_acl_file.so"
@@ -47,12 +49,12 @@ _RIGHTS_PLUGIN = "mosquitto_acl_file.so"
 
 @dataclass(frozen=True)
 class Release:
-    """What a mosquitto knows, as far as a configuration depends on it.
+    """The features of a Mosquitto release that affect its configuration.
 
     Attributes:
-        version: such as (2, 0, 11).
-        plugins: the folder with its plugins for passwords and rights; None: it has none, and reads
-            these files by settings that release 3.0 will not have.
+        version: The version, such as (2, 0, 11).
+        plugins: The directory of its password and ACL plugins. If None, it reads those files
+            through settings that release 3.0 removes.
     """
 
     version: tuple[int, ...]
@@ -60,7 +62,7 @@ class Release:
 
     @property
     def forgets(self) -> str | None:
-        """What is lost at a broker that devices reach, and the cure; None: nothing."""
+        """A warning, with the fix, if this release drops messages for offline clients, or None."""
         if self.plugins is not None or self.version < _FORGETS:
             return None
         return (
@@ -80,8 +82,8 @@ class Release:
         return f"{self.plugins}/{_RIGHTS_PLUGIN}"
 
 
-#: For a configuration whose reader is not known, as where another machine or container runs it.
 ANY_RELEASE: Final = Release((2, 0, 0))
+"""The baseline for an unknown release, such as one on another machine or in a container."""
 
 
 def install_command() -> str:
@@ -90,64 +92,64 @@ def install_command() -> str:
 
 
 def find_mosquitto() -> str | None:
-    """The mosquitto program on this machine, or None."""
-    places = os.pathsep.join([os.environ.get("PATH", os.defpath), *_BESIDES_PATH])
-    return shutil.which("mosquitto", path=places)
+    """Return the path of the mosquitto executable, or None if it is not installed."""
+    search_path = os.pathsep.join([os.environ.get("PATH", os.defpath), *_BESIDES_PATH])
+    return shutil.which("mosquitto", path=search_path)
 
 
 def mosquitto_version(program: str) -> str:
-    """Its version, such as `2.0.11`, or `unknown`."""
-    asked = subprocess.run(  # noqa: S603 - a program found on this machine
+    """Return the executable's version, such as `2.0.11`, or `unknown`."""
+    result = subprocess.run(  # noqa: S603 - a program found on this machine
         [program, "-h"], capture_output=True, text=True, check=False
     )
-    found = re.search(r"mosquitto version (\S+)", asked.stdout + asked.stderr)
-    return found.group(1) if found else "unknown"
+    match = re.search(r"mosquitto version (\S+)", result.stdout + result.stderr)
+    return match.group(1) if match else "unknown"
 
 
 def release_of(program: str | None) -> Release:
-    """What a mosquitto program knows; None, or one that does not tell: what each release knows."""
-    said = mosquitto_version(program) if program is not None else ""
-    numbers = re.match(r"(\d+)\.(\d+)\.(\d+)", said)
-    if program is None or numbers is None:
+    """Detect an executable's release. Return ANY_RELEASE for None or an unknown version."""
+    version_text = mosquitto_version(program) if program is not None else ""
+    match = re.match(r"(\d+)\.(\d+)\.(\d+)", version_text)
+    if program is None or match is None:
         return ANY_RELEASE
-    version = tuple(map(int, numbers.groups()))
+    version = tuple(map(int, match.groups()))
     return Release(version, _plugins_of(program) if version >= _HAS_PLUGINS else None)
 
 
 def _plugins_of(program: str) -> Path | None:
-    """Where the plugins of an installed mosquitto are: packages differ."""
+    """Find the plugin directory of an installed Mosquitto, which varies between packages."""
     prefixes = dict.fromkeys((Path(program).resolve().parents[1], Path(program).parents[1]))
     for prefix in prefixes:
         for folder in (prefix / "lib", prefix / "lib64", *sorted(prefix.glob("lib/*-linux-*"))):
-            for place in (folder, folder / "mosquitto"):
-                if all((place / name).exists() for name in (_PASSWORD_PLUGIN, _RIGHTS_PLUGIN)):
-                    return place
+            for candidate in (folder, folder / "mosquitto"):
+                if all((candidate / name).exists() for name in (_PASSWORD_PLUGIN, _RIGHTS_PLUGIN)):
+                    return candidate
     return None
 
 
 def refusal(program: str, config: Path) -> str | None:
-    """Why a mosquitto would not start with a configuration; None: it would, or cannot tell.
+    """Return why Mosquitto rejects a configuration, or None if it accepts it or cannot check it.
 
-    Only from 2.1 on does it look at a configuration without starting.
+    Only release 2.1 and later can check a configuration without starting.
     """
     if release_of(program).version < _HAS_PLUGINS:
         return None
-    looked = [program, "--test-config", "-c", str(config)]
-    told = subprocess.run(  # noqa: S603 - mosquitto itself
-        looked, capture_output=True, text=True, check=False, timeout=10
+    command = [program, "--test-config", "-c", str(config)]
+    result = subprocess.run(  # noqa: S603 - mosquitto itself
+        command, capture_output=True, text=True, check=False, timeout=10
     )
-    errors = re.findall(r"Error: (.+)", told.stdout + told.stderr)
-    return None if told.returncode == 0 else " ".join(errors) or f"exit code {told.returncode}"
+    errors = re.findall(r"Error: (.+)", result.stdout + result.stderr)
+    return None if result.returncode == 0 else " ".join(errors) or f"exit code {result.returncode}"
 
 
 def common_settings(store: Path, release: Release) -> list[str]:
-    """Return the settings of every mosquitto that Roost configures.
+    """Return the settings shared by every Mosquitto configuration that Roost writes.
 
     Args:
-        store: where it keeps retained messages and sessions.
-        release: which mosquitto will read them.
+        store: The directory for retained messages and sessions.
+        release: The Mosquitto release that will read the settings.
     """
-    # Without this an expired message stays in memory until somebody asks for its topic.
+    # Without this, an expired message stays in memory until a client subscribes to its topic.
     sweeps = ["retain_expiry_interval 10"] if release.version >= _SWEEPS_EXPIRED else []
     return [
         "persistence true",
@@ -164,15 +166,15 @@ def common_settings(store: Path, release: Release) -> list[str]:
 
 
 def mosquitto_config(folder: Path, port: int, release: Release = ANY_RELEASE) -> str:
-    """The text of mosquitto.conf for a broker that only this machine reaches, without passwords.
+    """Render mosquitto.conf for a loopback-only broker without passwords.
 
     Args:
-        folder: where it keeps retained messages and sessions.
-        port: the loopback port to listen on.
-        release: which mosquitto will read it.
+        folder: The directory for retained messages and sessions.
+        port: The loopback port to listen on.
+        release: The Mosquitto release that will read the file.
 
     Raises:
-        UsageProblem: mosquitto's configuration has no way to spell this folder's name.
+        UsageProblem: If the directory's name cannot be written in a Mosquitto configuration.
     """
     store = f"{folder}/"
     if "\n" in store or store != store.strip():
@@ -185,6 +187,6 @@ def mosquitto_config(folder: Path, port: int, release: Release = ANY_RELEASE) ->
         *common_settings(folder, release),
     ]
     if is_root():
-        # Started by root it would become the user `mosquitto`, who may not write the store.
+        # Otherwise it would switch to the user `mosquitto`, which cannot write the store.
         lines.append("user root")
     return "\n".join(lines) + "\n"

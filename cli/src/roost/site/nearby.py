@@ -1,4 +1,4 @@
-"""On the local network: say that a broker is here, and see what others say."""
+"""Advertise and discover brokers over mDNS, and keep a site's addresses up to date."""
 
 import threading
 from collections.abc import Callable
@@ -17,7 +17,7 @@ _EVERY_S = 60.0
 
 
 def describe(folder: BrokerFolder) -> Sighting:
-    """What is told of a broker."""
+    """Build the mDNS advertisement for a broker."""
     site = folder.site()
     return Sighting(
         site=site.name,
@@ -29,46 +29,46 @@ def describe(folder: BrokerFolder) -> Sighting:
 
 
 def seen() -> list[Sighting]:
-    """What is told on the networks that ROOST_MDNS names.
+    """Discover the brokers advertised on the networks in ROOST_MDNS.
 
     Raises:
-        RoostError: nobody could look there, or they are none.
+        RoostError: If those networks are invalid or cannot be browsed.
     """
     try:
         return look_around(broker_settings().mdns)
-    except NoBrokerSeen as problem:
-        raise RoostError(str(problem)) from problem
+    except NoBrokerSeen as error:
+        raise RoostError(str(error)) from error
 
 
 def seen_text(sighting: Sighting) -> str:
-    """One line about it, for a person."""
-    where = sighting.url or f"{', '.join(sighting.addresses)} port {sighting.port}"
-    return f"{sighting.site} ({sighting.kind}) at {where}"
+    """Format a discovered broker as one human-readable line."""
+    address = sighting.url or f"{', '.join(sighting.addresses)} port {sighting.port}"
+    return f"{sighting.site} ({sighting.kind}) at {address}"
 
 
 class Upkeep:
-    """Keeps addresses and certificates of a broker's folder up to date, once a minute."""
+    """A background thread that refreshes a site's addresses and certificates every minute."""
 
     def __init__(
         self, folder: BrokerFolder, now: Callable[[], datetime], *, every_s: float = _EVERY_S
     ) -> None:
-        """Prepare; `start` begins.
+        """Create the thread without starting it.
 
         Args:
-            folder: Whose.
-            now: Tells the time, by which certificates end.
-            every_s: Seconds between looks.
+            folder: The broker directory to maintain.
+            now: The clock used to check certificate expiry.
+            every_s: Seconds between checks.
         """
         self._folder, self._now, self._every_s = folder, now, every_s
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="upkeep", daemon=True)
 
     def start(self) -> None:
-        """Begin."""
+        """Start the thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End."""
+        """Stop the thread and wait for it to exit."""
         self._ended.set()
         self._thread.join()
 
@@ -78,5 +78,5 @@ class Upkeep:
             try:
                 if self._folder.keep_up(self._now()):
                     log.info("broker.kept_up", hosts=self._folder.site().hosts)
-            except (RoostError, OSError) as problem:
-                log.warning("broker.not_kept_up", why=str(problem))
+            except (RoostError, OSError) as error:
+                log.warning("broker.not_kept_up", why=str(error))

@@ -1,4 +1,4 @@
-"""Where the files of a broker's folder are."""
+"""The file layout of a broker directory."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -8,38 +8,38 @@ _TEAMS = "teams"
 
 @dataclass(frozen=True)
 class SitePaths:
-    """The files of a broker's folder; `root` is absolute."""
+    """Paths of the files in a broker directory. `root` must be absolute."""
 
     root: Path
 
     @property
     def team(self) -> Path:
-        """In the folder of a team: what its rights are generated from."""
+        """The file in a team's directory from which the team's ACL is generated."""
         return self.root / "team.json"
 
     @property
     def of_team(self) -> bool:
-        """Whether this is the folder of a team, within that of its site."""
+        """Whether this is a team's directory inside a site's directory."""
         return self.root.parent.name == _TEAMS and self.team.exists()
 
     @property
     def shared(self) -> Path:
-        """The site's folder: its teams have the same broker, addresses and certificates."""
+        """The site's directory. Teams share its broker, addresses and certificates."""
         return self.root.parents[1] if self.of_team else self.root
 
     @property
     def teams(self) -> Path:
-        """One folder a team."""
+        """The directory with one subdirectory per team."""
         return self.root / _TEAMS
 
     @property
     def site(self) -> Path:
-        """What the rest is generated from."""
+        """The site settings from which the other files are generated."""
         return self.shared / "site.json"
 
     @property
     def users(self) -> Path:
-        """Who may connect."""
+        """The list of broker users."""
         return self.root / "users.json"
 
     @property
@@ -49,69 +49,69 @@ class SitePaths:
 
     @property
     def acl(self) -> Path:
-        """Who may read and write what."""
+        """The access control list."""
         return self.root / "acl"
 
     @property
     def store(self) -> Path:
-        """What mosquitto writes itself: retained messages, sessions, its pid."""
+        """The directory where Mosquitto writes retained messages, sessions and its pid."""
         return self.shared / "store"
 
     @property
     def pid(self) -> Path:
-        """Written by mosquitto."""
+        """The pid file that Mosquitto writes."""
         return self.store / "mosquitto.pid"
 
     @property
     def authority(self) -> Path:
-        """The certificates that clients trust: the present authority's first."""
+        """The CA certificates that clients trust, with the current one first."""
         return self.shared / "ca.pem"
 
     @property
     def authority_key(self) -> Path:
-        """What signs; a folder that was set up earlier keeps it where it was."""
+        """The CA's private key. Directories set up by earlier releases keep its old location."""
         earlier = self.shared / "ca-key.pem"
         return earlier if earlier.exists() else self.vault / "ca-key.pem"
 
     @property
     def vault(self) -> Path:
-        """Where the authority's key is: whoever serves the rest need not see it."""
+        """The directory of the CA's key, kept separate so that servers need no access to it."""
         return self.shared / "authority"
 
     @property
     def certificate(self) -> Path:
-        """What the broker shows, with what stands between it and an earlier authority."""
+        """The broker's certificate, followed by the chain to earlier CAs."""
         return self.shared / "server.pem"
 
     @property
     def certificate_key(self) -> Path:
-        """Its key."""
+        """The private key of the broker's certificate."""
         return self.shared / "server-key.pem"
 
     @property
     def links(self) -> Path:
-        """Newer authorities as signed by older ones, newest first."""
+        """Newer CAs cross-signed by older ones, newest first."""
         return self.shared / "links.pem"
 
     @property
     def ancestors(self) -> Path:
-        """Earlier authorities as they signed themselves, newest first."""
+        """The self-signed certificates of earlier CAs, newest first."""
         return self.shared / "ancestors.pem"
 
     @property
     def invites(self) -> Path:
-        """One file an invitation."""
+        """The directory with one file per invitation."""
         return self.root / "invites"
 
     @property
     def registrar(self) -> Path:
-        """What signs devices' cards; mosquitto does not see it."""
+        """The registrar that signs devices' key certificates. Mosquitto cannot read it."""
         return self.shared / "invites" / "registrar"
 
     def passwords(self, of: str) -> Path:
-        """The password file of a listener: `everyone`, `devices` or `people`."""
+        """Return the password file of the `everyone`, `devices` or `people` listener."""
         return self.root / f"{of}.passwd"
 
     def settings(self, kind: str, name: str) -> Path:
-        """The environment of one who connects: kind is `services` or `people`."""
+        """Return the path of a user's environment file. `kind` is `services` or `people`."""
         return self.root / kind / f"{name}.env"

@@ -1,4 +1,4 @@
-"""Inviting a phone: ask the bridge, and show a person what to scan."""
+"""Request a phone invitation from the bridge and display its QR codes."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ _MINUTE_S = 60.0
 
 @dataclass(frozen=True)
 class Invited:
-    """An invitation that is open.
+    """A pending phone invitation.
 
     Attributes:
-        device: Who comes by it.
-        url: Where the bridge is.
-        token: The secret, for the phone alone.
-        minutes: How long it is good.
-        trust_url: Where a phone begins that does not trust the bridge's certificate yet.
-        trust_sha256: Digest of the certificate that it is to trust there.
+        device: The device id that the phone will get.
+        url: The bridge's URL.
+        token: The secret, intended only for the phone.
+        minutes: How long the invitation is valid.
+        trust_url: The setup page for a phone that does not trust the bridge's certificate yet.
+        trust_sha256: The digest of the certificate offered on that page.
     """
 
     device: str
@@ -48,16 +48,18 @@ class Invited:
 
     @property
     def link(self) -> str:
-        """What the phone opens."""
+        """The URL that the phone opens."""
         return link(self.url, self.token)
 
     @classmethod
     def of(cls, found: Mapping[str, Any]) -> Invited:
-        """Read what `as_json` wrote."""
-        return cls(**{each.name: found[each.name] for each in fields(cls) if each.name in found})
+        """Parse the output of `as_json`."""
+        return cls(
+            **{field.name: found[field.name] for field in fields(cls) if field.name in found}
+        )
 
     def as_json(self) -> dict[str, object]:
-        """All of it, for programs."""
+        """Return the invitation as a JSON-serializable dict."""
         trust = {"trust_url": self.trust_url, "trust_sha256": self.trust_sha256}
         return {
             "device": self.device,
@@ -69,7 +71,7 @@ class Invited:
         }
 
     def poster(self) -> str:
-        """What a person sees: the codes to scan, in order."""
+        """Render the QR codes and instructions, in the order they must be scanned."""
         from roost.site.inviting import qr_code  # noqa: PLC0415 - only to show it
 
         scan = f"{qr_code(self.link)}{self.link}\ngood once, for {self.minutes:g} minutes, as "
@@ -87,16 +89,16 @@ class Invited:
 
 
 def bridge_card(wire: Wire, within_s: float) -> BridgeCard:
-    """What the bridge says of itself, which may just have been started.
+    """Return the bridge's status card, waiting up to `within_s` seconds for it to start.
 
     Raises:
-        RoostError: no bridge is there.
+        RoostError: If no bridge is online.
     """
     wire.subscribe(CARD.template)
     try:
-        wire.catch_up()  # however far away the broker is
-        ends = time.monotonic() + within_s
-        while received := wire.next(ends - time.monotonic()):
+        wire.catch_up()  # Keep the broker's latency out of the timeout.
+        deadline = time.monotonic() + within_s
+        while received := wire.next(deadline - time.monotonic()):
             card = read(CARD, received, BridgeCard)
             if card is not None and card.status is BridgeStatus.ONLINE and card.url is not None:
                 return card
@@ -111,32 +113,32 @@ def bridge_card(wire: Wire, within_s: float) -> BridgeCard:
 def invite_phone(
     wire: Wire, device: str, site: Path | None, *, minutes: float, within_s: float, timeout_s: float
 ) -> Invited:
-    """Invite a phone.
+    """Register a phone invitation with the bridge.
 
     Args:
-        wire: The broker.
-        device: Who it becomes.
-        site: The broker's folder, if it is on this machine: then the site vouches for the phone.
-        minutes: How long the invitation is good.
-        within_s: How long a bridge may take to show.
-        timeout_s: How long it may take to answer.
+        wire: The broker connection.
+        device: The device id that the phone will get.
+        site: The broker directory, if it is local. The site then certifies the phone's key.
+        minutes: How long the invitation is valid.
+        within_s: Seconds to wait for a bridge to come online.
+        timeout_s: Seconds to wait for the bridge's response.
 
     Raises:
-        RoostError: no bridge is there, or it refused.
-        WaitedTooLong: it does not answer.
+        RoostError: If no bridge is online, or it rejects the invitation.
+        WaitedTooLong: If the bridge does not respond in time.
     """
     card = bridge_card(wire, within_s)
     refused_before = sum(phones_state(wire).refusals.values())
     token = make_token()
-    wanted = invite(token, device, minutes * _MINUTE_S)
+    request = invite(token, device, minutes * _MINUTE_S)
     if site is not None and os.access(SitePaths(site).invites, os.W_OK):
-        write_private(made_here(SitePaths(site).registrar, wanted.token_sha256), device)
+        write_private(made_here(SitePaths(site).registrar, request.token_sha256), device)
     wire.subscribe(PHONES.template)
-    wire.publish(INVITE.template, wanted)
+    wire.publish(INVITE.template, request)
 
     def answered(received: Received) -> bool:
         state = PhonesState.decode(received.payload)
-        if any(each.invite_id == wanted.invite_id for each in state.invites):
+        if any(pending.invite_id == request.invite_id for pending in state.invites):
             return True
         if sum(state.refusals.values()) > refused_before:
             raise RoostError(state.last_refusal or "the bridge refused the invitation")
@@ -151,11 +153,11 @@ def invite_phone(
 
 
 def phones_state(wire: Wire) -> PhonesState:
-    """All phones of the bridge, and open invitations."""
+    """Return the bridge's phones and pending invitations."""
     received = wire.retained(PHONES.template)
     return PhonesState() if received is None else PhonesState.decode(received.payload)
 
 
 def devices_of(state: PhonesState) -> set[str]:
-    """All who are phones, or are invited to be."""
-    return {each.device for each in state.phones} | {each.device for each in state.invites}
+    """Return the device ids of all enrolled and invited phones."""
+    return {entry.device for entry in state.phones} | {entry.device for entry in state.invites}

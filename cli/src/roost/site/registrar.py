@@ -1,6 +1,6 @@
-"""The site's registrar: signs cards where the authority's own key is not at hand.
+"""The site's registrar, which signs key certificates (cards) without access to the CA's key.
 
-Its key lies with the invitations, which the process where boards join has, and mosquitto has not.
+Its key is stored with the invitations, which the join server can read and Mosquitto cannot.
 """
 
 import shutil
@@ -20,41 +20,43 @@ _RENEW_BEFORE = timedelta(days=30)
 
 
 def make(paths: SitePaths, authorities: Sequence[Authority], now: datetime) -> None:
-    """Make a registrar for a year.
+    """Create a registrar that is valid for about a year.
 
     Args:
-        paths: The broker's folder.
-        authorities: Who certifies it: the present one, and one that boards still trust alone.
-        now: The time.
+        paths: The broker directory.
+        authorities: The CAs that certify it: the current one, then any that devices still rely on.
+        now: The current time.
     """
-    ends = certificates.expires(authorities[0].certificate)
-    until = int(min(now + timedelta(days=SERVER_DAYS), ends).timestamp())
-    made = cards.certify([keys.load(each.key) for each in authorities], keys.generate().sign, until)
-    write_private(paths.registrar, made.encode())
+    ca_expiry = certificates.expires(authorities[0].certificate)
+    until = int(min(now + timedelta(days=SERVER_DAYS), ca_expiry).timestamp())
+    registrar = cards.certify(
+        [keys.load(authority.key) for authority in authorities], keys.generate().sign, until
+    )
+    write_private(paths.registrar, registrar.encode())
 
 
 def is_due(paths: SitePaths, now: datetime) -> bool:
-    """Tell whether there should be another one.
+    """Return whether the registrar must be created or renewed.
 
-    A folder from before there were any, whose authority's key is elsewhere, gets its first one when
-    it is set up there.
+    An older site with no registrar and its CA key stored elsewhere gets its first registrar when
+    setup runs where the key is.
     """
     if not paths.registrar.exists():
         return paths.authority_key.exists()
-    found, authorities = _read(paths), cards.authorities_in(paths.authority.read_bytes())
-    ends_soon = found.until < (now + _RENEW_BEFORE).timestamp()
-    return ends_soon or not cards.is_certified(found, authorities[:1])
+    registrar, authorities = _read(paths), cards.authorities_in(paths.authority.read_bytes())
+    expires_soon = registrar.until < (now + _RENEW_BEFORE).timestamp()
+    return expires_soon or not cards.is_certified(registrar, authorities[:1])
 
 
 def card(paths: SitePaths, name: str, key: str, now: datetime, good_s: float) -> Card | None:
-    """Sign that a key is a device's; None: this site has no authority of its own.
+    """Certify a device's key, or return None if the site has no CA of its own.
 
     Args:
-        paths: The broker's folder.
+        paths: The broker directory.
         name: The device's id.
-        key: Its public key that signs.
-        now: The time.
-        good_s: For how many seconds; the registrar may end sooner.
+        key: The device's public signing key.
+        now: The current time.
+        good_s: The validity in seconds. The registrar may expire sooner.
     """
     if not paths.registrar.exists():
         return None
@@ -62,26 +64,26 @@ def card(paths: SitePaths, name: str, key: str, now: datetime, good_s: float) ->
 
 
 def vouch_here(paths: SitePaths, proplets: Mapping[str, Path], now: datetime) -> None:
-    """Give proplets of this machine cards that last as long as the registrar.
+    """Issue key certificates to local proplets, valid for as long as the registrar.
 
     Args:
-        paths: The broker's folder.
-        proplets: Folders of their state, by id.
-        now: The time.
+        paths: The broker directory.
+        proplets: The state directory of each proplet, by id.
+        now: The current time.
     """
     for name, state in proplets.items():
-        held = SumKeys(state / "sums")
-        given = card(
-            paths, name, held.public.sign, now, timedelta(days=SERVER_DAYS).total_seconds()
+        sum_keys = SumKeys(state / "sums")
+        issued = card(
+            paths, name, sum_keys.public.sign, now, timedelta(days=SERVER_DAYS).total_seconds()
         )
-        if given is None:
-            held.drop()
+        if issued is None:
+            sum_keys.drop()
             continue
-        held.keep(given)
-        write_private(held.folder / "ca.pem", paths.authority.read_bytes())
-        owner = state.stat()  # it may run as another user than this
-        for each in (held.folder, *held.folder.iterdir()):
-            shutil.chown(each, owner.st_uid, owner.st_gid)
+        sum_keys.keep(issued)
+        write_private(sum_keys.folder / "ca.pem", paths.authority.read_bytes())
+        owner = state.stat()  # The proplet may run as a different user.
+        for path in (sum_keys.folder, *sum_keys.folder.iterdir()):
+            shutil.chown(path, owner.st_uid, owner.st_gid)
 
 
 def _read(paths: SitePaths) -> cards.Registrar:

@@ -1,4 +1,4 @@
-"""Which mosquitto runs on a broker's folder, and when it can take a signal."""
+"""Find the Mosquitto process of a broker directory, and wait until it can be signaled."""
 
 import os
 import signal
@@ -22,26 +22,26 @@ _RELOADS_WITHIN_S = 10.0
 
 
 def running_pid(paths: SitePaths) -> int | None:
-    """The mosquitto that runs on this folder's configuration, or None.
+    """Return the pid of the Mosquitto that uses this directory's configuration, or None.
 
-    A pid file outlives a killed process: what has that pid now may be anything.
+    The command line is checked because a killed process leaves its pid file, and pids are reused.
     """
     try:
         pid = int(paths.pid.read_text())
     except (OSError, ValueError):
         return None
-    where = _working_folder(pid)
-    named = {Path(os.path.normpath(where / word)) for word in _words(pid)}
-    return pid if paths.config in named else None
+    cwd = _working_folder(pid)
+    arg_paths = {Path(os.path.normpath(cwd / arg)) for arg in _words(pid)}
+    return pid if paths.config in arg_paths else None
 
 
 def started_pid(paths: SitePaths) -> int | None:
-    """The same as soon as it can take a SIGHUP, which would end one that just starts.
+    """Return `running_pid` once the process handles SIGHUP, which would kill it during startup.
 
     Mosquitto writes its pid file, reads its users and listens before it handles signals.
 
     Raises:
-        RoostError: it takes too long to start.
+        RoostError: If Mosquitto takes too long to start.
     """
     deadline = time.monotonic() + _STARTS_WITHIN_S
     while (pid := running_pid(paths)) is not None and not _handles_hangup(pid):
@@ -55,21 +55,21 @@ def started_pid(paths: SitePaths) -> int | None:
 
 
 def await_reload(site: Site) -> None:
-    """Wait until mosquitto is through with a reload: it forgets a SIGHUP that comes during one.
+    """Wait for any reload to finish, because Mosquitto ignores a SIGHUP during one.
 
-    It has one thread, so it is through when it hangs up on somebody who has nothing to say.
+    Mosquitto is single-threaded, so it has finished once it closes an empty connection.
     """
-    place = reached_here(site.listen), site.port
+    address = reached_here(site.listen), site.port
     if site.loopback_port is not None:
-        place = "127.0.0.1", site.loopback_port
-    # One that cannot be asked gets its signal all the same.
-    with suppress(OSError), socket.create_connection(place, _RELOADS_WITHIN_S) as line:
-        line.shutdown(socket.SHUT_WR)
-        line.recv(1)
+        address = "127.0.0.1", site.loopback_port
+    # If the broker is unreachable, the caller sends the signal anyway.
+    with suppress(OSError), socket.create_connection(address, _RELOADS_WITHIN_S) as connection:
+        connection.shutdown(socket.SHUT_WR)
+        connection.recv(1)
 
 
 def _words(pid: int) -> list[str]:
-    """The command of a process; none if it has ended."""
+    """Return a process's command line, or an empty list if it has exited."""
     if sys.platform != "linux":
         with suppress(psutil.Error):
             return list(psutil.Process(pid).cmdline())
@@ -80,21 +80,21 @@ def _words(pid: int) -> list[str]:
 
 
 def _handles_hangup(pid: int) -> bool:
-    """Whether a process handles SIGHUP: bit 0 is signal 1 in SigCgt's hex mask (proc(5))."""
-    if sys.platform != "linux":  # nobody tells there, so it is given its time
+    """Return whether a process handles SIGHUP, which is bit 0 of the SigCgt mask in proc(5)."""
+    if sys.platform != "linux":  # The mask is unavailable, so go by the process's age.
         with suppress(psutil.Error):
             return bool(time.time() - psutil.Process(pid).create_time() > _STARTED_S)
         return False
     try:
         lines = Path(f"/proc/{pid}/status").read_text().splitlines()
-    except OSError:  # it has just ended
+    except OSError:  # The process has just exited.
         return False
     caught = next(line.partition(":")[2] for line in lines if line.startswith("SigCgt:"))
     return bool(int(caught, 16) >> (signal.SIGHUP - 1) & 1)
 
 
 def _working_folder(pid: int) -> Path:
-    """Where a process runs; the top, where that is another user's affair."""
+    """Return a process's working directory, or `/` if it cannot be read."""
     if sys.platform != "linux":
         with suppress(psutil.Error):
             return Path(psutil.Process(pid).cwd())

@@ -1,9 +1,9 @@
-"""The table of services. A new service is an entry here.
+"""The registry of Roost services. To add a service, add an entry here.
 
-Read from this table: the broker's users and rights, `roost up`, the folders of state, `roost log`,
-`roost clean`, the pages of settings and metrics. What cannot read it (workspace, import rules,
-containers, systemd units) is compared with it by ``tests/architecture/test_registration.py``, which
-names each missing line.
+The broker's users and ACL, `roost up`, the state directories, `roost log`, `roost clean` and the
+settings and metrics pages all derive from this table. Files that cannot read it (the workspace,
+import rules, containers and systemd units) are checked against it by
+``tests/architecture/test_registration.py``, which reports each missing line.
 """
 
 from collections.abc import Iterable
@@ -24,21 +24,21 @@ class Started(Enum):
     PER_DEVICE = auto()
     """Once for each device."""
     ON_REQUEST = auto()
-    """If an option of `roost up` asks for it."""
+    """Only if an option of `roost up` enables it."""
 
 
 @dataclass(frozen=True)
 class Service:
-    """One service.
+    """A Roost service.
 
     Attributes:
-        name: Its user name at the broker, its folder of state, its container and systemd unit.
+        name: The name of its broker user, state directory, container and systemd unit.
         started: When `roost up` starts it.
-        roles: Roles of the topic tables that it has beside those of every service. With
+        roles: Its roles in the topic tables, in addition to those of every service. With
             ``operator`` it may also start workloads and read their results.
-        runs_tasks: Whether it answers as a proplet; ``acl.py`` gives such services their rights.
-        state: The retained topic that shows that it works, if it has one.
-        comes_with: The service or command in whose distribution it is, if it has none of its own.
+        runs_tasks: Whether it acts as a proplet. ``acl.py`` grants these services' permissions.
+        state: The retained topic that shows it is running, if it has one.
+        comes_with: The service or command whose distribution includes it, if it has none itself.
     """
 
     name: str
@@ -50,12 +50,12 @@ class Service:
 
     @property
     def module(self) -> str:
-        """What `python -m` runs."""
+        """The module to run with `python -m`."""
         return f"roost.{self.name.replace('-', '_')}"
 
     @property
     def package(self) -> str:
-        """The distribution that it comes in."""
+        """The name of the distribution that provides the service."""
         return f"roost-{self.comes_with or self.name}"
 
 
@@ -74,14 +74,14 @@ SERVICES: Final = (
 
 def names(services: Iterable[Service] = SERVICES) -> tuple[str, ...]:
     """Return the names of services, in order."""
-    return tuple(each.name for each in services)
+    return tuple(service.name for service in services)
 
 
 def always_started() -> tuple[Service, ...]:
-    """Return the services that every site has, each of them once."""
-    return tuple(each for each in SERVICES if each.started is Started.ALWAYS)
+    """Return the services that every site runs exactly once."""
+    return tuple(service for service in SERVICES if service.started is Started.ALWAYS)
 
 
 def without_proplets() -> tuple[Service, ...]:
-    """Return the services that a site has at most once, under the names of the table."""
-    return tuple(each for each in SERVICES if each.started is not Started.PER_DEVICE)
+    """Return the services that a site runs at most once, under their names in the table."""
+    return tuple(service for service in SERVICES if service.started is not Started.PER_DEVICE)

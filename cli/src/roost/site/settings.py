@@ -1,4 +1,4 @@
-"""What a broker's folder is generated from."""
+"""The site settings from which a broker directory is generated."""
 
 from __future__ import annotations
 
@@ -24,23 +24,23 @@ _ELSEWHERE = (("192.0.2.1", socket.AF_INET), ("2001:db8::1", socket.AF_INET6))
 
 @dataclass(frozen=True)
 class Site:
-    """A broker that devices reach.
+    """The settings of a network-facing broker.
 
     Attributes:
-        listen: Address of the listeners that demand TLS and credentials.
-        port: For devices, viewers and services of other machines: user name is client id.
-        people_port: For operators, who may have several connections at once.
-        join_port: Where boards exchange their invitations (HTTPS).
-        loopback_port: For this machine, without passwords; None: no such listener.
-        hosts: Names and addresses that devices call this machine; the first is in invitations.
-        prefix: Topic prefix, with its slash.
-        workloads: Folder of workload bindings, from which rights follow.
-        run_as: The user that mosquitto becomes when root starts it; None: whoever starts it.
-        given_certificate: Whether the certificate came from elsewhere.
-        name: The site's name: in its certificate, and told on the local network, so that boards
-            find it wherever it is; empty: it has none.
-        chosen_hosts: Whether somebody named the hosts, by ``--host``: then they stay.
-        builtin_workloads: Folder of the bindings that `workloads` is added to; empty if none.
+        listen: The address of the listeners that require TLS and credentials.
+        port: The port for devices, viewers and remote services. The user name is the client id.
+        people_port: The port for operators, who may have several concurrent connections.
+        join_port: The HTTPS port where devices redeem invitations.
+        loopback_port: The local port that needs no password, or None if there is none.
+        hosts: The names and addresses that devices use for this machine; invitations use the first.
+        prefix: The topic prefix, including its trailing slash.
+        workloads: The directory of workload bindings from which the ACL is generated.
+        run_as: The user that Mosquitto switches to when root starts it, or None not to switch.
+        given_certificate: Whether the certificate was issued externally.
+        name: The site's name, or empty if it has none. It is in the certificate and advertised
+            on the local network, so that devices can find the site at any address.
+        chosen_hosts: Whether the hosts were set with ``--host`` and so are never updated.
+        builtin_workloads: The directory of the bindings that `workloads` extends, or empty.
     """
 
     listen: str
@@ -59,39 +59,39 @@ class Site:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All that the broker's certificate must be good for."""
+        """All names and addresses that the broker's certificate must cover."""
         return tuple(dict.fromkeys(filter(None, (*self.hosts, self.name))))
 
     @property
     def url(self) -> str:
-        """What devices connect to."""
+        """The broker URL for devices."""
         return f"mqtts://{bracketed(self.hosts[0])}:{self.port}"
 
     @property
     def people_url(self) -> str:
-        """What operators connect to."""
+        """The broker URL for operators."""
         return f"mqtts://{bracketed(self.hosts[0])}:{self.people_port}"
 
     @property
     def service_url(self) -> str:
-        """What services of this machine connect to."""
+        """The broker URL for services on this machine."""
         return self.url if self.loopback_port is None else f"mqtt://127.0.0.1:{self.loopback_port}"
 
     @property
     def join_address(self) -> str:
-        """HOST:PORT where invitations are exchanged."""
+        """The HOST:PORT at which invitations are redeemed."""
         return f"{bracketed(self.hosts[0])}:{self.join_port}"
 
     def dump(self) -> str:
-        """The text of `site.json`."""
+        """Serialize the settings as the contents of `site.json`."""
         return _SITE.dump_json(self, indent=1).decode() + "\n"
 
     @classmethod
     def parse(cls, text: str) -> Site:
-        """Read what `dump` wrote.
+        """Parse the output of `dump`.
 
         Raises:
-            RoostError: it is damaged.
+            RoostError: If the text is corrupt.
         """
         try:
             return _SITE.validate_json(text)
@@ -106,10 +106,10 @@ _SITE = TypeAdapter(Site)
 
 
 def parse_host(text: str) -> str:
-    """What devices call this machine, as certificates and resolvers have it.
+    """Normalize a host name or address to the form that certificates and resolvers use.
 
     Raises:
-        UsageProblem: it is neither a name nor an address.
+        UsageProblem: If the text is neither a host name nor an address.
     """
     host = text.removeprefix("[").removesuffix("]")
     name = host if _is_address(host) else _resolvable(host)
@@ -122,19 +122,20 @@ def parse_host(text: str) -> str:
 
 
 def _resolvable(name: str) -> str | None:
-    """A name in ASCII, as certificates have those of all scripts; None: it is none."""
+    """Return a host name in its ASCII (IDNA) form, or None if it is invalid."""
     try:
-        found = name.encode("idna").decode()
+        encoded = name.encode("idna").decode()
     except UnicodeError:
         return None
-    return found if re.fullmatch(r"[A-Za-z0-9_.-]+", found) else None
+    return encoded if re.fullmatch(r"[A-Za-z0-9_.-]+", encoded) else None
 
 
 def parse_listen(text: str) -> tuple[str, int]:
-    """(address, port) of `ADDRESS` or `ADDRESS:PORT`; IPv6 with a port in brackets.
+    """Parse `ADDRESS`, `ADDRESS:PORT` or `[IPV6]:PORT` into an address and a port.
 
     Raises:
-        UsageProblem: it is no address. A name is refused: it may mean another machine tomorrow.
+        UsageProblem: If the address or port is invalid. Host names are rejected, because they
+            may later resolve to another machine.
     """
     bare = text.removeprefix("[").partition("]")[0] if text.startswith("[") else None
     host, _, port = (bare, "", text.rpartition("]")[2].removeprefix(":")) if bare else _split(text)
@@ -156,28 +157,28 @@ def _split(text: str) -> tuple[str, str, str]:
 
 
 def is_loopback(address: str) -> bool:
-    """Whether only this machine reaches an address."""
+    """Return whether an address is a loopback address."""
     return ipaddress.ip_address(address).is_loopback
 
 
 def own_addresses(listen: str) -> tuple[str, ...]:
-    """What devices may call this machine: the address listened on, or all that is known of it."""
+    """Return the listen address, or all known addresses for a wildcard, and then the host name."""
     name = _resolvable(socket.gethostname())
     if listen not in WILDCARDS:
         return (listen, *([name] if name else []))
-    found = [address for address in map(_address_towards, _ELSEWHERE) if address is not None]
-    if not found:  # a network of boards alone leads nowhere else
+    addresses = [address for address in map(_address_towards, _ELSEWHERE) if address is not None]
+    if not addresses:  # An isolated network has no default route.
         from roost.chassis import discovery  # noqa: PLC0415 - takes long
 
-        found = discovery.own_addresses(discovery.ALL)
-    return tuple(dict.fromkeys([*found, *([name, f"{name}.local"] if name else [])]))
+        addresses = discovery.own_addresses(discovery.ALL)
+    return tuple(dict.fromkeys([*addresses, *([name, f"{name}.local"] if name else [])]))
 
 
 def present_hosts(site: Site) -> tuple[str, ...]:
-    """What devices call this machine now: its first address may be another one than before.
+    """Return the site's hosts, updated if this machine's primary address has changed.
 
-    A name, what somebody chose, be it only to listen on, and what a certificate from elsewhere is
-    good for stay the first. Earlier ones remain, for boards that joined with them.
+    The first host does not change if it is a name, was chosen with `--host` or `--listen`, or the
+    certificate is external. Earlier hosts stay listed for devices that enrolled with them.
     """
     if site.chosen_hosts:
         return site.hosts
@@ -197,21 +198,21 @@ def _is_address(host: str) -> bool:
 
 
 def default_name() -> str:
-    """A name for a new site: the machine's, as far as it can stand in a certificate."""
+    """Derive a site name that is valid in a certificate from this machine's host name."""
     plain = re.sub(r"[^A-Za-z0-9-]+", "-", socket.gethostname().partition(".")[0]).strip("-")
     return plain[:_NAME_CHARS] or "roost"
 
 
 def name_by_host(host: str) -> str:
-    """A name for a site whose certificate came from elsewhere; empty where it cannot have one.
+    """Return the name of a site with an external certificate, or "" if `host` is not a valid one.
 
-    It is good for this host, and so boards can find it by that, wherever it is.
+    The certificate covers `host`, so devices can find the site by that name at any address.
     """
     return host if re.fullmatch(SITE_PATTERN, host) else ""
 
 
 def _address_towards(elsewhere: tuple[str, socket.AddressFamily]) -> str | None:
-    """The address this machine would send from; asking sends nothing (UDP)."""
+    """Return the local source address for a destination. Connecting over UDP sends nothing."""
     address, family = elsewhere
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:
@@ -222,10 +223,11 @@ def _address_towards(elsewhere: tuple[str, socket.AddressFamily]) -> str | None:
 
 
 def default_user(folder: Path) -> str | None:
-    """Who mosquitto becomes when root starts it: `mosquitto`, if it can get to its folder.
+    """Choose the user that Mosquitto runs as when root starts it.
 
     Returns:
-        None where root does not start it.
+        `mosquitto` if that user exists and can reach `folder`, otherwise `root`. None if the
+        current user is not root.
     """
     if sys.platform == "win32" or os.geteuid() != 0:
         return None
@@ -235,19 +237,19 @@ def default_user(folder: Path) -> str | None:
         pwd.getpwnam("mosquitto")
     except KeyError:
         return "root"
-    others_may_pass = 0o001
+    others_execute = 0o001
     parents = [parent for parent in folder.absolute().parents if parent.exists()]
-    reachable = all(parent.stat().st_mode & others_may_pass for parent in parents)
+    reachable = all(parent.stat().st_mode & others_execute for parent in parents)
     return "mosquitto" if reachable else "root"
 
 
 def reached_here(listen: str) -> str:
-    """Where this machine reaches what listens at an address, which may be a wildcard."""
+    """Return the address at which local clients reach a listener, which may be a wildcard."""
     if listen and listen not in WILDCARDS:
         return listen
     return "::1" if ":" in listen else "127.0.0.1"
 
 
 def bracketed(host: str) -> str:
-    """A host as URLs have it: an IPv6 address in brackets."""
+    """Format a host for a URL by putting an IPv6 address in brackets."""
     return f"[{host}]" if ":" in host else host

@@ -1,7 +1,7 @@
-"""A team: a Roost of its own on a site's broker, below a prefix to which its rights are confined.
+"""Teams: isolated tenants on a site's broker, each confined to its own topic prefix.
 
-Its folder, `teams/NAME` in the broker's, has its own users and invitations. Addresses and
-certificates are the site's.
+A team's directory, `teams/NAME` in the broker directory, holds its users and invitations. It
+shares the site's addresses and certificates.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ _TAG_BYTES: Final = 6
 
 @dataclass(frozen=True)
 class Team:
-    """What the rights of a team are generated from.
+    """The settings from which a team's ACL is generated.
 
     Attributes:
-        name: What people call it.
-        tag: Random, and part of its user names. Those are the client ids of its services and
-            boards, and an operator of any team who knew one could end that connection.
-        workloads: Folder of its workload bindings.
-        builtin_workloads: Folder of the bindings that `workloads` is added to; empty if none.
+        name: The team's name.
+        tag: A random part of its user names. Those are also the client ids of its services and
+            devices, and an operator of any team who knew one could disconnect that client.
+        workloads: The directory of its workload bindings.
+        builtin_workloads: The directory of the bindings that `workloads` extends, or empty.
     """
 
     name: str
@@ -39,29 +39,29 @@ class Team:
 
     @classmethod
     def new(cls, name: str, workloads: str, builtin_workloads: str = "") -> Team:
-        """Make one whose user names nobody can guess."""
+        """Create a team with a random tag, so that its user names cannot be guessed."""
         return cls(require_name(name), secrets.token_hex(_TAG_BYTES), workloads, builtin_workloads)
 
     @property
     def prefix(self) -> str:
-        """What goes before all its topics."""
+        """The prefix of all the team's topics."""
         return f"{TOPICS}{self.name}/"
 
     @property
     def user_prefix(self) -> str:
-        """What goes before the names of its users, at the broker."""
+        """The prefix of the team's user names at the broker."""
         return f"{self.name}.{self.tag}."
 
     def dump(self) -> str:
-        """The text of `team.json`."""
+        """Serialize the team as the contents of `team.json`."""
         return _TEAM.dump_json(self, indent=1).decode() + "\n"
 
     @classmethod
     def parse(cls, text: str) -> Team:
-        """Read what `dump` wrote.
+        """Parse the output of `dump`.
 
         Raises:
-            RoostError: it is damaged.
+            RoostError: If the text is corrupt.
         """
         try:
             return _TEAM.validate_json(text)
@@ -75,10 +75,10 @@ _TEAM = TypeAdapter(Team)
 
 
 def require_name(name: str) -> str:
-    """Return a team's name, which becomes a folder and a level of topics.
+    """Validate and return a team name, which is used as a directory name and a topic level.
 
     Raises:
-        UsageProblem: it is none.
+        UsageProblem: If the name is invalid.
     """
     if _NAME.fullmatch(name) is None:
         raise UsageProblem(

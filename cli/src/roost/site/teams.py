@@ -1,4 +1,4 @@
-"""On the broker's machine: make a team, and take it away again."""
+"""Add and remove teams on the broker's machine."""
 
 import shutil
 from collections.abc import Callable
@@ -19,11 +19,11 @@ def folder_of(site: BrokerFolder, name: str) -> BrokerFolder:
     """Return the folder of a team.
 
     Raises:
-        UsageProblem: there is no such team.
+        UsageProblem: If the team does not exist.
     """
     folder = BrokerFolder(site.paths.teams / require_name(name))
     if not folder.paths.of_team:
-        known = ", ".join(each.paths.root.name for each in site.teams()) or "none"
+        known = ", ".join(team.paths.root.name for team in site.teams()) or "none"
         raise UsageProblem(
             f"there is no team {name} in {site.paths.root} (teams there: {known}): `roost team "
             "add` makes one on the broker's machine; elsewhere use an operator's settings instead"
@@ -32,11 +32,12 @@ def folder_of(site: BrokerFolder, name: str) -> BrokerFolder:
 
 
 def add(site: BrokerFolder, team: Team) -> BrokerFolder:
-    """Let a team's services and its first operator connect from now on.
+    """Create a team, with users for its services and its first operator.
 
     Raises:
-        UsageProblem: there is such a team, or no site, or the site's topics would be among its own.
-        RoostError: the retained messages of an earlier team with this name cannot be cleared.
+        UsageProblem: If the team exists, the site is not set up, or the site's prefix is in
+            the namespace reserved for teams.
+        RoostError: If the retained messages of an earlier team with this name cannot be cleared.
     """
     if (prefix := site.site().prefix).startswith(TOPICS):
         raise UsageProblem(
@@ -57,11 +58,11 @@ def add(site: BrokerFolder, team: Team) -> BrokerFolder:
 
 
 def remove(site: BrokerFolder, name: str) -> None:
-    """End all connections of a team for good, and clear what the broker keeps of it.
+    """Revoke all users of a team and clear its retained messages.
 
     Raises:
-        UsageProblem: there is no such team.
-        RoostError: its messages could not be cleared, so that a later team would read them.
+        UsageProblem: If the team does not exist.
+        RoostError: If its messages cannot be cleared, so a later team could read them.
     """
     folder = BrokerFolder(site.paths.teams / require_name(name))
     if folder.paths.of_team or not has_leftovers(site, name):

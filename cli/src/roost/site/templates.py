@@ -1,4 +1,4 @@
-"""Fields of topic templates, and what stands for them in an MQTT filter or an ACL line."""
+"""Convert topic templates to MQTT filters for subscriptions and ACLs."""
 
 import re
 from collections.abc import Callable
@@ -14,16 +14,16 @@ def fields(template: str) -> list[str]:
 
 
 def as_filter(template: str, replace: Callable[[str], str]) -> str:
-    """Return the filter of a template.
+    """Convert a topic template to an MQTT filter.
 
-    A level that is one field becomes whatever ``replace`` returns for its name. A level that has
-    a field among other text becomes ``+``, because MQTT knows no smaller wildcard.
+    A level that consists of one field becomes ``replace(name)``. A level that mixes a field with
+    other text becomes ``+``, because MQTT has no narrower wildcard.
     """
     return "/".join(_level(level, replace) for level in template.split("/"))
 
 
 def _level(level: str, replace: Callable[[str], str]) -> str:
-    whole = _FIELD.fullmatch(level)
-    if whole is not None:
-        return replace(whole[1])
+    match = _FIELD.fullmatch(level)
+    if match is not None:
+        return replace(match[1])
     return ANY if _FIELD.search(level) else level

@@ -1,8 +1,8 @@
-"""The certificates of a broker's folder: made, renewed, replaced, told about.
+"""Create, renew, rotate and inspect the certificates of a broker directory.
 
-`ca.pem` is what clients trust. `server.pem` is what the broker shows: its own certificate, then the
-links from the present authority to earlier ones, so that who trusts an earlier one trusts the
-broker as well.
+Clients trust `ca.pem`. The broker presents `server.pem`: its own certificate, followed by the
+cross-signed certificates that link the current CA to earlier ones. A client that trusts an earlier
+CA therefore still trusts the broker.
 """
 
 from dataclasses import dataclass
@@ -16,10 +16,10 @@ from roost.site.given import require_accepted
 from roost.site.paths import SitePaths
 from roost.site.settings import Site
 
-#: A server's certificate that ends sooner than this is renewed, or somebody is told to.
 RENEW_BEFORE = timedelta(days=30)
-#: An authority is followed by a new one so long before its end: boards that are away come back.
+"""How long before expiry a server certificate is renewed, or a warning is given."""
 FOLLOW_BEFORE = timedelta(days=365)
+"""How long before expiry the CA is rotated, which gives offline devices time to return."""
 _RENEW_GIVEN = (
     "renew it where it came from, then `roost broker setup --cert FILE --key FILE --ca FILE` takes "
     "the new one"
@@ -28,12 +28,12 @@ _RENEW_GIVEN = (
 
 @dataclass(frozen=True)
 class Expiry:
-    """When a certificate ends.
+    """The expiry of a certificate.
 
     Attributes:
         what: `server certificate` or `authority`.
-        at: when.
-        cure: how to renew it.
+        at: The expiry time.
+        cure: Instructions for renewing it.
     """
 
     what: str
@@ -42,17 +42,17 @@ class Expiry:
 
 
 def ensure_certificates(paths: SitePaths, site: Site, now: datetime) -> None:
-    """Make what is missing; a server's certificate also where it lacks a name or ends soon.
+    """Create missing certificates, and renew those that expire soon or lack a host name.
 
     Raises:
-        UsageProblem: the authority's key is elsewhere, or lost.
+        UsageProblem: If the CA's key is needed but is not in the directory.
     """
     if site.given_certificate:
         require_accepted(paths, site)
         return
     if not paths.authority.exists() or _was_never_finished(paths):
-        made = certificates.make_authority(f"Roost authority of {site.hosts[0]}", now)
-        _write_authority(paths, made)
+        authority = certificates.make_authority(f"Roost authority of {site.hosts[0]}", now)
+        _write_authority(paths, authority)
     else:
         _undo_half_a_change(paths)
     if certificates.expires(paths.authority.read_bytes()) < now + FOLLOW_BEFORE:
@@ -64,45 +64,44 @@ def ensure_certificates(paths: SitePaths, site: Site, now: datetime) -> None:
 
 
 def is_due(paths: SitePaths, site: Site, now: datetime) -> bool:
-    """Whether `ensure_certificates` would change anything."""
+    """Return whether `ensure_certificates` would change anything."""
     if site.given_certificate:
         return False
-    ends = certificates.expires(paths.authority.read_bytes())
-    is_old = ends < now + FOLLOW_BEFORE or not _serves(paths, site, now)
+    ca_expiry = certificates.expires(paths.authority.read_bytes())
+    is_old = ca_expiry < now + FOLLOW_BEFORE or not _serves(paths, site, now)
     return is_old or registrar.is_due(paths, now)
 
 
 def trusted_marks(paths: SitePaths) -> list[str]:
-    """SHA-256, in hexadecimal digits, of the authorities by which the broker can be verified."""
-    marks = [certificates.fingerprint(paths.authority.read_bytes()).hex()]
+    """Return the hex SHA-256 fingerprints of the CAs that can verify the broker."""
+    fingerprints = [certificates.fingerprint(paths.authority.read_bytes()).hex()]
     if paths.ancestors.exists():
         earlier = certificates.split(paths.ancestors.read_bytes())
-        marks += [certificates.fingerprint(each).hex() for each in earlier]
-    return marks
+        fingerprints += [certificates.fingerprint(pem).hex() for pem in earlier]
+    return fingerprints
 
 
 def renew_server(paths: SitePaths, site: Site, now: datetime) -> None:
-    """Give the broker a new certificate from the same authority.
+    """Issue a new server certificate from the current CA.
 
     Raises:
-        UsageProblem: the certificate came from elsewhere.
+        UsageProblem: If the site uses an external certificate.
     """
     _require_own(site)
     certificate, key = certificates.issue(_authority(paths), site.names, now)
     links = certificates.split(paths.links.read_bytes()) if paths.links.exists() else []
     chain = [link for link in links if certificates.expires(link) > now]
-    shown = b"".join([certificate, *chain])
-    write_pair({paths.certificate: shown, paths.certificate_key: key}, owner=site.run_as)
+    full_chain = b"".join([certificate, *chain])
+    write_pair({paths.certificate: full_chain, paths.certificate_key: key}, owner=site.run_as)
 
 
 def renew_authority(paths: SitePaths, site: Site, now: datetime) -> None:
-    """Put a new authority in the place of the old one, which signs it as well.
+    """Replace the CA with a new one that the old one cross-signs.
 
-    Who joins from now on trusts the new one; everybody else goes on with the old one until that
-    ends.
+    Devices that enroll from now on trust the new CA. Others can use the old one until it expires.
 
     Raises:
-        UsageProblem: the certificate came from elsewhere.
+        UsageProblem: If the site uses an external certificate.
     """
     _require_own(site)
     old = _authority(paths)
@@ -117,34 +116,35 @@ def renew_authority(paths: SitePaths, site: Site, now: datetime) -> None:
 
 
 def expiries(paths: SitePaths) -> list[Expiry]:
-    """When the broker's certificates end, as far as they are there."""
-    found = [
+    """Return the expiry of the server and CA certificates, skipping missing files."""
+    entries = [
         (paths.certificate, "server certificate", "`roost broker renew` makes a new one"),
         (paths.authority, "authority", "`roost broker renew --authority` makes a new one"),
     ]
-    is_given = paths.site.exists() and Site.parse(paths.site.read_text()).given_certificate
+    is_external = paths.site.exists() and Site.parse(paths.site.read_text()).given_certificate
     return [
-        Expiry(what, certificates.expires(file.read_bytes()), _RENEW_GIVEN if is_given else cure)
-        for file, what, cure in found
+        Expiry(kind, certificates.expires(file.read_bytes()), _RENEW_GIVEN if is_external else fix)
+        for file, kind, fix in entries
         if file.exists()
     ]
 
 
 def _serves(paths: SitePaths, site: Site, now: datetime) -> bool:
-    """Whether the present certificate is good for all names, for a while, and has its key.
+    """Return whether the server certificate can stay in use.
 
-    It may be of an earlier authority if a full disk or a kill interrupted the change.
+    It must cover all names, not expire soon, match its key and be issued by the current CA. It may
+    be from an earlier CA if a full disk or a kill interrupted a rotation.
     """
     if not paths.certificate.exists() or not paths.certificate_key.exists():
         return False
     pem = paths.certificate.read_bytes()
     try:
         lasting = certificates.expires(pem) > now + RENEW_BEFORE
-    except ValueError:  # a failing disk
+    except ValueError:  # The file is corrupt.
         return False
-    good = lasting and set(site.names) <= certificates.hosts_of(pem)
-    good = good and certificates.is_issued_by(pem, paths.authority.read_bytes())
-    return good and certificates.fits(pem, paths.certificate_key.read_bytes())
+    valid = lasting and set(site.names) <= certificates.hosts_of(pem)
+    valid = valid and certificates.is_issued_by(pem, paths.authority.read_bytes())
+    return valid and certificates.fits(pem, paths.certificate_key.read_bytes())
 
 
 def _authority(paths: SitePaths) -> Authority:
@@ -162,16 +162,16 @@ def _write_authority(paths: SitePaths, authority: Authority) -> None:
 
 
 def _was_never_finished(paths: SitePaths) -> bool:
-    """Whether the first set-up was killed between the authority's certificate and its key."""
+    """Return whether the first setup was killed between writing the CA's certificate and key."""
     return not paths.authority_key.exists() and not paths.certificate.exists()
 
 
 def _undo_half_a_change(paths: SitePaths) -> None:
-    """Bring the earlier authority back if a change was killed before the new one's key was here."""
+    """Restore the previous CA if a rotation was killed before it wrote the new key."""
     if not paths.authority_key.exists() or not paths.ancestors.exists():
         return
-    key, present = paths.authority_key.read_bytes(), paths.authority.read_bytes()
-    if not certificates.fits(present, key):
+    key, current = paths.authority_key.read_bytes(), paths.authority.read_bytes()
+    if not certificates.fits(current, key):
         earlier = certificates.split(paths.ancestors.read_bytes())
         write_private(paths.authority, next(c for c in earlier if certificates.fits(c, key)))
 

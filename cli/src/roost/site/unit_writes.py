@@ -1,7 +1,7 @@
-"""A board's systemd unit: how it is installed, and what it lets the proplet and programs write.
+"""Install a device's systemd unit and extend the paths that it may write.
 
-systemd makes all but the proplet's own folder read-only for it and what it starts, whatever the
-owner allows.
+systemd makes everything except the proplet's directory read-only for the proplet and its child
+processes, regardless of what the device owner allows.
 """
 
 import re
@@ -13,41 +13,41 @@ from typing import Final
 from roost.site.files import write_private
 
 UNIT: Final = "roost-proplet.service"
-"""A board's unit, in the folder that it joined with."""
+"""The file name of the unit, in the device's enrollment directory."""
 UNITS: Final = Path("/etc/systemd/system")
 _LINE = re.compile(r"^ReadWritePaths=(?P<paths>.*)$", re.MULTILINE)
 _PATH = re.compile(r'"-?((?:[^"\\]|\\.)*)"')
 
 
 def install(unit: Path) -> str:
-    """The command that gives a board's unit to systemd, also in the place of an earlier one.
+    """Return the shell command that installs or replaces a device's unit.
 
-    It is a copy: systemd may start before the board's folder is mounted, and a link to a unit that
-    is not there yet is passed over.
+    The unit is copied rather than linked: systemd may start before the device's directory is
+    mounted, and it skips dangling links.
     """
     return f"sudo cp --remove-destination {shlex.quote(str(unit))} {UNITS}/"
 
 
 def let_write(unit: Path, paths: Iterable[str]) -> list[str]:
-    """Add paths to those that a unit may write; returns the ones that were new to it.
+    """Add paths to a unit's `ReadWritePaths`, and return those that were not already covered.
 
-    Nothing changes where there is no such unit, or where its owner took the limit out.
+    Do nothing if the unit does not exist or the owner has removed that setting.
     """
     text = unit.read_text(encoding="utf-8") if unit.is_file() else ""
     line = _LINE.search(text)
     if line is None:
         return []
-    before = {Path(_plain(each)) for each in _PATH.findall(line["paths"])}
-    new = [path for path in paths if not before & {Path(path), *Path(path).parents}]
+    writable = {Path(_plain(entry)) for entry in _PATH.findall(line["paths"])}
+    new = [path for path in paths if not writable & {Path(path), *Path(path).parents}]
     if new:
-        # With "-" the service also starts while a path is not there.
+        # The "-" prefix lets the service start even if the path does not exist.
         added = "".join(f' "-{quoted(path)}"' for path in new)
         write_private(unit, f"{text[: line.end()]}{added}{text[line.end() :]}")
     return new
 
 
 def quoted(path: str) -> str:
-    """A path as it stands between quotation marks in a unit."""
+    """Escape a path for use between double quotes in a unit file."""
     return path.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%")
 
 

@@ -1,7 +1,7 @@
-"""Who may connect: services, devices, operators, viewers; and mosquitto's password files.
+"""Broker users (services, devices, operators and viewers) and Mosquitto's password files.
 
-A password is made here, has 256 bits, and is kept as a hash in mosquitto's own form
-(`$7$rounds$salt$hash`: PBKDF2 with SHA-512). Random as it is, it needs no more rounds than that.
+Passwords are 256 random bits, stored as hashes in Mosquitto's format (`$7$rounds$salt$hash`,
+PBKDF2 with SHA-512). Because they are random, a small number of rounds is enough.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _HASH = re.compile(r"\$7\$([0-9]+)\$([A-Za-z0-9+/=]+)\$([A-Za-z0-9+/=]+)")
 
 
 class Role(StrEnum):
-    """What a user is, and so what it may do."""
+    """A user's role, which determines its permissions."""
 
     SERVICE = "service"
     DEVICE = "device"
@@ -41,15 +41,15 @@ class Role(StrEnum):
 
 @dataclass(frozen=True)
 class User:
-    """One who may connect.
+    """A broker user.
 
     Attributes:
-        name: User name; a device's is its id.
-        role: What it is.
-        password_hash: As mosquitto keeps it.
-        labels: Of a device: what selectors see.
-        key: Of a device: the one that signs for it, in hexadecimal digits; empty: none is known.
-        asked: The key for which it asked, while nobody vouches for that one.
+        name: The user name. For a device, this is its id.
+        role: The user's role.
+        password_hash: The password hash, in Mosquitto's format.
+        labels: A device's labels, which selectors match.
+        key: A device's public signing key in hex, or empty if none is known.
+        asked: A key that the device has asked to have certified and that awaits approval.
     """
 
     name: str
@@ -66,9 +66,9 @@ MEANT_FOR: Mapping[str, Role] = {
     **dict.fromkeys((BRIDGE, PHONES), Role.BRIDGE),
     OPERATOR: Role.OPERATOR,
 }
-"""Names that only these users may have."""
+"""Reserved user names, and the role that each is reserved for."""
 NEWER = ("dashboard",)
-"""Services that came when people could have such names already. They are done without there."""
+"""Services whose names were reserved later. A site where a person has the name omits them."""
 
 
 @dataclass(frozen=True)
@@ -79,65 +79,65 @@ class Users:
 
     @classmethod
     def parse(cls, text: str) -> Users:
-        """Read what `dump` wrote.
+        """Parse the output of `dump`.
 
         Raises:
-            RoostError: it is damaged.
+            RoostError: If the text is corrupt.
         """
         try:
-            found = _LIST.validate_json(text)
+            users = _LIST.validate_json(text)
         except ValidationError as problem:
             raise RoostError(
                 f"users.json is damaged: {describe(problem)}; restore it from a backup"
             ) from None
-        return cls({user.name: user for user in found})
+        return cls({user.name: user for user in users})
 
     def dump(self) -> str:
-        """The text of `users.json`."""
+        """Serialize the users as the contents of `users.json`."""
         users = [self.by_name[name] for name in sorted(self.by_name)]
         return _LIST.dump_json(users, indent=1).decode()
 
     def adding(self, user: User) -> Users:
-        """All of them and one more.
+        """Return a copy with `user` added.
 
         Raises:
-            UsageProblem: the name is taken, is a service's, or is no name.
+            UsageProblem: If the name is invalid, taken or reserved for another role.
         """
         if re.fullmatch(ID_PATTERN, user.name) is None:
             raise UsageProblem(
                 f"{user.name!r} cannot be a user's name: 1 to 64 letters, digits, dots, dashes, "
                 "underscores, beginning with a letter or a digit"
             )
-        if (taken := self.by_name.get(user.name)) is not None:
-            raise UsageProblem(f"there is a {taken.role} named {user.name} already")
+        if (existing := self.by_name.get(user.name)) is not None:
+            raise UsageProblem(f"there is a {existing.role} named {user.name} already")
         if MEANT_FOR.get(user.name, user.role) is not user.role:
             raise UsageProblem(f"{user.name} is the name of a service: choose another")
         return Users({**self.by_name, user.name: user})
 
     def changing(self, name: str, password_hash: str) -> Users:
-        """All of them, one with another password."""
+        """Return a copy with one user's password hash replaced."""
         user = replace(self.by_name[name], password_hash=password_hash)
         return Users({**self.by_name, name: user})
 
     def vouching(self, name: str, key: str) -> Users:
-        """All of them, one with this key."""
+        """Return a copy in which `key` is the user's approved signing key."""
         user = replace(self.by_name[name], key=key, asked="")
         return Users({**self.by_name, name: user})
 
     def asking(self, name: str, key: str) -> Users:
-        """All of them, one that would have somebody vouch for this key."""
+        """Return a copy in which the user's `key` awaits approval."""
         return Users({**self.by_name, name: replace(self.by_name[name], asked=key)})
 
     def without(self, name: str) -> Users:
-        """All of them but one."""
-        return Users({each: user for each, user in self.by_name.items() if each != name})
+        """Return a copy without the named user."""
+        return Users({other: user for other, user in self.by_name.items() if other != name})
 
     def named(self, *roles: Role) -> list[str]:
-        """Names of those who have one of these roles."""
+        """Return the sorted names of the users with any of `roles`."""
         return sorted(name for name, user in self.by_name.items() if user.role in roles)
 
     def password_file(self, *roles: Role, user_prefix: str = "") -> str:
-        """The text of a `password_file` for those who have one of these roles."""
+        """Render a Mosquitto `password_file` for the users with any of `roles`."""
         names = self.named(*roles)
         return "".join(
             f"{user_prefix}{name}:{self.by_name[name].password_hash}\n" for name in names
@@ -145,28 +145,28 @@ class Users:
 
 
 def new_password() -> str:
-    """43 letters and digits with 256 bits of chance in them."""
+    """Generate a password of 43 URL-safe characters (256 random bits)."""
     return secrets.token_urlsafe(_PASSWORD_BYTES)
 
 
 def hash_password(password: str) -> str:
-    """The hash that mosquitto compares with; another one at each call."""
+    """Hash a password in Mosquitto's format, with a new random salt."""
     salt = secrets.token_bytes(_SALT_BYTES)
     digest = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, _ROUNDS)
     return f"$7${_ROUNDS}${_base64(salt)}${_base64(digest)}"
 
 
 def matches_hash(password: str, hashed: str) -> bool:
-    """Whether this is the password of which `hashed` is the hash."""
-    found = _HASH.fullmatch(hashed)
-    if found is None:
+    """Return whether `password` matches the hash `hashed`."""
+    match = _HASH.fullmatch(hashed)
+    if match is None:
         return False
     try:
-        salt, digest = base64.b64decode(found[2]), base64.b64decode(found[3])
+        salt, digest = base64.b64decode(match[2]), base64.b64decode(match[3])
     except binascii.Error:
         return False
-    mine = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, int(found[1]))
-    return hmac.compare_digest(mine, digest)
+    computed = hashlib.pbkdf2_hmac("sha512", password.encode(), salt, int(match[1]))
+    return hmac.compare_digest(computed, digest)
 
 
 def _base64(data: bytes) -> str:

@@ -1,4 +1,4 @@
-"""The topics that workload bindings name, taken from the manager's own reader of them."""
+"""Extract the topics that workload bindings use, as parsed by the manager's own loader."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ _ANY: Final = "+"
 
 @dataclass(frozen=True, slots=True)
 class WorkloadTopics:
-    """What bindings name, as MQTT filters; ``%u`` stands for the proplet that runs a task.
+    """The bindings' topics as MQTT filters. ``%u`` stands for the proplet that runs a task.
 
     Attributes:
         launches: Topics whose messages launch tasks.
@@ -30,7 +30,7 @@ class WorkloadTopics:
         destinations: Topics that they are forwarded to.
         inputs: Topics that tasks read.
         outputs: Topics that tasks write.
-        totals: Topics for sums of what tasks put out, which no task writes itself.
+        totals: Topics for the sums of task outputs, which tasks do not write themselves.
     """
 
     launches: tuple[str, ...] = ()
@@ -42,10 +42,10 @@ class WorkloadTopics:
 
 
 def topics_of(bindings: Bindings) -> WorkloadTopics:
-    """Return the topics that bindings name, each once, in the order of the files.
+    """Return the topics that bindings use, without duplicates and in file order.
 
     Args:
-        bindings: As ``roost.manager.bindings.load`` reads them.
+        bindings: The result of ``roost.manager.bindings.load``.
     """
     launches, forwards = bindings.launches, bindings.forwards
     totals = _once(
@@ -81,7 +81,7 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
             ]
         ),
         totals=_once(
-            [*totals, *(each.topic for task in planned for each in task.outputs if each.sum)]
+            [*totals, *(out.topic for task in planned for out in task.outputs if out.sum)]
         ),
     )
 
@@ -91,20 +91,20 @@ def _once(topics: Iterable[str]) -> tuple[str, ...]:
 
 
 def _read_by(task: TaskRequest) -> Iterator[str]:
-    yield from (each.topic for each in task.inputs if each.topic is not None)
+    yield from (source.topic for source in task.inputs if source.topic is not None)
     yield from () if task.stream is None else task.stream.topics
 
 
 def _printed_by(task: TaskRequest) -> Iterator[str]:
-    yield from (each.topic for each in task.outputs if each.sum is None)
+    yield from (output.topic for output in task.outputs if output.sum is None)
     yield from () if task.stream is None else (task.stream.to,)
 
 
 def _filters(rule: LaunchRule, topics: Iterable[Leaf]) -> Iterator[str]:
-    """Write topics as filters, those that have a fixed part.
+    """Yield a filter for each topic that has a fixed part.
 
-    A topic that comes whole out of the message, such as ``{uri}``, names nothing: what a task may
-    read or write there is for the topic tables to say.
+    A topic taken entirely from the message, such as ``{uri}``, is skipped. The topic tables decide
+    what a task may read or write there.
     """
     proplet = rule.task.get("proplet")
     pinned = proplet.template if isinstance(proplet, Leaf) else None
@@ -118,7 +118,7 @@ def _fixed(part: str | Ref) -> bool:
 
 
 def _filter(topic: Template, pinned: Template | None) -> str:
-    """Write a topic's template as a filter; the field that names the proplet becomes ``%u``."""
+    """Convert a topic template to a filter. The field that names the proplet becomes ``%u``."""
     proplet = pinned.parts[0] if pinned is not None and len(pinned.parts) == 1 else None
     marked = "".join(
         part if isinstance(part, str) else ("\0" if part == proplet else "\1")
