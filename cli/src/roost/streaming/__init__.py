@@ -1,8 +1,8 @@
-"""Tasks, answers and MQTT messages of a Roost over Apache Kafka.
+"""Carry Roost tasks, their results and MQTT messages over Apache Kafka.
 
-    asking      a proplet's program, which lets somebody behind Kafka do its tasks
-    working     who that is: runs a command for each task, and answers
-    copying     MQTT messages into a Kafka topic
+    asking      a proplet program that delegates its tasks to a worker behind Kafka
+    working     that worker, which runs a command for each task and sends the result
+    copying     copies MQTT messages into a Kafka topic
 
-All of them use the port ``record_log``; ``kafka`` is its adapter.
+All three use the ``record_log`` port, which ``kafka`` implements.
 """

@@ -1,7 +1,7 @@
-"""A program for proplets that lets somebody behind Kafka do its tasks.
+"""A proplet program that delegates its tasks to a worker behind Kafka.
 
-Each task becomes a record, and its answer the task's outputs. To the manager and to whoever
-ordered the task it is one like any other, with a deadline, and done once.
+Each task is sent as a record, and the worker's response becomes the task's outputs. To the manager
+and the submitter it is an ordinary task, which has a deadline and completes once.
 """
 
 import json
@@ -17,12 +17,12 @@ from roost.streaming.record_log import LogDown, LogRefused, PassesOver, Record, 
 _LOOK_S = 1.0
 _PAUSE_S = 1.0
 _TIMEOUT_S = 300.0
-#: So much sooner than the proplet it gives up, at most a tenth of the time: it knows why.
 _SOONER_S = 3.0
+"""Seconds to give up before the proplet does, to report why. At most a tenth of the timeout."""
 
 
 class TaskFailed(Exception):  # noqa: N818 - names an outcome
-    """Whoever did the task says that it failed; the message is theirs."""
+    """A task that failed or timed out at the worker. The message gives the reason."""
 
 
 def ask(
@@ -32,37 +32,37 @@ def ask(
     topics: tuple[str, str],
     clock: Callable[[], float] = time.time,
 ) -> None:
-    """Send a task, wait for its answer, and write its outputs.
+    """Send a task, wait for the response and write its outputs.
 
-    Answers to earlier tasks are passed over. A task that is asked twice, after a restart, has two
-    answers, of which the first counts.
+    Responses to earlier tasks are skipped. A task that is resent after a restart gets two
+    responses, and the first one is used.
 
     Args:
-        log: Its name belongs to this node alone.
-        task: As the proplet gives it.
-        node: Who shall do it.
-        topics: Where tasks go to, and where answers come from.
-        clock: Seconds since the epoch.
+        log: The log, under a consumer name that only this node uses.
+        task: The task as the proplet provides it.
+        node: The worker that should run it.
+        topics: The topics for tasks and for responses.
+        clock: Returns the Unix time in seconds.
 
     Raises:
-        TaskFailed: it failed there, or its time is over.
-        LogDown: the log is away until then, or refuses the task.
+        TaskFailed: If the task fails at the worker or times out.
+        LogDown: If the log is unavailable until the deadline, or rejects the task.
     """
     timeout_s = float(task.env.get("TIMEOUT_S") or _TIMEOUT_S)
     timeout_s -= min(_SOONER_S, timeout_s / 10)
-    until = clock() + timeout_s
+    deadline = clock() + timeout_s
 
     tasks, answers = topics
-    late = (
+    timeout_message = (
         f"{node} did not answer within {timeout_s:.0f} s: see that it runs, and reads the Kafka "
         f"topic {tasks}"
     )
 
     def has_time() -> bool:
-        return clock() <= until
+        return clock() <= deadline
 
-    _patiently(lambda: _send(log, task, node, topics, until), has_time)
-    _patiently(lambda: _take_answer(log, task, node, answers, has_time, late), has_time)
+    _patiently(lambda: _send(log, task, node, topics, deadline), has_time)
+    _patiently(lambda: _take_answer(log, task, node, answers, has_time, timeout_message), has_time)
 
 
 def _send(
@@ -70,18 +70,18 @@ def _send(
 ) -> None:
     tasks, answers = topics
     if isinstance(log, PassesOver):
-        # The answers of all nodes are there, days of them, and with them their models. Whoever
-        # asks again after a restart finds the answer that has come meanwhile.
+        # Skip the backlog: days of responses from all nodes, including their models. A task
+        # resent after a restart skips nothing, so it finds a response that arrived meanwhile.
         log.pass_over(answers, task.task_id)
-    told = {
+    request = {
         "node": node,
         "task_id": task.task_id,
         "until": until,
         "args": list(task.args),
         "env": dict(task.env),
-        "in": pack_files(log, (each for each in task.inputs.iterdir() if each.is_file())),
+        "in": pack_files(log, (path for path in task.inputs.iterdir() if path.is_file())),
     }
-    log.send(tasks, [(node, json.dumps(told, ensure_ascii=False).encode())])
+    log.send(tasks, [(node, json.dumps(request, ensure_ascii=False).encode())])
 
 
 def _take_answer(
@@ -92,25 +92,25 @@ def _take_answer(
     has_time: Callable[[], bool],
     late: str,
 ) -> None:
-    strange, read = "", dict[int, Record]()
+    hint, last_read = "", dict[int, Record]()
     for record in log.follow(answers, _LOOK_S):
         if not has_time():
-            raise TaskFailed(f"{late}{strange}")
+            raise TaskFailed(f"{late}{hint}")
         if record is None:
             continue
-        read[record.partition] = record
+        last_read[record.partition] = record
         answer = fields(record.value)
         if record.key == node.encode() and "task_id" not in answer:
-            strange = f"; on {answers} it wrote what is no JSON object with a task_id"
+            hint = f"; on {answers} it wrote what is no JSON object with a task_id"
         if answer.get("task_id") == task.task_id:
             _write(log, answer, task.outputs)
-            for each in read.values():  # how far is noted by partition
-                log.commit(each)
+            for last in last_read.values():  # Offsets are committed per partition.
+                log.commit(last)
             return
 
 
 def _patiently(action: Callable[[], None], has_time: Callable[[], bool]) -> None:
-    """Do it again while the log is away and there is time."""
+    """Run `action`, retrying until the deadline while the log is unavailable."""
     while True:
         try:
             action()
@@ -128,8 +128,8 @@ def _write(log: RecordLog, answer: dict[str, Any], outputs: Path) -> None:
     if "failed" in answer:
         raise TaskFailed(str(answer["failed"]))
     try:
-        for name, told in answer["out"].items():
-            (outputs / Path(name).name).write_bytes(unpack(log, told))
+        for name, packed in answer["out"].items():
+            (outputs / Path(name).name).write_bytes(unpack(log, packed))
     except (KeyError, AttributeError, TypeError, ValueError) as problem:
         raise TaskFailed(
             f"{answer.get('node')} gave an answer that makes no sense: {problem}"

@@ -1,4 +1,4 @@
-"""Runs a command for one task after another. One that can stays loaded in between."""
+"""Run a command for successive tasks, keeping it loaded in between if it supports that."""
 
 import json
 import os
@@ -16,19 +16,19 @@ _LOOK_S: Final = 0.1
 _ENDS_WITHIN_S: Final = 5.0
 _TAIL: Final = 4000
 _DONE: Final = "done"
-#: What the variables of the first task are called in the lines that bring others (PROG-040).
 _IN_LINES: Final = {
     "ROOST_TASK": "task", "ROOST_IN": "in", "ROOST_OUT": "out", "ROOST_DATA": "data",
 }  # fmt: skip
+"""The control-message field for each environment variable of the first task (PROG-040)."""
 
 
 class Command:
-    """A program, which gets its tasks as it would from a proplet that lets it stay.
+    """A program that receives tasks as it would from a proplet that keeps it loaded.
 
-    Use it in a `with` block, at whose end the program ends.
+    Use it as a context manager. The program is stopped on exit.
 
     Args:
-        argv: The command.
+        argv: The command line.
     """
 
     def __init__(self, argv: Sequence[str]) -> None:
@@ -38,38 +38,38 @@ class Command:
         self._errors = TemporaryFile("ab+", buffering=0)  # noqa: SIM115 - closed with this
 
     def __enter__(self) -> Self:
-        """Start nothing yet."""
+        """Return self. The program starts with the first task."""
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, why: BaseException | None, at: TracebackType | None
     ) -> None:
-        """End the program."""
+        """Stop the program."""
         self._end(_ENDS_WITHIN_S)
         self._errors.close()
 
     def do(self, places: Mapping[str, str], left_s: float) -> str | None:
-        """Do a task.
+        """Run one task.
 
         Args:
-            places: Where its files are, by the names of variables.
-            left_s: Seconds that it may take.
+            places: The paths of the task's files, by environment variable.
+            left_s: The time limit in seconds.
 
         Returns:
-            Why it failed; None: it did not.
+            The reason for failure, or None on success.
         """
-        until = time.monotonic() + left_s
+        deadline = time.monotonic() + left_s
         self._errors.truncate(0)
-        if self._went_on(places) and (end := self._wait(until)) != 0:
-            return self._problem(end, left_s)
+        if self._went_on(places) and (outcome := self._wait(deadline)) != 0:
+            return self._problem(outcome, left_s)
         try:
-            self._start(places)  # there was none, or it ended instead of going on
+            self._start(places)  # It was not running, or it exited instead of taking the task.
         except OSError as problem:
             return str(problem)
-        return self._problem(self._wait(until), left_s)
+        return self._problem(self._wait(deadline), left_s)
 
     def _wait(self, until: float) -> int | str | None:
-        """Return `done` with a task, or the code with which the program ended; None: too late."""
+        """Wait for the task, and return `done`, the program's exit code, or None on timeout."""
         assert self._process is not None
         control = [self._control]
         while (left_s := until - time.monotonic()) > 0:
@@ -78,13 +78,13 @@ class Command:
                 with suppress(ConnectionResetError):
                     if self._control.recv(4096):
                         return _DONE
-                control = []  # it closed its end, as those do that start others
+                control = []  # It closed its end, as programs that spawn others often do.
             if code is not None:
                 return code
         return None
 
     def _problem(self, end: int | str | None, left_s: float) -> str | None:
-        """Say in words how a task failed; None: it did not."""
+        """Describe how a task failed, or return None if it succeeded. Kill it on a timeout."""
         if end is None:
             self._end(0)
             return f"it took more than the {left_s:.0f} s that were left"
@@ -93,36 +93,36 @@ class Command:
         return f"exit code {end}: {self._said() or 'it wrote nothing to standard error'}"
 
     def _went_on(self, places: Mapping[str, str]) -> bool:
-        """Give the task to the program that runs; tell whether there is one."""
+        """Send the task to the running program, and return whether that was possible."""
         if self._process is None or self._process.poll() is not None:
             return False
-        known = {**os.environ, **places}
-        told = {name: known[variable] for variable, name in _IN_LINES.items() if variable in known}
+        env = {**os.environ, **places}
+        message = {name: env[variable] for variable, name in _IN_LINES.items() if variable in env}
         try:
-            self._control.sendall(json.dumps(told).encode() + b"\n")
+            self._control.sendall(json.dumps(message).encode() + b"\n")
         except OSError:
             return False
         return True
 
     def _start(self, places: Mapping[str, str]) -> None:
         self._end(0)
-        self._control, theirs = socket.socketpair()
-        with theirs:
+        self._control, child_end = socket.socketpair()
+        with child_end:
             self._process = subprocess.Popen(  # noqa: S603 - what the user of this machine named
                 self._argv,
-                env={**os.environ, **places, "ROOST_CONTROL": str(theirs.fileno())},
+                env={**os.environ, **places, "ROOST_CONTROL": str(child_end.fileno())},
                 stdin=subprocess.DEVNULL,
                 stderr=self._errors,
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_end.fileno()],
             )
 
     def _said(self) -> str:
-        """Return the end of what it wrote to standard error for this task."""
+        """Return the tail of the program's standard error for this task."""
         self._errors.seek(0)
         return self._errors.read().decode(errors="replace").strip()[-_TAIL:]
 
     def _end(self, patience_s: float) -> None:
-        """Tell the program that there is no other task, and end it if it does not end."""
+        """Close the control socket, and kill the program unless it exits within `patience_s`."""
         self._control.close()
         if self._process is None:
             return

@@ -1,8 +1,8 @@
-"""Files in records: small ones inside, as JSON where they are JSON; large ones in pieces beside.
+"""Encode files in records: small files inline, and large ones as chunks on a separate topic.
 
-A program in any language reads `{"json": …}` and `{"base64": "…"}`. What takes more than 500 kB is
-sent before its record, in pieces on a topic of their own, and the record says which they are. So is
-what no longer fits beside other files.
+Inline files are `{"json": …}` or `{"base64": "…"}`, which a program in any language can read. A
+file over 500 kB, or one that does not fit next to the others, is sent in chunks before its record,
+and the record refers to them.
 """
 
 import base64
@@ -15,57 +15,57 @@ from typing import Any
 from roost.streaming.record_log import RecordLog
 from roost.wire.json import NotJson, read_json
 
-#: The topic with the pieces of large files.
 FILES = "roost-files"
+"""The topic that holds the chunks of large files."""
 _INSIDE = 500_000
-#: All files of a record together, as it tells of them; servers take 1 MB unless told otherwise.
 _ROOM = 900_000
+"""The maximum encoded size of a record's files, in bytes. Kafka's default limit is 1 MB."""
 
 
 def fields(value: bytes) -> dict[str, Any]:
-    """Return the fields of a record; none if it is no JSON object, for anybody may write one."""
+    """Parse a record as a JSON object, or return {} if it is not one. Anyone may write records."""
     try:
-        found = json.loads(value)
+        parsed = json.loads(value)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def pack_files(log: RecordLog, files: Iterable[Path]) -> dict[str, Any]:
-    """Return how a record tells of files, by their names.
+    """Encode files for a record, keyed by file name.
 
     Raises:
-        LogDown: the log did not take the pieces of large ones.
+        LogDown: If the chunks of a large file cannot be sent.
     """
-    told: dict[str, Any] = {}
+    packed: dict[str, Any] = {}
     room = _ROOM
-    for each in sorted(files, key=lambda file: file.stat().st_size):
-        told[each.name] = pack(log, each.read_bytes(), room)
-        room -= _size(told[each.name])
-    return told
+    for path in sorted(files, key=lambda file: file.stat().st_size):
+        packed[path.name] = pack(log, path.read_bytes(), room)
+        room -= _size(packed[path.name])
+    return packed
 
 
 def pack(log: RecordLog, content: bytes, room: int = _ROOM) -> dict[str, Any]:
-    """Return how a record tells of a file, whose pieces are sent if it is large.
+    """Encode a file for a record, sending its chunks first if it is too large to inline.
 
     Args:
-        log: Where the record will go.
-        content: Of the file.
-        room: Bytes that the record has left for it.
+        log: The log that the record will be sent to.
+        content: The file's contents.
+        room: The number of bytes left in the record.
 
     Raises:
-        LogDown: the log did not take them.
+        LogDown: If the chunks cannot be sent.
     """
-    if len(content) <= _INSIDE and _size(told := _inside(content)) <= room:
-        return told
+    if len(content) <= _INSIDE and _size(inline := _inside(content)) <= room:
+        return inline
     sha256 = hashlib.sha256(content).hexdigest()
-    # Of one key, so that they are in one partition.
+    # All chunks have the same key, so that they go to one partition.
     starts = range(0, len(content), _INSIDE)
-    places = log.send(FILES, [(sha256, content[at : at + _INSIDE]) for at in starts])
+    positions = log.send(FILES, [(sha256, content[at : at + _INSIDE]) for at in starts])
     return {
         "sha256": sha256,
-        "partition": places[0][0],
-        "offsets": [offset for _, offset in places],
+        "partition": positions[0][0],
+        "offsets": [offset for _, offset in positions],
     }
 
 
@@ -83,11 +83,11 @@ def _size(told: Mapping[str, Any]) -> int:
 
 
 def unpack(log: RecordLog, told: object) -> bytes:
-    """Return the file that a record tells of.
+    """Decode a file from a record, fetching its chunks if necessary.
 
     Raises:
-        ValueError: it tells of none, or its pieces are others by now.
-        LogDown: they are not to be had.
+        ValueError: If the encoding is invalid, or the chunks no longer match the checksum.
+        LogDown: If the chunks cannot be fetched.
     """
     if not isinstance(told, Mapping):
         raise ValueError(f"a file is an object with json, base64 or sha256, not {told!r:.40}")  # noqa: TRY004 - of a record

@@ -1,7 +1,8 @@
-"""Copies MQTT messages into a Kafka topic: telemetry, outcomes of rounds, sensors' readings.
+"""Copy MQTT messages, such as telemetry, round outcomes and sensor readings, to a Kafka topic.
 
-The broker gets its acknowledgement once Kafka has the record, and keeps messages while this is
-away. So each comes at least once, unless it was published with QoS 0 meanwhile.
+A message is acknowledged only once Kafka has its record, and the broker queues messages while the
+copier is offline. Delivery is therefore at least once, except for QoS 0 messages published while
+it is offline.
 """
 
 import json
@@ -23,7 +24,7 @@ _BATCH: Final = 500
 _LARGE: Final = 500_000
 
 _Inbox: TypeAlias = "queue.SimpleQueue[tuple[Received, Token] | str]"
-"""Messages that came, and what is wrong, as text."""
+"""A queue of received messages and, as strings, fatal errors."""
 
 
 def copy(
@@ -34,41 +35,41 @@ def copy(
     topic: str,
     on_copied: Callable[[int], None] = lambda _count: None,
 ) -> None:
-    """Copy messages for ever: the key is the MQTT topic, the value the payload as it came.
+    """Copy messages indefinitely, with the MQTT topic as the key and the payload as the value.
 
     Args:
-        settings: Where the broker is.
-        log: Kafka.
-        name: The MQTT client id, by which the broker knows what this one still lacks.
+        settings: The broker's connection settings.
+        log: The Kafka connection.
+        name: The MQTT client id, which identifies the persistent session.
         filters: Topic filters to subscribe to.
-        topic: Where to in Kafka.
-        on_copied: Hears how many were copied, after each batch.
+        topic: The destination Kafka topic.
+        on_copied: Called after each batch with the number of messages in it.
 
     Raises:
-        LogDown: Kafka is away; what it lacks comes again at the next start.
-        BrokerRefused: the broker does not let this one read, or another one has its name.
+        LogDown: If Kafka is unavailable. Uncopied messages are redelivered at the next start.
+        BrokerRefused: If the broker denies a subscription, or another client uses the same id.
     """
     prefix = settings.topic_prefix
     inbox: _Inbox = queue.SimpleQueue()
     session = Session(
-        settings.model_copy(update={"topic_prefix": ""}),  # it is not before all topics here
+        settings.model_copy(update={"topic_prefix": ""}),  # Not every filter gets the prefix.
         prefix + name,
         rng=random.Random(),  # noqa: S311 - jitter
         expiry_s=_SESSION_S,
     )
     session.on_fatal = inbox.put
-    session.on_forbidden = lambda filter_, why: inbox.put(
-        f"the broker lets nobody here read {filter_}: {why}"
+    session.on_forbidden = lambda filter_, reason: inbox.put(
+        f"the broker lets nobody here read {filter_}: {reason}"
     )
-    wanted = [_prefixed(prefix, each) for each in filters]
-    session.subscribe(wanted, lambda *came: inbox.put(came), once=True)
+    subscriptions = [_prefixed(prefix, filter_) for filter_ in filters]
+    session.subscribe(subscriptions, lambda *came: inbox.put(came), once=True)
     session.start()
     try:
         while True:
             batch = _take(inbox)
             log.send(
                 topic,
-                [(each.topic.removeprefix(prefix), _value(log, each.payload)) for each, _ in batch],
+                [(msg.topic.removeprefix(prefix), _value(log, msg.payload)) for msg, _ in batch],
             )
             for _, token in batch:
                 session.ack(token)
@@ -78,9 +79,9 @@ def copy(
 
 
 def _prefixed(prefix: str, said: str) -> str:
-    """Put the prefix where it belongs: not before the broker's own topics, nor before a group.
+    """Add the topic prefix to a filter, except to `$` topics and a shared subscription's group.
 
-    Whoever shares a subscription names its group before the filter (MQTT 5.0, section 4.8.2).
+    A shared subscription has its group name before the filter (MQTT 5.0, section 4.8.2).
     """
     if said.startswith("$share/") and said.count("/") > 1:
         _, group, rest = said.split("/", 2)
@@ -89,20 +90,20 @@ def _prefixed(prefix: str, said: str) -> str:
 
 
 def _take(inbox: _Inbox) -> list[tuple[Received, Token]]:
-    """Wait for a message, and take along what else is there.
+    """Wait for a message, and return it in a batch with any others that are queued.
 
     Raises:
-        BrokerRefused: something is wrong.
+        BrokerRefused: If the queue holds an error.
     """
-    found: list[tuple[Received, Token]] = []
-    while not found or (len(found) < _BATCH and not inbox.empty()):
-        each = inbox.get()
-        if isinstance(each, str):
-            raise BrokerRefused(each)
-        found.append(each)
-    return found
+    batch: list[tuple[Received, Token]] = []
+    while not batch or (len(batch) < _BATCH and not inbox.empty()):
+        entry = inbox.get()
+        if isinstance(entry, str):
+            raise BrokerRefused(entry)
+        batch.append(entry)
+    return batch
 
 
 def _value(log: RecordLog, payload: bytes) -> bytes:
-    """The payload, or where its pieces are if it is too large for a record."""
+    """Return the payload, or a reference to its chunks if it is too large for one record."""
     return payload if len(payload) <= _LARGE else json.dumps(pack(log, payload)).encode()

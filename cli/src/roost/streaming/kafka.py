@@ -1,4 +1,4 @@
-"""Apache Kafka as the log."""
+"""The Apache Kafka implementation of `RecordLog`."""
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -38,23 +38,23 @@ _LASTING = {
     KafkaError.TOPIC_AUTHORIZATION_FAILED,
     KafkaError.TOPIC_EXCEPTION,
 }
-#: A topic may get more partitions, or be deleted and made anew, while it is read.
 _LOOK_AGAIN_S = 10.0
-#: Kafka forgets how far a name has read 7 days after that was noted, also while it goes on reading.
+"""Seconds between checks for a topic that has gained partitions or been recreated."""
 _NOTE_AGAIN_S = 86_400.0
+"""Seconds between recommits. Kafka drops an offset 7 days after its commit, even while in use."""
 
 
 @dataclass
 class Kafka:
     """A connection to Kafka.
 
-    Partitions are assigned and not subscribed to: joining a group takes seconds, and each name
-    has one reader.
+    Partitions are assigned directly rather than subscribed to, because joining a group takes
+    seconds and each group has only one consumer.
 
     Args:
-        servers: `HOST:PORT`, several with commas between them.
-        name: The consumer group that remembers how far this one has read.
-        more: Other settings of librdkafka, such as those for TLS.
+        servers: A comma-separated list of `HOST:PORT` addresses.
+        name: The consumer group that stores this client's offsets.
+        more: Additional librdkafka settings, such as those for TLS.
     """
 
     servers: str
@@ -64,14 +64,14 @@ class Kafka:
     _consumer: Any = field(default=None, init=False)
 
     def _settings(self) -> dict[str, str | int | float | bool]:
-        # librdkafka writes a line for each try to connect: twenty a second, if nobody says less.
+        # librdkafka logs every connection attempt, and by default makes twenty per second.
         return {"bootstrap.servers": self.servers, "reconnect.backoff.ms": 2000, **self.more}
 
     def check(self) -> None:
-        """Find out whether there is anybody.
+        """Check that Kafka is reachable.
 
         Raises:
-            LogDown: there is not, or an option is none.
+            LogDown: If it is unreachable, or a setting is invalid.
         """
         try:
             AdminClient(self._settings()).list_topics(timeout=_LOOK_AGAIN_S)
@@ -80,14 +80,14 @@ class Kafka:
 
     def send(self, topic: str, records: Sequence[tuple[str, bytes]]) -> list[tuple[int, int]]:
         """Append records; see `RecordLog`."""
-        places: dict[int, tuple[int, int]] = {}
-        problems: list[object] = []
+        positions: dict[int, tuple[int, int]] = {}
+        errors: list[object] = []
 
         def report(number: int, problem: KafkaError | None, message: Any) -> None:
             if problem is not None:
-                problems.append(problem)
+                errors.append(problem)
             else:
-                places[number] = message.partition(), message.offset()
+                positions[number] = message.partition(), message.offset()
 
         try:
             if self._producer is None:
@@ -100,12 +100,12 @@ class Kafka:
             self._producer.flush(_ANSWER_S + 5)
         except (KafkaException, BufferError, SystemError) as problem:
             self._producer = None
-            # Python's complaint that `report` was called with a fatal error set names that.
+            # If `report` is called with a fatal error set, that error is the SystemError's cause.
             raise self._down(problem.__cause__ or problem) from problem
-        if len(places) < len(records):
-            self._producer = None  # one whose topic was made anew never finds it again
-            raise self._down(problems[0] if problems else "no answer")
-        return [places[number] for number in range(len(records))]
+        if len(positions) < len(records):
+            self._producer = None  # A producer never finds a recreated topic again.
+            raise self._down(errors[0] if errors else "no answer")
+        return [positions[number] for number in range(len(records))]
 
     def follow(self, topic: str, wait_s: float) -> Iterator[Record | None]:
         """Yield records; see `RecordLog`."""
@@ -118,17 +118,17 @@ class Kafka:
         try:
             self._assign(topic, parts)
             self._note_again()
-            looked = noted = time.monotonic()
+            checked_at = committed_at = time.monotonic()
             while True:
-                if time.monotonic() - noted > _NOTE_AGAIN_S:
-                    with suppress(KafkaException):  # away: there are days left
+                if time.monotonic() - committed_at > _NOTE_AGAIN_S:
+                    with suppress(KafkaException):  # There are days left to retry.
                         self._note_again()
-                    noted = time.monotonic()
-                if time.monotonic() - looked > _LOOK_AGAIN_S:
-                    with suppress(KafkaException, LogDown):  # away: it reads on when it is back
+                    committed_at = time.monotonic()
+                if time.monotonic() - checked_at > _LOOK_AGAIN_S:
+                    with suppress(KafkaException, LogDown):  # Reading resumes when Kafka is back.
                         if parts != (parts := self._parts(admin, topic, _LOOK_AGAIN_S)):
                             self._assign(topic, parts)
-                    looked = time.monotonic()
+                    checked_at = time.monotonic()
                 message = self._consumer.poll(wait_s)
                 if message is None:
                     yield None
@@ -177,80 +177,80 @@ class Kafka:
         )
 
     def commit(self, record: Record) -> None:
-        """Note how far; see `RecordLog`."""
-        place = TopicPartition(record.topic, record.partition, record.offset + 1)
+        """Commit a record's offset; see `RecordLog`."""
+        position = TopicPartition(record.topic, record.partition, record.offset + 1)
         try:
-            self._consumer.commit(offsets=[place], asynchronous=False)
+            self._consumer.commit(offsets=[position], asynchronous=False)
         except KafkaException as problem:
             raise self._down(problem) from problem
 
     def pass_over(self, topic: str, why: str) -> None:
-        """Note that nothing of a topic need come that is there now, unless that was done for this.
+        """Skip all records now in a topic, unless they were already skipped for the same `why`.
 
         Args:
             topic: The topic.
-            why: Kafka keeps it until something else is noted.
+            why: A marker, stored as offset metadata until the next commit.
 
         Raises:
-            LogDown: it was not noted.
+            LogDown: If the offsets cannot be committed.
         """
         try:
             admin, reader = AdminClient(self._settings()), self._reader()
             _, parts = self._parts(admin, topic, _ANSWER_S)
-            noted = reader.committed([TopicPartition(topic, each) for each in parts], _ANSWER_S)
-            if all(each.metadata != why for each in noted):
-                ends = [reader.get_watermark_offsets(each, _ANSWER_S)[1] for each in noted]
-                places = [
-                    TopicPartition(topic, each.partition, max(each.offset, end), why)
-                    for each, end in zip(noted, ends, strict=True)
+            committed = reader.committed([TopicPartition(topic, part) for part in parts], _ANSWER_S)
+            if all(part.metadata != why for part in committed):
+                ends = [reader.get_watermark_offsets(part, _ANSWER_S)[1] for part in committed]
+                positions = [
+                    TopicPartition(topic, part.partition, max(part.offset, end), why)
+                    for part, end in zip(committed, ends, strict=True)
                 ]
-                reader.commit(offsets=places, asynchronous=False)
+                reader.commit(offsets=positions, asynchronous=False)
             reader.close()
         except KafkaException as problem:
             raise self._down(problem) from problem
 
     def _note_again(self) -> None:
-        noted = self._consumer.committed(self._consumer.assignment(), _ANSWER_S)
-        if noted := [each for each in noted if each.offset >= 0]:
-            self._consumer.commit(offsets=noted, asynchronous=False)
+        committed = self._consumer.committed(self._consumer.assignment(), _ANSWER_S)
+        if committed := [part for part in committed if part.offset >= 0]:
+            self._consumer.commit(offsets=committed, asynchronous=False)
 
     def _assign(self, topic: str, parts: tuple[str, list[int]]) -> None:
-        self._consumer.assign([TopicPartition(topic, each, OFFSET_STORED) for each in parts[1]])
+        self._consumer.assign([TopicPartition(topic, part, OFFSET_STORED) for part in parts[1]])
 
     def _parts(self, admin: AdminClient, topic: str, timeout_s: float) -> tuple[str, list[int]]:
-        """The id and the partitions of a topic, which is made if there is none."""
-        until = time.monotonic() + timeout_s
+        """Return a topic's id and partitions, creating the topic if it does not exist."""
+        deadline = time.monotonic() + timeout_s
         while (known := self._known_parts(admin, topic, timeout_s)) is None:
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 raise self._down(f"topic {topic} has no partitions")
-            made = admin.create_topics([NewTopic(topic, 1)])[topic]
+            creation = admin.create_topics([NewTopic(topic, 1)])[topic]
             try:
-                made.result(timeout_s)
+                creation.result(timeout_s)
             except KafkaException as problem:
-                # Whoever wrote first may have made it just now, with more partitions than one.
+                # A producer may have just created it, possibly with several partitions.
                 if problem.args[0].code() != KafkaError.TOPIC_ALREADY_EXISTS:
                     raise
-            time.sleep(_PAUSE_S)  # until the server tells of a new topic
+            time.sleep(_PAUSE_S)  # Give the server time to report the new topic.
         return known
 
     @staticmethod
     def _known_parts(
         admin: AdminClient, topic: str, timeout_s: float
     ) -> tuple[str, list[int]] | None:
-        asked = admin.describe_topics(TopicCollection([topic]), request_timeout=timeout_s)
+        futures = admin.describe_topics(TopicCollection([topic]), request_timeout=timeout_s)
         try:
-            found = asked[topic].result()
+            description = futures[topic].result()
         except KafkaException as problem:
             if problem.args[0].code() == KafkaError.UNKNOWN_TOPIC_OR_PART:
                 return None
             raise
-        parts = sorted(each.id for each in found.partitions)
-        return (str(found.topic_id), parts) if parts else None
+        parts = sorted(part.id for part in description.partitions)
+        return (str(description.topic_id), parts) if parts else None
 
     def _down(self, problem: object) -> LogDown:
-        found = problem.args[0] if isinstance(problem, KafkaException) else problem
-        if not isinstance(found, KafkaError):
-            return LogDown(f"Kafka at {self.servers}: {found}")
-        kind = LogRefused if found.code() in _LASTING else LogDown
-        silent = " does not answer" if found.code() in _SILENT else ""
-        return kind(f"Kafka at {self.servers}{silent}: {found.str()}")
+        error = problem.args[0] if isinstance(problem, KafkaException) else problem
+        if not isinstance(error, KafkaError):
+            return LogDown(f"Kafka at {self.servers}: {error}")
+        kind = LogRefused if error.code() in _LASTING else LogDown
+        silent = " does not answer" if error.code() in _SILENT else ""
+        return kind(f"Kafka at {self.servers}{silent}: {error.str()}")

@@ -1,4 +1,4 @@
-"""What is asked of a log such as Kafka: append records, read them in order, note how far."""
+"""The interface to a log such as Kafka: append records, read them in order, commit offsets."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -6,23 +6,23 @@ from typing import Protocol, runtime_checkable
 
 
 class LogDown(Exception):  # noqa: N818 - names a state
-    """The log did not take a record, or cannot be read; the message says why."""
+    """A failure to write to or read from the log. The message gives the reason."""
 
 
 class LogRefused(LogDown):
-    """It will not take or show this later, either, unless somebody changes something."""
+    """A permanent failure, which retrying will not fix without a configuration change."""
 
 
 @dataclass(frozen=True)
 class Record:
-    """One record.
+    """A record in the log.
 
     Attributes:
-        topic: Where it is.
-        partition: Which part of the topic.
-        offset: Its place there.
-        key: What it is about; may be empty.
-        value: Its content.
+        topic: The record's topic.
+        partition: The partition within the topic.
+        offset: The offset within the partition.
+        key: The record's key, which may be empty.
+        value: The record's content.
     """
 
     topic: str
@@ -33,44 +33,44 @@ class Record:
 
 
 class RecordLog(Protocol):
-    """A connection to the log under a name, by which it remembers how far this one has read."""
+    """A connection to a log, under a consumer name for which the log stores read offsets."""
 
     def send(self, topic: str, records: Sequence[tuple[str, bytes]]) -> list[tuple[int, int]]:
-        """Append keys and values; return their partitions and offsets once the log has all.
+        """Append key-value pairs, and return their partitions and offsets once all are stored.
 
         Raises:
-            LogDown: it has not; some of them may be there.
+            LogDown: If not all records were stored. Some may have been.
         """
 
     def follow(self, topic: str, wait_s: float) -> Iterator[Record | None]:
-        """Yield the records after the last one that was committed; None where none came in time.
+        """Yield the records after the last commit, and None whenever `wait_s` passes without one.
 
         Raises:
-            LogDown: they cannot be read.
+            LogDown: If the topic cannot be read.
         """
 
     def fetch(self, topic: str, partition: int, offsets: Sequence[int]) -> Iterator[bytes]:
-        """Yield the values of some records, whose offsets grow.
+        """Yield the values of the records at `offsets`, which must be in ascending order.
 
         Raises:
-            LogDown: one of them is not to be had, perhaps because it is too old.
+            LogDown: If a record is unavailable, for example because it has expired.
         """
 
     def commit(self, record: Record) -> None:
-        """Note that this record and all before it in its partition need not come again.
+        """Mark this record and all earlier ones in its partition as processed.
 
         Raises:
-            LogDown: it was not noted.
+            LogDown: If the offset cannot be committed.
         """
 
 
 @runtime_checkable
 class PassesOver(Protocol):
-    """A log that can leave out what is old."""
+    """A log that can skip its backlog."""
 
     def pass_over(self, topic: str, why: str) -> None:
-        """Note that nothing of a topic need come that is there now, unless that was done for this.
+        """Skip all records now in a topic, unless they were already skipped for the same `why`.
 
         Raises:
-            LogDown: it was not noted.
+            LogDown: If the offsets cannot be committed.
         """

@@ -1,8 +1,8 @@
-"""Does tasks that come over Kafka: runs a command for each, and answers with its outputs.
+"""A worker that reads tasks from Kafka, runs a command for each and responds with its outputs.
 
-The command is a program as a proplet runs it: `ROOST_TASK` names its arguments and variables,
-`ROOST_IN` and `ROOST_OUT` the folders with its files. One that can stays loaded from one task to
-the next. It has the rights of the user who started this.
+The command runs as it would under a proplet: `ROOST_TASK` points to its arguments and variables,
+and `ROOST_IN` and `ROOST_OUT` to its input and output directories. It stays loaded between tasks
+if it supports that, and it has the permissions of the user who started the worker.
 """
 
 import json
@@ -28,22 +28,22 @@ def work(
     clock: Callable[[], float] = time.time,
     on_done: Callable[[str, str | None], None] = lambda _task, _problem: None,
 ) -> None:
-    """Do the tasks of a node, for ever.
+    """Process a node's tasks indefinitely.
 
-    A task is committed after its answer is sent: whoever is killed in between does it again.
-    Those whose time is over are passed over, such as all that came while this node was away. What
-    else is wrong with a record is its answer.
+    A task is committed after its response is sent, so a worker killed in between runs it again.
+    Expired tasks, such as those sent while the node was offline, are skipped. Any other problem
+    with a record is reported in the response.
 
     Args:
-        log: Its name belongs to this node alone.
-        node: Whose tasks.
-        topics: Where tasks come from, and where answers go to.
-        command: What does them.
-        clock: Seconds since the epoch.
-        on_done: Hears each task's id, and why it failed or was passed over, if it was.
+        log: The log, under a consumer name that only this node uses.
+        node: The node whose tasks to process.
+        topics: The topics for tasks and for responses.
+        command: The command that runs the tasks.
+        clock: Returns the Unix time in seconds.
+        on_done: Called with each task's id and why it failed or was skipped, or None on success.
 
     Raises:
-        LogDown: the log is away.
+        LogDown: If the log is unavailable.
     """
     with Command(command) as program:
         for record in log.follow(topics[0], _LOOK_S):
@@ -56,11 +56,11 @@ def work(
 
 
 def _task_of(record: Record, node: str) -> dict[str, Any] | None:
-    """The fields of a record for this node, by its key; or by `node`, where tools set no key."""
+    """Return a record's fields if its key, or its `node` field if it has no key, is this node."""
     if record.key not in (node.encode(), b""):
         return None
-    found = fields(record.value)
-    return found if record.key or found.get("node") == node else None
+    task = fields(record.value)
+    return task if record.key or task.get("node") == node else None
 
 
 def _do(
@@ -71,38 +71,42 @@ def _do(
     program: Command,
     clock: Callable[[], float],
 ) -> str | None:
-    """Answer a task; return why it failed or had no answer, if so."""
+    """Run a task and send the response. Return why it failed or was skipped, or None."""
     missing = [name for name, kind in _KINDS.items() if not isinstance(task.get(name), kind)]
     if missing:
-        found = {"failed": f"its record has no usable {', '.join(missing)}"}
+        outcome = {"failed": f"its record has no usable {', '.join(missing)}"}
     elif (left_s := task["until"] - clock()) > 0:
-        found = _run(log, task, program, left_s)
+        outcome = _run(log, task, program, left_s)
     else:
         return f"passed over: its time ended {-left_s:.0f} s ago, by this machine's clock"
-    answer = {"node": node, "task_id": task.get("task_id"), **found}
+    answer = {"node": node, "task_id": task.get("task_id"), **outcome}
     log.send(topic, [(node, json.dumps(answer, ensure_ascii=False).encode())])
-    return found.get("failed")
+    return outcome.get("failed")
 
 
 def _run(log: RecordLog, task: dict[str, Any], command: Command, left_s: float) -> dict[str, Any]:
-    """Run the command; its outputs, or why it failed."""
+    """Run the command, and return the response fields: its outputs or the reason it failed."""
     with TemporaryDirectory(prefix="roost-") as name:
         folder = Path(name)
         inputs, outputs = folder / "in", folder / "out"
         inputs.mkdir()
         outputs.mkdir()
         try:
-            for each, told in task["in"].items():
-                (inputs / Path(each).name).write_bytes(unpack(log, told))
+            for filename, packed in task["in"].items():
+                (inputs / Path(filename).name).write_bytes(unpack(log, packed))
         except (ValueError, OSError, LogDown) as problem:
             return {"failed": f"its inputs: {problem}"}
-        about = {field: task[field] for field in ("task_id", "args", "env")}
-        (folder / "task.json").write_text(json.dumps({**about, "attempt": 1}))
-        places = {
+        spec = {field: task[field] for field in ("task_id", "args", "env")}
+        (folder / "task.json").write_text(json.dumps({**spec, "attempt": 1}))
+        paths = {
             "ROOST_TASK": str(folder / "task.json"),
             "ROOST_IN": str(inputs),
             "ROOST_OUT": str(outputs),
         }
-        if failed := command.do(places, left_s):
+        if failed := command.do(paths, left_s):
             return {"failed": failed}
-        return {"out": pack_files(log, (each for each in outputs.iterdir() if each.is_file()))}
+        return {
+            "out": pack_files(
+                log, (filename for filename in outputs.iterdir() if filename.is_file())
+            )
+        }
