@@ -1,5 +1,5 @@
-"""The dashboard: a Roost over HTTP, as a REST API and a live page.
+"""The dashboard: a REST API and a live web page for a Roost site.
 
-It reads retained topics and publishes orders. What it knows it has from there, and it keeps none of
-it on a disk.
+It reads retained topics and publishes requests. All its state comes from those topics, and none of
+it is stored on disk.
 """

@@ -23,7 +23,7 @@ _CHECK_S: Final = 1.0
 
 
 def build(settings: DashboardSettings, context: Context) -> Wiring:
-    """Put the dashboard's parts together."""
+    """Wire up the dashboard's components."""
     listening = open_socket(settings)
     watch = Watch(
         context.session, context.clock, Site(), settings.broker, reply_name(settings.username, NAME)
@@ -52,7 +52,7 @@ def build(settings: DashboardSettings, context: Context) -> Wiring:
 
 
 def main() -> int:
-    """Run the dashboard until it is told to end."""
+    """Run the dashboard until it is stopped."""
     settings = load_settings(DashboardSettings)
     return serve(NAME, settings, lambda context: build(settings, context), clean=True)
 

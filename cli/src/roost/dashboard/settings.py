@@ -7,7 +7,7 @@ from roost.chassis.settings import ServiceSettings
 
 
 class DashboardSettings(ServiceSettings):
-    """What the dashboard can be told."""
+    """The dashboard's settings."""
 
     state_dir: Path = Field(
         default=Path(".roost/dashboard"), description="folder of the dashboard's own state"

@@ -1,1 +1,1 @@
-"""HTTP on one side, MQTT on the other."""
+"""Adapters between the dashboard's HTTP API and MQTT."""

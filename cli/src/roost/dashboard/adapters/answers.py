@@ -1,4 +1,4 @@
-"""One thing as the answer to a request: as it stands, or once it has ended."""
+"""Responses that show one entity, either immediately or once it has finished."""
 
 import asyncio
 from contextlib import suppress
@@ -26,29 +26,29 @@ Wait = Annotated[
 
 
 def one(watch: Watch, kind: Kind, id_: str, wait_s: float = 0) -> Response:
-    """Return the answer that shows a thing with all that is known of it.
+    """Return a response with an entity's details, waiting up to `wait_s` for it to finish.
 
     Raises:
-        HTTPException: there is none of this id.
+        HTTPException: If the id is unknown.
     """
     return _Thing(watch, kind, id_, wait_s, {})
 
 
 def started(watch: Watch, kind: Kind, id_: str, wait_s: float = 0, **more: object) -> Response:
-    """Return the answer to the order that made a thing, with more fields if there are some."""
-    answer = _Thing(watch, kind, id_, wait_s, more)
-    answer.status_code = HTTPStatus.CREATED
-    answer.headers["Location"] = f"/api/v1/{kind}s/{id_}"
-    return answer
+    """Return a 201 response for a newly created entity, with `more` as additional fields."""
+    response = _Thing(watch, kind, id_, wait_s, more)
+    response.status_code = HTTPStatus.CREATED
+    response.headers["Location"] = f"/api/v1/{kind}s/{id_}"
+    return response
 
 
 def unknown(kind: Kind, id_: str) -> HTTPException:
-    """Return the refusal for a thing that is not there."""
+    """Build the 404 error for an unknown entity."""
     return HTTPException(404, f"nothing is known of {kind} {id_}; /api/v1/{kind}s lists the others")
 
 
 async def await_end(watch: Watch, kind: Kind, id_: str, wait_s: float, receive: Receive) -> None:
-    """Return when a thing has ended or is gone, the time is over, or who asked has left."""
+    """Wait until an entity finishes or disappears, `wait_s` passes, or the client disconnects."""
     loop, changed = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
@@ -58,30 +58,30 @@ async def await_end(watch: Watch, kind: Kind, id_: str, wait_s: float, receive: 
         while (await receive())["type"] != "http.disconnect":
             pass
 
-    ignore, gone = watch.listen(wake), asyncio.create_task(until_gone())
-    gone.add_done_callback(lambda _: changed.set())
+    unsubscribe, disconnect = watch.listen(wake), asyncio.create_task(until_gone())
+    disconnect.add_done_callback(lambda _: changed.set())
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
-                while not gone.done() and _goes_on(watch, kind, id_):
+                while not disconnect.done() and _goes_on(watch, kind, id_):
                     await changed.wait()
                     changed.clear()
     finally:
-        ignore()
-        gone.cancel()
+        unsubscribe()
+        disconnect.cancel()
 
 
 def _goes_on(watch: Watch, kind: Kind, id_: str) -> bool:
     with watch.reading() as site:
         line = site.lines(kind).get(id_)
         if line is not None and line.ended_at != inf and kind is Kind.EXPERIMENT:
-            # Until its last version is measured, an earlier one passes for the best.
+            # Until its last version is evaluated, an earlier one would be reported as the best.
             return bool(site.existing(EXPERIMENT_STATE, ExperimentState, id_).measuring)
     return line is not None and line.ended_at == inf
 
 
 class _Thing(Response):
-    """Waits while it is sent, so that no thread is held meanwhile."""
+    """A response that waits asynchronously while being sent, so that it does not hold a thread."""
 
     def __init__(
         self, watch: Watch, kind: Kind, id_: str, wait_s: float, more: dict[str, object]
@@ -94,8 +94,8 @@ class _Thing(Response):
     def _now(self) -> bytes | None:
         watch, kind, id_ = self._which
         with watch.reading() as site:
-            found = item(site, kind, id_)
-        return None if found is None else _FIELDS.dump_json(found.model_dump() | self._more)
+            entity = item(site, kind, id_)
+        return None if entity is None else _FIELDS.dump_json(entity.model_dump() | self._more)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if self._wait_s:

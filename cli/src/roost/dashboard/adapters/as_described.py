@@ -1,8 +1,8 @@
-"""Holds each request to the OpenAPI document: method, type and size, and fields that nobody knows.
+"""Check each request's method, content type, size and fields against the OpenAPI document.
 
-An unknown field is no fault, or a program written for a later Roost could not talk to this one.
-But a slip must show: the answer lists it as `ignored`, or refuses it if the request says
-`Prefer: handling=strict` (RFC 7240).
+An unknown field is not an error, so that clients written for a later Roost still work. To make
+typos visible, the response lists it under `ignored`. With `Prefer: handling=strict` (RFC 7240), the
+request is rejected instead.
 """
 
 import json
@@ -30,19 +30,19 @@ _HEADER_CHARS: Final = 1000
 
 
 class AsDescribed:
-    """Lets through what the document describes."""
+    """Middleware that accepts only API requests that the OpenAPI document describes."""
 
     def __init__(self, app: ASGIApp, paths: Callable[[], Paths]) -> None:
-        """Guard an application.
+        """Wrap an application.
 
         Args:
-            app: What answers.
-            paths: Returns what it describes.
+            app: The application to protect.
+            paths: Returns the operations that its document describes.
         """
         self._app, self._paths = app, paths
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or say why not."""
+        """Validate a request, and forward or reject it."""
         if (
             scope["type"] != "http"
             or not scope["path"].startswith(f"{PREFIX}/")
@@ -56,15 +56,17 @@ class AsDescribed:
             limited = _limited(request, operation)
             body = await Request(scope, limited).body() if operation.content_type == JSON else None
             ignored = _ignored(request, operation, body)
-        except Refusal as no:
-            await problem(no.status_code, no.detail, dict(no.headers or {}))(scope, receive, send)
+        except Refusal as refusal:
+            await problem(refusal.status_code, refusal.detail, dict(refusal.headers or {}))(
+                scope, receive, send
+            )
         except ClientDisconnect:
             return
         else:
-            # The server leaves out the body of an answer to HEAD.
-            asked = {**scope, "method": "GET"} if request.method == "HEAD" else scope
+            # The server omits the body of a response to HEAD.
+            forwarded = {**scope, "method": "GET"} if request.method == "HEAD" else scope
             await self._app(
-                asked,
+                forwarded,
                 limited if body is None else _again(body, receive),
                 _naming(ignored, send) if ignored else send,
             )
@@ -72,44 +74,44 @@ class AsDescribed:
     def _operation(self, request: Request) -> Operation:
         path = request.scope["path"]
         methods = dict(self._paths().at(path))
-        if "GET" in methods and not path.endswith("/events"):  # which never end
+        if "GET" in methods and not path.endswith("/events"):  # An event stream never ends.
             methods["HEAD"] = methods["GET"]
         if request.method not in methods:
-            said = f"{request.method} {path} does nothing; /api/ describes what there is"
+            detail = f"{request.method} {path} does nothing; /api/ describes what there is"
             refusal = Refusal(
-                HTTPStatus.METHOD_NOT_ALLOWED if methods else HTTPStatus.NOT_FOUND, said
+                HTTPStatus.METHOD_NOT_ALLOWED if methods else HTTPStatus.NOT_FOUND, detail
             )
             refusal.headers = {"Allow": ", ".join(sorted(methods))} if methods else None
             raise refusal
         operation = methods[request.method]
         sent = request.headers.get("content-type", "").partition(";")[0].strip().lower()
-        # A form of another site can send neither type, and no PUT, which `curl -T` sends bare.
+        # A cross-site form cannot send either type, or use PUT. `curl -T` sends PUT with no type.
         is_bare_file = request.method == "PUT" and not sent and operation.content_type != JSON
         if request.method in _WITH_BODY and sent != operation.content_type and not is_bare_file:
             what = "JSON" if operation.content_type == JSON else "the file itself"
-            said = f"send {what}, as Content-Type {operation.content_type}"
-            raise Refusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, said)
+            detail = f"send {what}, as Content-Type {operation.content_type}"
+            raise Refusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, detail)
         return operation
 
 
 def _limited(request: Request, operation: Operation) -> Receive:
-    """Return what receives a body, and refuses a large one as soon as that is known."""
-    most = operation.body.get(MOST_BYTES, INLINE_LIMIT)
+    """Return a `receive` that rejects an oversized body as early as possible."""
+    limit = operation.body.get(MOST_BYTES, INLINE_LIMIT)
     refusal = Refusal(
         HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
-        f"an order has {most} bytes at most: offer large inputs as blobs"
+        f"an order has {limit} bytes at most: offer large inputs as blobs"
         if operation.content_type == JSON
-        else f"this takes files of {most >> 20} MB at most; the `roost` command takes larger ones",
+        else f"this takes files of {limit >> 20} MB at most; the `roost` command takes larger ones",
     )
     length, count = request.headers.get("content-length", "0"), 0
-    if not length.isdecimal() or int(length[:20]) > most:
+    if not length.isdecimal() or int(length[:20]) > limit:
         raise refusal
 
     async def receive() -> Message:
         nonlocal count
         message = await request.receive()
         count += len(message.get("body", b""))
-        if count > most:
+        if count > limit:
             raise refusal
         return message
 
@@ -121,15 +123,15 @@ def _ignored(request: Request, operation: Operation, body: bytes | None) -> list
         fields = read_json(body) if body else None
     except NotJson as error:
         raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, f"the body: {error}") from error
-    found = operation.unknown(request.query_params.multi_items(), fields)
-    if found and any(map(_STRICT.search, request.headers.getlist("prefer"))):
-        said = f"not known here: {some(found, _NAMED)}; /api/ describes what there is"
-        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, said)
-    return found
+    unknown = operation.unknown(request.query_params.multi_items(), fields)
+    if unknown and any(map(_STRICT.search, request.headers.getlist("prefer"))):
+        detail = f"not known here: {some(unknown, _NAMED)}; /api/ describes what there is"
+        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, detail)
+    return unknown
 
 
 def _again(body: bytes, receive: Receive) -> Receive:
-    """Return what receives a body that was read already."""
+    """Return a `receive` that replays a body that has already been read."""
     first: list[Message] = [{"type": "http.request", "body": body}]
 
     async def again() -> Message:
@@ -139,7 +141,7 @@ def _again(body: bytes, receive: Receive) -> Receive:
 
 
 def _naming(ignored: Sequence[str], send: Send) -> Send:
-    """Return what sends an answer that lists what was ignored: in a header, and in its JSON."""
+    """Return a `send` that lists the ignored fields in a header and in a JSON body."""
     field = f'"ignored":{json.dumps(ignored)},'.encode()
     is_due = False
 
@@ -147,7 +149,7 @@ def _naming(ignored: Sequence[str], send: Send) -> Send:
         nonlocal is_due
         if message["type"] == "http.response.start":
             headers = MutableHeaders(scope=message)
-            named = ",".join(quote(each, "=", errors="replace") for each in ignored)
+            named = ",".join(quote(name, "=", errors="replace") for name in ignored)
             headers["Roost-Ignored"] = named[:_HEADER_CHARS]
             is_file = "content-disposition" in headers
             is_due = headers.get("content-type") in (JSON, PROBLEM) and not is_file

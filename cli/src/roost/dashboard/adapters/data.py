@@ -1,4 +1,4 @@
-"""Data for the devices that this machine plays. To others it does not travel."""
+"""Routes that import data into this machine's simulated devices. Data is never sent to others."""
 
 import shlex
 from collections import defaultdict
@@ -26,13 +26,13 @@ TABLE_BYTES: Final = 100 << 20
 _BOARDS_DATA: Final = "/var/lib/roost/data"
 
 Name = Annotated[ModelName, Field(max_length=64)]
-"""Of data, and so of the model that learns from it."""
+"""The name of a dataset, which is also the name of the model trained on it."""
 
 router = APIRouter(tags=["Data"])
 
 
 class Reading(BaseModel):
-    """How a file is read: the options of `roost data import`. What is left out is found out."""
+    """The options of `roost data import` for parsing a file. Omitted options are detected."""
 
     file: str = Field(default="file", description="what the file is called")
     label: str = Field(default="", description="the column that is to be predicted")
@@ -56,30 +56,32 @@ class Reading(BaseModel):
 
     @property
     def answers(self) -> tables.Answers:
-        """What is said about the file."""
-        said = self.model_dump(
+        """The parsing options, in the form that the table importer takes."""
+        options = self.model_dump(
             include=set(Reading.model_fields) - {"file", "predict", "keep_totals"}
         )
-        sets = {name: frozenset(each) for name, each in said.items() if isinstance(each, list)}
-        return tables.Answers(**(said | sets))
+        sets = {
+            name: frozenset(value) for name, value in options.items() if isinstance(value, list)
+        }
+        return tables.Answers(**(options | sets))
 
     def command(self, file: str, label: str | None, name: str) -> str:
-        """Return the line by which a board's owner does the same there."""
-        words = ["roost", "data", "import", f"./{file}" if file.startswith("-") else file]
-        words += ["--label", label or "COLUMN", "--mount", name, "--data", _BOARDS_DATA]
+        """Return the equivalent command for a device owner to run on the device."""
+        argv = ["roost", "data", "import", f"./{file}" if file.startswith("-") else file]
+        argv += ["--label", label or "COLUMN", "--mount", name, "--data", _BOARDS_DATA]
         fields = set(Reading.model_fields) - {"file", "label"}
-        for field, said in self.model_dump(include=fields, exclude_defaults=True).items():
+        for field, setting in self.model_dump(include=fields, exclude_defaults=True).items():
             option = field.replace("_", "-")
-            if isinstance(said, bool):
-                words.append(f"--{option}" if said else f"--no-{option}")
+            if isinstance(setting, bool):
+                argv.append(f"--{option}" if setting else f"--no-{option}")
             else:
-                for each in said if isinstance(said, list) else [said]:
-                    words += [f"--{option}", each]
-        return shlex.join(words)
+                for value in setting if isinstance(setting, list) else [setting]:
+                    argv += [f"--{option}", value]
+        return shlex.join(argv)
 
 
 class Giving(Reading):
-    """Who gets the rows of a file."""
+    """Parsing options, and the devices that receive a file's rows."""
 
     label: str = Field(min_length=1, description="the column that is to be predicted")
     proplets: str = Field(
@@ -91,14 +93,14 @@ class Giving(Reading):
 
 
 class DataItem(BaseModel):
-    """Data of one name."""
+    """A dataset and the devices that have it."""
 
     name: str
     proplets: list[str] = Field(description="who has it")
 
 
 class Data(BaseModel):
-    """Which data there is, and who can be given more."""
+    """The available datasets, and the devices that accept uploads."""
 
     items: list[DataItem]
     local: list[str] = Field(description="the devices that this machine plays")
@@ -119,7 +121,7 @@ class ColumnItem(BaseModel):
 
 
 class Table(BaseModel):
-    """What a table would become."""
+    """A preview of how a table would be imported."""
 
     file: str
     name: str = Field(description="a name for its data and its model that is not in use")
@@ -133,14 +135,14 @@ class Table(BaseModel):
 
 
 class Share(BaseModel):
-    """What a device got."""
+    """The number of rows that a device received."""
 
     proplet: str
     rows: int
 
 
 class Given(BaseModel):
-    """What became of a table."""
+    """The result of importing a table."""
 
     name: str
     label: str
@@ -162,20 +164,20 @@ def _data(watch: Watched, machine: Here) -> Data:
 
 @router.post("/tables", summary="Look at a table", openapi_extra=file_of(TABLE_BYTES))
 def _look(watch: Watched, machine: Here, said: Annotated[Reading, Query()], file: Upload) -> Table:
-    """The body is the file, of 100 MB at most. Nothing of it is kept."""
+    """The body is the file, up to 100 MB. Nothing is stored."""
     with _table_problems():
-        look = look_at(file, said.answers, predict=said.predict, keep_totals=said.keep_totals)
-    done, name = look.imported, _unused(watch, machine, id_of(file, "table"))
+        preview = look_at(file, said.answers, predict=said.predict, keep_totals=said.keep_totals)
+    imported, name = preview.imported, _unused(watch, machine, id_of(file, "table"))
     return Table(
         file=file.name,
         name=name,
-        rows=None if done is None else done.rows,
-        columns=list(_columns(look)),
-        label=look.label,
-        predict=None if done is None else _predict(done),
-        questions=[_question(each) for each in look.questions],
-        notes=[] if done is None else [note.text for note in done.notes],
-        command=said.command(file.name, look.label, name),
+        rows=None if imported is None else imported.rows,
+        columns=list(_columns(preview)),
+        label=preview.label,
+        predict=None if imported is None else _predict(imported),
+        questions=[_question(question) for question in preview.questions],
+        notes=[] if imported is None else [note.text for note in imported.notes],
+        command=said.command(file.name, preview.label, name),
     )
 
 
@@ -186,47 +188,47 @@ def _look(watch: Watched, machine: Here, said: Annotated[Reading, Query()], file
     openapi_extra=file_of(TABLE_BYTES),
 )
 def _give(machine: Here, name: Name, said: Annotated[Giving, Query()], file: Upload) -> Given:
-    """The body is the file, of 100 MB at most. Among several devices its rows are dealt at random.
+    """The body is the file, up to 100 MB. Its rows are partitioned randomly among the devices.
 
-    For any other device the refusal has the `command` that its owner runs there.
+    If a device is not simulated here, the error includes the `command` for its owner to run.
     """
     from roost.client.dealing import deal_table  # noqa: PLC0415 - loads NumPy
 
-    named = [each.strip() for each in said.proplets.split(",") if each.strip()]
+    named = [device.strip() for device in said.proplets.split(",") if device.strip()]
     devices = played(machine, named, said.command(file.name, said.label, name))
-    whole = file.with_name(".whole")
+    full_table = file.with_name(".whole")
     with machine.giving, _table_problems():
         if (taken := machine.having(name, devices)) and not said.replace:
             have = f"{', '.join(taken)} already {'has' if len(taken) == 1 else 'have'}"
-            cure = "choose another name, or overwrite it (replace=true)"
-            raise Refusal(HTTPStatus.CONFLICT, f"{have} data called {name!r}: {cure}", taken=taken)
-        done = tables.import_table(
+            fix = "choose another name, or overwrite it (replace=true)"
+            raise Refusal(HTTPStatus.CONFLICT, f"{have} data called {name!r}: {fix}", taken=taken)
+        imported = tables.import_table(
             file,
-            whole,
+            full_table,
             said.label,
             said.answers,
             predict=said.predict,
             keep_totals=said.keep_totals,
         )
-        rows = machine.give(name, devices, lambda folders: deal_table(whole, folders))
-    left_out = [f"left out: {column}: {why}" for column, why in done.left_out.items()]
+        rows = machine.give(name, devices, lambda folders: deal_table(full_table, folders))
+    left_out = [f"left out: {column}: {reason}" for column, reason in imported.left_out.items()]
     return Given(
         name=name,
-        label=done.label.column.name,
-        predict=_predict(done),
-        proplets=[Share(proplet=each, rows=n) for each, n in zip(devices, rows, strict=True)],
-        notes=[*left_out, *(note.text for note in done.notes)],
+        label=imported.label.column.name,
+        predict=_predict(imported),
+        proplets=[Share(proplet=device, rows=n) for device, n in zip(devices, rows, strict=True)],
+        notes=[*left_out, *(note.text for note in imported.notes)],
         experiment=experiment_for(name, devices, min(rows)),
     )
 
 
 def played(machine: Machine, named: Sequence[str], command: str) -> list[str]:
-    """Return the devices that are to get data: those named, or all that this machine plays.
+    """Return the simulated devices that should receive data: those named, or else all of them.
 
     Raises:
-        Refusal: one is not among these, or there is none; it has the command for the owner.
+        Refusal: If a named device is not simulated here, or none is. It includes `command`.
     """
-    others = [each for each in named if each not in machine.devices]
+    others = [device for device in named if device not in machine.devices]
     if others or not machine.devices:
         raise Refusal(
             HTTPStatus.CONFLICT,
@@ -242,19 +244,20 @@ def _table_problems() -> Iterator[None]:
     try:
         yield
     except tables.OpenQuestions as asked:
-        questions = [_question(each) for each in asked.questions]
-        told = "; ".join(
-            f"{each.text}: answer with {' or '.join(answer.query for answer in each.answers)}"
-            for each in questions
+        questions = [_question(item) for item in asked.questions]
+        detail = "; ".join(
+            f"{item.text}: answer with {' or '.join(answer.query for answer in item.answers)}"
+            for item in questions
         )
-        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, told, questions=questions) from asked
+        raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, detail, questions=questions) from asked
     except tables.TableProblem as error:
         raise Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, str(error)) from error
 
 
 def _question(asked: tables.Question) -> Question:
     answers = [
-        Answer(text=answer_text(each), query=urlencode(as_query(each))) for each in asked.answers()
+        Answer(text=answer_text(options), query=urlencode(as_query(options)))
+        for options in asked.answers()
     ]
     return Question(text=asked.text, answers=answers)
 
@@ -264,16 +267,20 @@ def _predict(done: tables.Imported) -> tables.Predict:
 
 
 def _columns(look: Look) -> Iterator[ColumnItem]:
-    done = look.imported
-    read = {} if done is None else {each.name: each for each in (*done.features, done.label.column)}
-    values = {name: values_text(each) for name, each in read.items() if each.count}
-    if done is not None and done.label.classes:
-        classes = {name: count for name, (_, count) in done.label.classes.items()}
-        values[done.label.column.name] = counts_text(classes)
-    left_out = {} if done is None else done.left_out
-    for at, seen in enumerate(look.columns, 1):
-        name = seen.name or f"column {at}"
-        column = read.get(name, seen)
+    imported = look.imported
+    by_name = (
+        {}
+        if imported is None
+        else {col.name: col for col in (*imported.features, imported.label.column)}
+    )
+    values = {name: values_text(col) for name, col in by_name.items() if col.count}
+    if imported is not None and imported.label.classes:
+        classes = {name: count for name, (_, count) in imported.label.classes.items()}
+        values[imported.label.column.name] = counts_text(classes)
+    left_out = {} if imported is None else imported.left_out
+    for position, seen in enumerate(look.columns, 1):
+        name = seen.name or f"column {position}"
+        column = by_name.get(name, seen)
         yield ColumnItem(
             name=name,
             kind=column.kind,
@@ -286,20 +293,20 @@ def _columns(look: Look) -> Iterator[ColumnItem]:
 
 
 def _holders(watch: Watch, machine: Machine) -> dict[str, list[str]]:
-    """Return who has data, by its name. Of its own devices this machine knows sooner than they."""
+    """Return the devices that have each dataset. Local ones are read from disk, which is newer."""
     with watch.reading() as site:
-        told = {each: site.proplet(each).get("mounts", ()) for each in site.names(Kind.PROPLET)}
-    found = defaultdict(list)
-    for device, names in (told | {each: machine.names(each) for each in machine.devices}).items():
+        reported = {id_: site.proplet(id_).get("mounts", ()) for id_ in site.names(Kind.PROPLET)}
+    holders = defaultdict(list)
+    for device, names in (reported | {id_: machine.names(id_) for id_ in machine.devices}).items():
         for name in names:
-            found[name].append(device)
-    return dict(sorted(found.items()))
+            holders[name].append(device)
+    return dict(sorted(holders.items()))
 
 
 def _unused(watch: Watch, machine: Machine, wanted: str) -> str:
-    """Return a name that no data and no model has."""
+    """Return `wanted`, with a numeric suffix if a dataset or a model already has that name."""
     taken = set(_holders(watch, machine))
     with watch.reading() as site:
         taken.update(site.names(Kind.MODEL))
     names = (f"{wanted}-{n}" if n > 1 else wanted for n in range(1, len(taken) + 2))
-    return next(each for each in names if each not in taken)
+    return next(name for name in names if name not in taken)

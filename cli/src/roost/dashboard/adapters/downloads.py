@@ -1,4 +1,4 @@
-"""Files: versions of models, and what tasks have put out."""
+"""Routes that download model versions and task outputs."""
 
 import threading
 from http import HTTPStatus
@@ -17,12 +17,12 @@ from starlette.concurrency import run_in_threadpool
 
 _TYPES: Final = {"json": "application/json", "safetensors": BYTES}
 _ONE_BY_ONE: Final = threading.Lock()
-"""A file is in memory until it is sent."""
+"""Serializes model downloads, because each file is held in memory until it is sent."""
 DOWNLOADS: Final = (threading.BoundedSemaphore(8), "downloads are under way")
-"""Places of their own: a large file takes minutes, and somebody may want to cancel a task."""
+"""A separate limit for downloads, which can take minutes and must not block other requests."""
 
 _SURELY_WHOLE: Final = TEXT_CHARS - 256
-"""A task's state has the last bytes of what it printed, without the spaces at their ends."""
+"""The size below which stdout is complete. A task's state holds only its stripped tail."""
 _BYTES: Final[dict[str, Any]] = {"content": {BYTES: {}}}
 
 Which = Annotated[
@@ -33,7 +33,7 @@ router = APIRouter(tags=["Take"])
 
 
 class Output(BaseModel):
-    """Which output of a task."""
+    """The output of a task to download."""
 
     topic: str | None = Field(
         default=None,
@@ -46,7 +46,7 @@ class Output(BaseModel):
     "/models/{name}/versions/{version}/file",
     summary="One version of a model, as a file",
     response_class=Response,
-    responses={200: {"content": {each: {} for each in _TYPES.values()}}},
+    responses={200: {"content": {media_type: {} for media_type in _TYPES.values()}}},
 )
 def _file(
     watch: Watched,
@@ -54,10 +54,10 @@ def _file(
     version: Which,
     wanted: Annotated[Literal["stored", "onnx"], Query(alias="format")] = "stored",
 ) -> Response:
-    """As it is stored, it is a safetensors file, or JSON for a model that came so."""
+    """The stored format is safetensors, or JSON for a model that was published as JSON."""
     with refusals(*DOWNLOADS), _ONE_BY_ONE:
-        found, content = watch.sharing.roost().models.fetch(version, name)
-        stem, form, tag = f"{name}_v{found.version}", str(found.form), found.sha256
+        entry, content = watch.sharing.roost().models.fetch(version, name)
+        stem, form, tag = f"{name}_v{entry.version}", str(entry.form), entry.sha256
         if wanted == "onnx":
             from roost.client.onnx_models import as_onnx  # noqa: PLC0415 - loads NumPy
             from roost.protocol.round.model import parse_model  # noqa: PLC0415
@@ -80,9 +80,9 @@ async def _result(
     topic: Annotated[str | None, Query(description="which of several outputs")] = None,
     wait: Wait = 0,
 ) -> Response:
-    """Its device sends an output again, so this takes the operator's token.
+    """Requires the operator token, because the device has to resend the output.
 
-    Of a task without outputs it is what the program printed, if that is less than 3,840 bytes.
+    For a task without outputs, this returns what the program printed, if it is under 3,840 bytes.
     """
     await await_end(watch, Kind.TASK, task_id, wait, request.receive)
     with watch.reading() as site:
@@ -95,14 +95,14 @@ async def _result(
 def _printed(state: TaskState) -> bytes:
     printed = (state.stdout_tail or "").encode()
     if state.state is not TaskStatus.SUCCEEDED:
-        why = f"is {state.state}" + (f": {state.message}" if state.message else "")
+        reason = f"is {state.state}" + (f": {state.message}" if state.message else "")
     elif state.tally is not None:
-        why = f"ran on several devices: take that of each, as {state.task_id}:DEVICE"
+        reason = f"ran on several devices: take that of each, as {state.task_id}:DEVICE"
     elif len(printed) >= _SURELY_WHOLE:
-        why = "printed more than its state holds: launch it with `outputs` to get all"
+        reason = "printed more than its state holds: launch it with `outputs` to get all"
     else:
         return printed + b"\n" if printed else b""
-    raise HTTPException(HTTPStatus.CONFLICT, f"task {state.task_id} {why}")
+    raise HTTPException(HTTPStatus.CONFLICT, f"task {state.task_id} {reason}")
 
 
 @router.post(
@@ -112,7 +112,7 @@ def _printed(state: TaskState) -> bytes:
     responses={200: _BYTES},
 )
 def _output(watch: Watched, task_id: str, output: Output | None = None) -> Response:
-    """Have the device send it again. It keeps the outputs of a task until the task's deadline."""
+    """Ask the device to resend an output. It keeps a task's outputs until the task's deadline."""
     return _sent_again(watch, task_id, None if output is None else output.topic)
 
 

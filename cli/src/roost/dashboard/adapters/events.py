@@ -1,4 +1,4 @@
-"""Changes as server-sent events, which go on where they were after a lost connection."""
+"""The change feed as server-sent events, resumable after a lost connection."""
 
 import asyncio
 import json
@@ -16,9 +16,9 @@ from roost.dashboard.core.making import item
 from starlette.responses import StreamingResponse
 
 ALIVE_S: Final = 15.0
-"""A comment goes out after so long a silence."""
+"""Seconds of silence before a keep-alive comment is sent."""
 GATHER_S: Final = 0.1
-"""What changes again within this time is told once."""
+"""Seconds within which repeated changes to an entity are combined into one event."""
 
 
 router = APIRouter(tags=["See"])
@@ -26,7 +26,7 @@ router = APIRouter(tags=["See"])
 
 @cache
 def _boot_id() -> str:
-    """Tell the numbers of this process from another's; not at import, which forked ones share."""
+    """Return this process's event id prefix. It is lazy so that forked processes get their own."""
     return secrets.token_hex(4)
 
 
@@ -39,10 +39,11 @@ def _boot_id() -> str:
 async def _events(
     request: Request, watch: Watched, last_event_id: Annotated[str | None, Header()] = None
 ) -> StreamingResponse:
-    """Server-sent events: `change` says what a thing is now, or null if it is gone.
+    """Server-sent events. `change` carries an entity's current state, or null if it was removed.
 
-    Open them before you read the lists, so that nothing is missed between. `reset` means that too
-    much was missed: read the lists again. `broker` says that its connection was lost, or is back.
+    Open the stream before reading the lists, so that no change is missed. `reset` means that too
+    many changes were missed: read the lists again. `broker` reports that the broker connection was
+    lost or restored.
     """
     stream = follow(watch, request.is_disconnected, last_event_id)
     headers = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
@@ -52,19 +53,19 @@ async def _events(
 async def follow(
     watch: Watch, is_over: Callable[[], Awaitable[bool]], last_event_id: str | None = None
 ) -> AsyncIterator[str]:
-    """Yield events until the reader is gone.
+    """Yield server-sent events until the client disconnects.
 
     Args:
-        watch: What changes.
-        is_over: Whether nobody reads any more.
-        last_event_id: The last one that the reader had.
+        watch: The live read model.
+        is_over: Returns whether the client has disconnected.
+        last_event_id: The id of the last event that the client received.
     """
     loop, changed = asyncio.get_running_loop(), asyncio.Event()
 
     def wake() -> None:
         loop.call_soon_threadsafe(changed.set)
 
-    ignore = watch.listen(wake)
+    unsubscribe = watch.listen(wake)
     try:
         number = watch.feed.last
         if last_event_id:
@@ -86,17 +87,17 @@ async def follow(
             except TimeoutError:
                 yield ": still here\n\n"
     finally:
-        ignore()
+        unsubscribe()
 
 
 def _news(watch: Watch, number: int) -> tuple[int, str]:
-    """Return the number to go on from, and the events since."""
+    """Return the latest sequence number and the events after `number`."""
     with watch.reading() as site:
         news = watch.feed.since(number)
         if news.changes is None:
             return news.last, f"event: reset\nid: {_boot_id()}-{news.last}\ndata: {{}}\n\n"
-        found = [(last, change, item(site, *change)) for last, change in news.changes]
-    return news.last, "".join(_event(*each) for each in found)
+        changes = [(last, change, item(site, *change)) for last, change in news.changes]
+    return news.last, "".join(_event(*entry) for entry in changes)
 
 
 def _event(number: int, change: Change, now: Item | None) -> str:

@@ -1,7 +1,7 @@
-"""Who is answered: browsers that show this very site, and programs that call it by its name.
+"""Protection against cross-site request forgery and DNS rebinding.
 
-A page of another site can make a browser send requests here, and a name of another site can be made
-to lead here. Both would act with the rights of whoever sits before the browser.
+Another site's page can make a browser send requests here, and another site's host name can be made
+to resolve here. Either would act with the permissions of the browser's user.
 """
 
 from collections.abc import Collection
@@ -19,50 +19,52 @@ ALWAYS: Final = {
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "no-referrer",
 }
-"""No other site shows the page in a frame, where clicks would order things."""
+"""Security headers for every response. They forbid framing, which prevents clickjacking."""
 LOOPBACK: Final = ("localhost", "127.0.0.1", "[::1]")
 
 
 class OwnSiteOnly:
-    """Refuses what comes from pages of other sites, or under a name that is not ours."""
+    """Middleware that rejects cross-site requests and unknown Host headers."""
 
     def __init__(self, app: ASGIApp, names: Collection[str] | None) -> None:
-        """Guard an application.
+        """Wrap an application.
 
         Args:
-            app: What answers.
-            names: What it may be called, as `host:port`; None: anything, since who comes under
-                another name has no token there.
+            app: The application to protect.
+            names: The allowed Host headers, as `host:port`. None allows any, which is safe with
+                token authentication because a browser has no cookie for another host name.
         """
         self._app, self._names = app, None if names is None else frozenset(names)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or say why not."""
-        wrong = self._wrong(scope) if scope["type"] == "http" else None
-        answer = self._app if wrong is None else problem(*wrong)
+        """Forward or reject a request, and add the security headers to the response."""
+        rejection = self._wrong(scope) if scope["type"] == "http" else None
+        handler = self._app if rejection is None else problem(*rejection)
 
         async def say(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
                 for name, value in ALWAYS.items():
-                    headers.setdefault(name, value)  # the page has a stricter policy
+                    headers.setdefault(name, value)  # The page sets a stricter policy.
             await send(message)
 
-        await answer(scope, receive, say)
+        await handler(scope, receive, say)
 
     def _wrong(self, scope: Scope) -> tuple[HTTPStatus, str] | None:
         headers = Headers(scope=scope)
         host = headers.get("host", "").lower()
         if self._names is not None and host not in self._names:
-            said = f"this is not {host or 'a host without a name'}: call it {min(self._names)}"
-            return HTTPStatus.FORBIDDEN, said
+            detail = f"this is not {host or 'a host without a name'}: call it {min(self._names)}"
+            return HTTPStatus.FORBIDDEN, detail
         origin = headers.get("origin")
-        is_own = origin is None or origin.partition("://")[2].lower() == host
-        if not is_own or (headers.get("sec-fetch-site") == "cross-site" and _asks_data(scope)):
+        is_same_origin = origin is None or origin.partition("://")[2].lower() == host
+        if not is_same_origin or (
+            headers.get("sec-fetch-site") == "cross-site" and _asks_data(scope)
+        ):
             return HTTPStatus.FORBIDDEN, "requests from pages of other sites are refused"
         return None
 
 
 def _asks_data(scope: Scope) -> bool:
-    """Whether it is more than a link to the page that somebody follows."""
+    """Return whether a request does more than follow a link to the page."""
     return scope["method"] not in _SAFE or scope["path"].startswith("/api/")

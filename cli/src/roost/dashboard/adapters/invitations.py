@@ -1,4 +1,4 @@
-"""Invitations for phones and boards, with the code that they scan."""
+"""Create invitations, with QR codes, for phones and other devices."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import count
@@ -15,32 +15,38 @@ from roost.site.phones import devices_of, invite_phone, phones_state
 
 _WITHIN_S: Final = 5.0
 _PHONE_MINUTES: Final = 60
-"""The bridge keeps no invitation for longer."""
+"""The longest validity that the bridge allows for an invitation."""
 
 
 def phone(watch: Watch, site: Path | None, wish: Wish) -> Invitation:
-    """Invite a phone, by the bridge.
+    """Invite a phone through the bridge.
 
     Raises:
-        RoostError: there is none, or it refused.
+        RoostError: If no bridge is online, or it rejects the invitation.
     """
     minutes = min(wish.minutes, _PHONE_MINUTES)
-    with watch.sharing.wire() as wire:
-        taken = devices_of(phones_state(wire))
-        name = wish.name or next(each for n in count(1) if (each := f"iphone-{n}") not in taken)
-        found = invite_phone(
-            wire, name, site, minutes=minutes, within_s=_WITHIN_S, timeout_s=_WITHIN_S
+    with watch.sharing.wire() as connection:
+        taken = devices_of(phones_state(connection))
+        name = wish.name or next(
+            candidate for n in count(1) if (candidate := f"iphone-{n}") not in taken
+        )
+        invited = invite_phone(
+            connection, name, site, minutes=minutes, within_s=_WITHIN_S, timeout_s=_WITHIN_S
         )
     return Invitation(
-        name=name, link=found.link, trust_url=found.trust_url, minutes=minutes, qr=code(found.link)
+        name=name,
+        link=invited.link,
+        trust_url=invited.trust_url,
+        minutes=minutes,
+        qr=code(invited.link),
     )
 
 
 def board(site: Path | None, wish: Wish) -> Invitation:
-    """Invite a board at the broker's machine.
+    """Invite a device through the local broker directory.
 
     Raises:
-        RoostError: the broker is not reached by others, or lies elsewhere.
+        RoostError: If there is no local network-facing broker, or no join server is running.
     """
     if site is None:
         raise RoostError(
@@ -51,12 +57,12 @@ def board(site: Path | None, wish: Wish) -> Invitation:
     valid = timedelta(minutes=wish.minutes)
     if not is_served(folder.site()):
         raise RoostError("no join server is running: start `roost broker join-server`")
-    line, name = invite(folder, wish.name, wish.labels, datetime.now(UTC), valid)
-    command = f"roost proplet join '{line}'"
-    return Invitation(name=name, command=command, minutes=wish.minutes, qr=code(str(line)))
+    url, name = invite(folder, wish.name, wish.labels, datetime.now(UTC), valid)
+    command = f"roost proplet join '{url}'"
+    return Invitation(name=name, command=command, minutes=wish.minutes, qr=code(str(url)))
 
 
 def code(text: str) -> list[str]:
-    """Return a QR code, row by row."""
+    """Return a QR code as rows of 0 and 1, where 1 is a dark module."""
     matrix = segno.make(text, error="l", micro=False).matrix
     return ["".join("1" if module else "0" for module in row) for row in matrix]

@@ -1,4 +1,4 @@
-"""The route by which phones and boards are invited."""
+"""The route that invites phones and other devices."""
 
 from collections.abc import Mapping
 from typing import Literal
@@ -14,7 +14,7 @@ router = APIRouter(tags=["Order"])
 
 
 class Wish(BaseModel):
-    """Who is to be invited."""
+    """A request for an invitation."""
 
     kind: Literal["phone", "proplet"] = Field(description="proplet: a board or a computer")
     name: Id | None = Field(default=None, description="its id; null: the next free one")
@@ -23,7 +23,7 @@ class Wish(BaseModel):
 
 
 class Invitation(BaseModel):
-    """What the device needs; it is secret, and good once."""
+    """A secret, single-use invitation for a device."""
 
     name: str
     link: str | None = Field(default=None, description="what a phone opens")
@@ -37,7 +37,7 @@ class Invitation(BaseModel):
 
 @router.post("/invitations", status_code=201, summary="Invite a phone or a board")
 def _invite(request: Request, watch: Watched, wish: Wish) -> Invitation:
-    """A phone needs the bridge (`roost up --phones`), a board an open broker (`--listen`)."""
+    """Phones need the bridge (`roost up --phones`). Other devices need `roost up --listen`."""
     from roost.dashboard.adapters import invitations  # noqa: PLC0415 - its libraries are large
 
     with refusals():

@@ -1,4 +1,4 @@
-"""The machine that the dashboard runs on: the devices that it plays, and its programs."""
+"""The machine that the dashboard runs on, with its simulated devices and stored programs."""
 
 import shutil
 import threading
@@ -17,12 +17,12 @@ Written = TypeVar("Written")
 
 @dataclass(frozen=True)
 class Machine:
-    """Where things are kept that people bring.
+    """Local storage for uploaded data and programs.
 
     Attributes:
-        devices: Data folders of the devices that it plays, by name.
-        images: Folder of Wasm programs; None: it has none.
-        giving: Held by who looks what data there is, and then gives some.
+        devices: The data directory of each simulated device, by name.
+        images: The directory of Wasm programs, or None if there is none.
+        giving: The lock to hold while checking for a dataset and then writing it.
     """
 
     devices: Mapping[str, Path] = field(default_factory=dict)
@@ -30,54 +30,54 @@ class Machine:
     giving: threading.Lock = field(default_factory=threading.Lock)
 
     def having(self, name: str, devices: Sequence[str]) -> list[str]:
-        """Return those of its devices that have data of a name."""
-        folders = {each: self.devices[each] / name for each in devices}
-        return [each for each, at in folders.items() if at.is_dir() and any(at.iterdir())]
+        """Return the devices in `devices` that have a non-empty dataset called `name`."""
+        folders = {device: self.devices[device] / name for device in devices}
+        return [device for device, path in folders.items() if path.is_dir() and any(path.iterdir())]
 
     def names(self, device: str) -> list[str]:
-        """Return the names of a device's data."""
+        """Return the names of a device's datasets."""
         folders = self.devices[device].glob("[!.]*")
-        return [each.name for each in folders if self.having(each.name, [device])]
+        return [folder.name for folder in folders if self.having(folder.name, [device])]
 
     def give(
         self, name: str, devices: Sequence[str], write: Callable[[list[Path]], Written]
     ) -> Written:
-        """Give devices data, in the place of what has that name. Nobody sees a half of it.
+        """Write or replace a dataset on devices, without exposing partially written data.
 
         Args:
-            name: Of the data.
-            devices: Who gets it.
-            write: Makes and fills a folder for each; if it raises, nothing has changed.
+            name: The dataset's name.
+            devices: The devices that receive it.
+            write: Creates and fills one directory per device. If it raises, nothing changes.
         """
         with ExitStack() as stack:
-            beside = [
-                Path(stack.enter_context(self._aside(self.devices[each]))) for each in devices
+            staging = [
+                Path(stack.enter_context(self._aside(self.devices[device]))) for device in devices
             ]
-            written = write([each / "new" for each in beside])
-            for each in beside:
-                for file in (*(each / "new").iterdir(), each / "new"):
+            written = write([temp / "new" for temp in staging])
+            for temp in staging:
+                for file in (*(temp / "new").iterdir(), temp / "new"):
                     sync(file)
-            for each in beside:
-                place = each.with_name(name)
-                if place.is_symlink() or place.exists():
-                    place.rename(each / "old")
-                (each / "new").rename(place)
-                sync(place.parent)
+            for temp in staging:
+                target = temp.with_name(name)
+                if target.is_symlink() or target.exists():
+                    target.rename(temp / "old")
+                (temp / "new").rename(target)
+                sync(target.parent)
         return written
 
     @staticmethod
     def _aside(data: Path) -> TemporaryDirectory[str]:
-        """Return a folder that no task can read, and remove those that a killed process left."""
+        """Create a staging directory that tasks cannot read, and delete any left by a crash."""
         data.mkdir(parents=True, exist_ok=True)
-        for left in data.glob(".giving-*"):
-            shutil.rmtree(left, ignore_errors=True)
+        for stale in data.glob(".giving-*"):
+            shutil.rmtree(stale, ignore_errors=True)
         return TemporaryDirectory(prefix=".giving-", dir=data)
 
 
 def _machine(request: Request) -> Machine:
-    found: Machine = request.app.state.machine
-    return found
+    machine: Machine = request.app.state.machine
+    return machine
 
 
 Here = Annotated[Machine, Depends(_machine)]
-"""What routes are given."""
+"""The dependency that gives a route the `Machine`."""

@@ -1,4 +1,4 @@
-"""The API's own page: made of its OpenAPI document, readable without Internet and scripts."""
+"""Render the OpenAPI document as an API reference that needs no Internet access or scripts."""
 
 from collections.abc import Iterator, Mapping
 from html import escape
@@ -24,11 +24,7 @@ _SHALLOW: Final = 3
 
 
 def manual(openapi: Schema) -> str:
-    """Return the page.
-
-    Args:
-        openapi: The document.
-    """
+    """Render an OpenAPI document as an HTML page."""
     parts = [_HEAD]
     parts.append(
         '<p>The same for programs: <a href="/api/v1/openapi.json"><code>/api/v1/openapi.json</code>'
@@ -49,36 +45,38 @@ def manual(openapi: Schema) -> str:
 def _operation(openapi: Schema, path: str, method: str, operation: Schema) -> Iterator[str]:
     yield f"<section><h3>{escape(operation['summary'])}</h3>"
     yield f"<p><code><b>{method.upper()}</b> {escape(path)}</code></p>"
-    if about := operation.get("description"):
-        yield "".join(f"<p>{escape(part)}</p>" for part in about.split("\n\n"))
-    query = [each for each in operation.get("parameters", ()) if each["in"] == "query"]
+    if description := operation.get("description"):
+        yield "".join(f"<p>{escape(part)}</p>" for part in description.split("\n\n"))
+    query = [arg for arg in operation.get("parameters", ()) if arg["in"] == "query"]
     if query:
-        rows = ((each["name"], each["schema"], each.get("description", "")) for each in query)
+        rows = ((arg["name"], arg["schema"], arg.get("description", "")) for arg in query)
         yield f"<details><summary>Query</summary>{_table(openapi, rows)}</details>"
     if fields := _content(openapi, operation.get("requestBody", {})):
         yield f"<details><summary>Body</summary>{fields}</details>"
-    for status, answer in operation["responses"].items():
-        if status.startswith("2") and (content := _content(openapi, answer)):
+    for status, response in operation["responses"].items():
+        if status.startswith("2") and (content := _content(openapi, response)):
             yield f"<details><summary>Answer, {status}</summary>{content}</details>"
     yield "</section>\n"
 
 
 def _content(openapi: Schema, part: Schema) -> str:
-    """Return the fields of a body or an answer."""
+    """Render the fields of a request body or a response."""
     schema = part.get("content", {}).get("application/json", {}).get("schema", {})
     return _fields(openapi, schema, 0)
 
 
 def _fields(openapi: Schema, schema: Schema, depth: int) -> str:
-    found = _found(openapi, schema)
-    if not found.get("properties") or depth == _SHALLOW:
+    resolved = _found(openapi, schema)
+    if not resolved.get("properties") or depth == _SHALLOW:
         return ""
-    rows = ((name, each, each.get("description", "")) for name, each in found["properties"].items())
+    rows = (
+        (name, prop, prop.get("description", "")) for name, prop in resolved["properties"].items()
+    )
     return _table(openapi, rows, depth)
 
 
 def _found(openapi: Schema, schema: Schema) -> Schema:
-    """Follow a schema to what it refers to, through lists and what may be absent."""
+    """Resolve a schema through references, arrays and the first alternative of `anyOf`."""
     while True:
         if "$ref" in schema:
             name = schema["$ref"].rpartition("/")[2]
@@ -92,19 +90,19 @@ def _found(openapi: Schema, schema: Schema) -> Schema:
 
 
 def _table(openapi: Schema, rows: Iterator[tuple[str, Schema, str]], depth: int = 0) -> str:
-    found = ["<table>"]
-    for name, schema, about in rows:
+    html = ["<table>"]
+    for name, schema, description in rows:
         inner = _fields(openapi, schema, depth + 1)
         kind = escape(_kind(openapi, schema))
-        found.append(
-            f"<tr><td><code>{escape(name)}</code><td>{kind}<td>{escape(about)}{inner}</tr>"
+        html.append(
+            f"<tr><td><code>{escape(name)}</code><td>{kind}<td>{escape(description)}{inner}</tr>"
         )
-    return "".join([*found, "</table>"])
+    return "".join([*html, "</table>"])
 
 
 def _kind(openapi: Schema, schema: Schema) -> str:
     if "anyOf" in schema:
-        return " or ".join(dict.fromkeys(_kind(openapi, each) for each in schema["anyOf"]))
+        return " or ".join(dict.fromkeys(_kind(openapi, option) for option in schema["anyOf"]))
     if schema.get("type") == "array":
         return f"list of {_kind(openapi, schema.get('items', {}))}"
     return str(_found(openapi, schema).get("type", "any"))

@@ -1,4 +1,4 @@
-"""What can be ordered: the messages that the `roost` command sends, with the same refusals."""
+"""Routes that submit requests, with the same messages and errors as the `roost` command."""
 
 import re
 from itertools import pairwise
@@ -35,19 +35,19 @@ router = APIRouter(tags=["Order"])
 
 
 class Reason(BaseModel):
-    """Why something shall end."""
+    """The reason for stopping an experiment or cancelling a task."""
 
     reason: str = Field(default="cancelled", max_length=4096)
 
 
 class Back(BaseModel):
-    """Which version to go back to."""
+    """The version to roll back to."""
 
     version: Whole = Field(ge=0)
 
 
 class NewModel(BaseModel):
-    """What a new model is like."""
+    """The name and architecture of a new model."""
 
     model_config = ConfigDict(strict=True)
 
@@ -65,7 +65,7 @@ class NewModel(BaseModel):
 
 
 class StartedExperiment(ExperimentItem):
-    """An experiment, and what is worth telling of its start."""
+    """A newly started experiment, with notes about its setup."""
 
     notes: tuple[str, ...] = ()
 
@@ -83,18 +83,18 @@ class Preview(BaseModel):
 
 
 class New(BaseModel):
-    """What the new task is called."""
+    """The id of the new task."""
 
     task_id: str | None = Field(default=None, description="null: chosen for you")
 
 
 @router.post("/rounds", status_code=201, response_model=WholeRound, summary="Start a round")
 def _start_round(watch: Watched, order: RoundOrder, wait: Wait = 0) -> Response:
-    """Answer once the coordinator has taken the order.
+    """Responds once the coordinator has accepted the request.
 
-    What is left out is chosen as `roost round start` does: the newest version of `global_model`,
-    all proplets that are online. `model_uri` may be a model's name. Instead of `task_wasm_image`
-    there may be a `program`, the name of one that devices allow.
+    Omitted fields have the same defaults as in `roost round start`: the newest version of
+    `global_model` and all online proplets. `model_uri` may be a model's name. Instead of
+    `task_wasm_image`, `program` may name a program that the devices allow.
     """
     with refusals():
         name = watch.sharing.roost().rounds.order(order.fields)
@@ -105,18 +105,18 @@ def _start_round(watch: Watched, order: RoundOrder, wait: Wait = 0) -> Response:
     "/experiments", status_code=201, response_model=StartedExperiment, summary="Start an experiment"
 )
 def _start_experiment(watch: Watched, order: ExperimentOrder, wait: Wait = 0) -> Response:
-    """Answer once the coordinator has taken the order.
+    """Responds once the coordinator has accepted the request.
 
-    What is left out is chosen as for a round. With `data` the devices are asked what columns their
-    tables have; `notes` in the answer say who is left out and why, what an `epsilon` means, and
-    what a private request leaves unprotected.
+    Omitted fields have the same defaults as for a round. With `data`, the devices are asked for
+    their tables' columns. The response's `notes` explain which devices are excluded and why, what
+    `epsilon` means, and what a private request leaves unprotected.
     """
     roost, notes = watch.sharing.roost(), list[str]()
     with refusals():
         fields = order.fields
         if order.data is not None:
-            with roost.wire() as wire:
-                fields = _for_tables(wire, order.data, fields, notes)
+            with roost.wire() as connection:
+                fields = _for_tables(connection, order.data, fields, notes)
         name = roost.experiments.order(fields, notes.append).experiment_id
     return started(watch, Kind.EXPERIMENT, name, wait, notes=notes)
 
@@ -126,9 +126,9 @@ def _preview_experiment(watch: Watched, order: ExperimentOrder) -> Preview:
     """List what secure aggregation and `epsilon` would not protect. No device is asked anything."""
     from roost.client import disclosure, orders  # noqa: PLC0415 - load NumPy
 
-    with refusals(), watch.sharing.roost().wire() as wire:
+    with refusals(), watch.sharing.roost().wire() as connection:
         fields = orders.naming_program(order.fields)
-        return Preview(notes=tuple(disclosure.preview(wire, fields, order.data)))
+        return Preview(notes=tuple(disclosure.preview(connection, fields, order.data)))
 
 
 def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Fields:
@@ -138,7 +138,7 @@ def _for_tables(wire: Wire, data: str, given: Fields, notes: list[str]) -> Field
     model = fields.get("model_uri", data)
     if "/" not in model and not re.fullmatch(MODEL_NAME_PATTERN, model):
         raise UsageProblem(f"{model!r} cannot be a model's name: say another one as model_uri")
-    named = [require_id("proplet", each) for each in fields.get("participants", ())]
+    named = [require_id("proplet", device) for device in fields.get("participants", ())]
     if named and not set(named) & set(online_proplets(wire)):
         raise UsageProblem(f"none of {some(named, _NAMED)} is online to tell the columns of {data}")
     return table_models.for_tables(table_models.Survey(wire, ANSWER_S, notes.append), data, fields)
@@ -160,7 +160,7 @@ def _stop(watch: Watched, experiment_id: str, why: Reason | None = None) -> Resp
     "/tasks", status_code=201, response_model=TaskItem, summary="Run a program on a proplet"
 )
 def _launch(watch: Watched, machine: Here, order: TaskOrder, wait: Wait = 0) -> Response:
-    """Answer once the manager has taken the order. Only `program` or `image` must be there."""
+    """Responds once the manager accepts the request. Only `program` or `image` is required."""
     with refusals():
         fields = task_fields(watch, machine, order)
         name = watch.sharing.roost().tasks.launch(**fields).task_id
@@ -174,7 +174,7 @@ def _launch(watch: Watched, machine: Here, order: TaskOrder, wait: Wait = 0) -> 
     summary="Run a task once more, as a new one",
 )
 def _rerun(watch: Watched, task_id: str, new: New | None = None, wait: Wait = 0) -> Response:
-    """Whoever launched it. The answer is the new task."""
+    """Works for any task, regardless of who launched it. The response is the new task."""
     with refusals():
         new_id = None if new is None else new.task_id
         name = watch.sharing.roost().tasks.rerun(task_id, new_id).task_id
@@ -183,7 +183,7 @@ def _rerun(watch: Watched, task_id: str, new: New | None = None, wait: Wait = 0)
 
 @router.post("/tasks/{task_id}/cancel", response_model=TaskItem, summary="End a task")
 def _cancel(watch: Watched, task_id: str, why: Reason | None = None) -> Response:
-    """Answer once it has ended."""
+    """Responds once the task has ended."""
     with refusals():
         watch.sharing.roost().tasks.cancel(task_id, "cancelled" if why is None else why.reason)
     return one(watch, Kind.TASK, task_id)
@@ -191,25 +191,25 @@ def _cancel(watch: Watched, task_id: str, why: Reason | None = None) -> Response
 
 @router.put("/schedules/{name}", response_model=ScheduleItem, summary="Run a task by the clock")
 def _set_schedule(watch: Watched, machine: Here, name: Id, order: ScheduleOrder) -> Response:
-    """Make a schedule, or change it. A `program` is the one that has this name now."""
+    """Create or update a schedule. A `program` name is resolved now, not at each run."""
     from roost.client.orders import decode_order, refuse_local_file  # noqa: PLC0415 - load NumPy
 
-    with refusals(), watch.sharing.wire() as wire:
+    with refusals(), watch.sharing.wire() as connection:
         fields = task_fields(watch, machine, order.task)
         refuse_local_file(fields["image"])
         request = decode_order(TaskRequest, {**fields, "task_id": name})
         task = request.model_dump(mode="json", exclude={"task_id", "v"}, exclude_defaults=True)
         set_schedule(
-            wire, name, decode_order(SetSchedule, {**order.fields, "task": task}), ANSWER_S
+            connection, name, decode_order(SetSchedule, {**order.fields, "task": task}), ANSWER_S
         )
     return one(watch, Kind.SCHEDULE, name)
 
 
 @router.delete("/schedules/{name}", status_code=204, summary="End a schedule")
 def _remove_schedule(watch: Watched, name: str) -> None:
-    """A run that has begun goes on."""
-    with refusals(), watch.sharing.wire() as wire:
-        remove_schedule(wire, name, ANSWER_S)
+    """A run that has already started continues."""
+    with refusals(), watch.sharing.wire() as connection:
+        remove_schedule(connection, name, ANSWER_S)
 
 
 @router.post(
@@ -218,8 +218,8 @@ def _remove_schedule(watch: Watched, name: str) -> None:
     summary="Let a schedule launch nothing for a while, or go on",
 )
 def _pause(watch: Watched, name: str, order: PauseSchedule | None = None) -> Response:
-    with refusals(), watch.sharing.roost().wire() as wire:
-        pause_schedule(wire, name, ANSWER_S, pause=order is None or order.pause)
+    with refusals(), watch.sharing.roost().wire() as connection:
+        pause_schedule(connection, name, ANSWER_S, pause=order is None or order.pause)
     return one(watch, Kind.SCHEDULE, name)
 
 
@@ -230,44 +230,44 @@ def _pause(watch: Watched, name: str, order: PauseSchedule | None = None) -> Res
     summary="Run the task of a schedule now",
 )
 def _run_schedule(watch: Watched, name: str, wait: Wait = 0) -> Response:
-    """The planned runs stay as they are. The answer is the new task."""
+    """Scheduled runs are not affected. The response is the new task."""
     from roost.client.tasks import run_schedule  # noqa: PLC0415 - loads NumPy
 
-    with refusals(), watch.sharing.roost().wire() as wire:
-        schedule_state(wire, name)
-        task = run_schedule(wire, name, ANSWER_S)
+    with refusals(), watch.sharing.roost().wire() as connection:
+        schedule_state(connection, name)
+        task = run_schedule(connection, name, ANSWER_S)
     return started(watch, Kind.TASK, task.task_id, wait)
 
 
 @router.post("/models", status_code=201, summary="Make a model")
 def _make_model(watch: Watched, new: NewModel) -> MadeModel:
-    """Publish version 0 of a perceptron with random weights, of 16 million at most."""
+    """Publish version 0 of an MLP with random weights, of which it can have up to 16 million."""
     from roost.client import models, table_models  # noqa: PLC0415 - load NumPy
 
-    with refusals(), watch.sharing.wire() as wire:
+    with refusals(), watch.sharing.wire() as connection:
         if new.data is not None and new.layers is None:
             notes: list[str] = []
-            survey = table_models.Survey(wire, ANSWER_S, notes.append)
+            survey = table_models.Survey(connection, ANSWER_S, notes.append)
             hidden = table_models.HIDDEN
-            made, _ = table_models.publish_for_tables(
+            version, _ = table_models.publish_for_tables(
                 survey, new.name, new.data, None, hidden, 0, min_category_rows=new.min_category_rows
             )
-            return MadeModel(**dict(made), notes=tuple(notes))
+            return MadeModel(**dict(version), notes=tuple(notes))
         if new.layers is None or new.data is not None:
             raise UsageProblem("say either the model's layers, or the data that it learns from")
         if sum(a * b for a, b in pairwise(new.layers)) > _MOST_WEIGHTS:
             raise UsageProblem("more than 16 million weights: make it with `roost model init`")
         model = models.fresh_model("mlp", new.layers, 0)
-        return MadeModel(**dict(models.publish_new(wire, new.name, model, ANSWER_S)))
+        return MadeModel(**dict(models.publish_new(connection, new.name, model, ANSWER_S)))
 
 
 @router.post(
     "/models/{name}/rollback", response_model=ModelVersion, summary="Go back to an earlier version"
 )
 def _roll_back(watch: Watched, name: str, to: Back) -> Response:
-    """Make a new version with the content of an old one.
+    """Publish a new version with the content of an earlier one.
 
-    If the newest version has that content already, it is returned.
+    If the newest version already has that content, it is returned instead.
     """
     with refusals():
         version = watch.sharing.roost().models.roll_back(to.version, name)

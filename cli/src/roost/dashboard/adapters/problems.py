@@ -1,4 +1,4 @@
-"""Refusals and failures, as ``application/problem+json`` (RFC 9457)."""
+"""Error responses in the ``application/problem+json`` format (RFC 9457)."""
 
 from collections.abc import Sequence
 from http import HTTPStatus
@@ -23,11 +23,11 @@ _IN_WORDS: Final = {
     MODEL_URI: "say a model's name, or the topic of a version",
     "^([0-9]{1,18}|latest|best)$": "say a number, latest or best",
 }
-"""What is wrong with a field, by the pattern that it does not fit."""
+"""A readable message for each validation pattern that a field can fail."""
 
 
 class Problem(BaseModel):
-    """Why something was not done."""
+    """The reason why a request failed."""
 
     type: str = "about:blank"
     title: str = Field(description="the status in words")
@@ -39,14 +39,14 @@ class Problem(BaseModel):
 
 
 class Refusal(HTTPException):
-    """A problem that says more than its words.
+    """An HTTP error with additional problem fields.
 
     Attributes:
-        more: Further fields of `Problem`.
+        more: Additional fields of `Problem`.
     """
 
     def __init__(self, status: int, detail: str, **more: Any) -> None:
-        """Refuse a request."""
+        """Create the error with a status, a message and additional fields."""
         super().__init__(status, detail)
         self.more = more
 
@@ -54,9 +54,9 @@ class Refusal(HTTPException):
 def problem(
     status: int, detail: str, headers: dict[str, str] | None = None, **more: Any
 ) -> JSONResponse:
-    """Return a problem as a response."""
-    said = Problem(title=HTTPStatus(status).phrase, status=status, detail=detail, **more)
-    return JSONResponse(said.model_dump(exclude_none=True), status, headers, PROBLEM)
+    """Build a problem+json response."""
+    body = Problem(title=HTTPStatus(status).phrase, status=status, detail=detail, **more)
+    return JSONResponse(body.model_dump(exclude_none=True), status, headers, PROBLEM)
 
 
 def _complaint(error: Any) -> str:
@@ -69,24 +69,26 @@ def _where(location: Sequence[str | int]) -> str:
 
 
 def tell_problems(app: FastAPI) -> None:
-    """Answer in this form whatever goes wrong in an application."""
+    """Install exception handlers that report every error as problem+json."""
 
     @app.exception_handler(HTTPException)
     def _refused(request: Request, error: HTTPException) -> JSONResponse:
-        said = str(error.detail)
-        if said == HTTPStatus(error.status_code).phrase:
-            said = (
+        detail = str(error.detail)
+        if detail == HTTPStatus(error.status_code).phrase:
+            detail = (
                 f"{request.method} {request.url.path} does nothing; /api/ describes what there is"
             )
         more = error.more if isinstance(error, Refusal) else {}
-        return problem(error.status_code, said, dict(error.headers or {}), **more)
+        return problem(error.status_code, detail, dict(error.headers or {}), **more)
 
     @app.exception_handler(Exception)
     def _failed(_request: Request, _error: Exception) -> JSONResponse:
-        said = "this is a bug here: please report the error in the dashboard's log"
-        return problem(HTTPStatus.INTERNAL_SERVER_ERROR, said)
+        detail = "this is a bug here: please report the error in the dashboard's log"
+        return problem(HTTPStatus.INTERNAL_SERVER_ERROR, detail)
 
     @app.exception_handler(RequestValidationError)
     def _invalid(_request: Request, error: RequestValidationError) -> JSONResponse:
-        said = "; ".join(f"{_where(each['loc'])}: {_complaint(each)}" for each in error.errors())
-        return problem(HTTPStatus.UNPROCESSABLE_ENTITY, said)
+        detail = "; ".join(
+            f"{_where(fault['loc'])}: {_complaint(fault)}" for fault in error.errors()
+        )
+        return problem(HTTPStatus.UNPROCESSABLE_ENTITY, detail)

@@ -1,4 +1,4 @@
-"""Programs by name: Wasm files that people brought, and commands that devices allow."""
+"""Named programs: uploaded Wasm files, and commands that devices allow."""
 
 from collections import defaultdict
 from http import HTTPStatus
@@ -27,7 +27,7 @@ router = APIRouter(tags=["Programs"])
 
 
 class ProgramItem(BaseModel):
-    """Something that a task can run."""
+    """A program that a task can run."""
 
     name: str
     image: str = Field(description="what tasks that run it have as their `image`")
@@ -37,7 +37,7 @@ class ProgramItem(BaseModel):
 
 
 class Programs(BaseModel):
-    """All programs by name. Of several with one name, that name means the first."""
+    """All programs, sorted by name. If several share a name, it refers to the first."""
 
     items: list[ProgramItem]
     program_bytes: int = Field(description="how large a file may be")
@@ -45,9 +45,9 @@ class Programs(BaseModel):
 
 @router.get("/programs", summary="What can be run by name")
 def _programs(watch: Watched, machine: Here) -> Programs:
-    """The newest Wasm file of a name comes first: no device can take a name away from it."""
-    found = [*map(_item, _files(machine)), *_commands(watch)]
-    return Programs(items=sorted(found, key=lambda each: each.name), program_bytes=PROGRAM_BYTES)
+    """The newest Wasm file with a given name comes first, so no device can shadow it."""
+    programs = [*map(_item, _files(machine)), *_commands(watch)]
+    return Programs(items=sorted(programs, key=lambda item: item.name), program_bytes=PROGRAM_BYTES)
 
 
 @router.post(
@@ -59,43 +59,43 @@ def _add(
     upload: Upload,
     file: Annotated[str, Query(description="what the file is called, and so the program")] = "",  # noqa: ARG001 - `upload` is called so
 ) -> ProgramItem:
-    """The body is the file, of 64 MB at most. It is kept, as by `roost image push`.
+    """The body is the file, up to 64 MB. It is stored as with `roost image push`.
 
-    One that is there already keeps the name that it has.
+    A file that is already stored keeps its existing name.
     """
     if machine.images is None:
         raise HTTPException(HTTPStatus.CONFLICT, "this dashboard has no folder for programs")
     check_module(upload, upload.name)
     try:
-        why_not = read_module(upload.read_bytes()).why_no_command
+        reason = read_module(upload.read_bytes()).why_no_command
     except ImageRefused as error:
-        why_not = str(error)
-    if why_not is not None:
-        raise UsageProblem(f"{upload.name} cannot be run: {why_not}")
+        reason = str(error)
+    if reason is not None:
+        raise UsageProblem(f"{upload.name} cannot be run: {reason}")
     named = upload.rename(upload.with_name(f"{id_of(upload, 'program')}.wasm"))
-    with watch.sharing.wire() as wire:
-        kept = keep_image(named, machine.images)
-        offer_image(wire, kept)
-    return _item(KeptImage.of(kept))
+    with watch.sharing.wire() as connection:
+        stored = keep_image(named, machine.images)
+        offer_image(connection, stored)
+    return _item(KeptImage.of(stored))
 
 
 def task_fields(watch: Watch, machine: Machine, order: TaskOrder) -> dict[str, Any]:
-    """Return the fields of a task, with the image of the program that it names.
+    """Return a task request's fields, resolving its program name to an image.
 
     Raises:
-        UsageProblem: it names neither, or there is no such program.
+        UsageProblem: If it names neither an image nor a program, or the program is unknown.
     """
-    fields = {key: each for key, each in order.fields.items() if key in TaskRequest.model_fields}
+    fields = {key: value for key, value in order.fields.items() if key in TaskRequest.model_fields}
     name = order.program
     if "image" in fields:
         return fields
     if name is None:
         raise UsageProblem("name the image to run, such as blob:…, or a program of /programs")
     files = _files(machine)
-    if kept := next((each for each in files if each.name == name), None):
-        with watch.sharing.wire() as wire:  # the broker may have forgotten it
-            return {**fields, "image": image_reference(offer_image(wire, kept.file).sha256)}
-    known = sorted({each.name for each in _commands(watch)} | {each.name for each in files})
+    if stored := next((entry for entry in files if entry.name == name), None):
+        with watch.sharing.wire() as connection:  # The broker may no longer retain it.
+            return {**fields, "image": image_reference(offer_image(connection, stored.file).sha256)}
+    known = sorted({entry.name for entry in _commands(watch)} | {entry.name for entry in files})
     if name not in known:
         raise UsageProblem(
             f"there is no program {name!r}; "

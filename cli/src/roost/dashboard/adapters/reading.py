@@ -1,4 +1,4 @@
-"""What can be read: lists, single things, and what needs a hand."""
+"""Read-only routes: lists, single entities and the overview."""
 
 from collections.abc import Iterable
 from typing import Annotated, Any, Final
@@ -34,7 +34,7 @@ router = APIRouter(tags=["See"])
 MOST: Final = 1000
 DEFAULT: Final = 100
 LEFT_OUT: Final = frozenset(WholeRound.model_fields) - frozenset(RoundItem.model_fields)
-"""What only a single thing shows: it grows with the number of participants."""
+"""Fields that lists omit, because they grow with the number of participants."""
 
 Points = Annotated[int, Query(ge=1, le=10_000, description="how many at most; more are thinned")]
 Text = Annotated[
@@ -43,20 +43,20 @@ Text = Annotated[
 
 
 def _status(words: Iterable[str]) -> Any:
-    known = [str(each) for each in words]
-    about = f"only what stands so, several with commas: {', '.join(known)}"
-    return Field(default="", description=about, json_schema_extra={WORDS: [*known]})
+    known = [str(word) for word in words]
+    description = f"only what stands so, several with commas: {', '.join(known)}"
+    return Field(default="", description=description, json_schema_extra={WORDS: [*known]})
 
 
 class _Asked(BaseModel):
-    """Which part of a list somebody asks for; the other classes say what of it."""
+    """The pagination parameters of a list. Subclasses add filters."""
 
     limit: int = Field(default=DEFAULT, ge=1, le=MOST, description="how many at most")
     after: str | None = Field(default=None, description="`next` of the page before")
 
     @property
     def wanted(self) -> Wanted:
-        """What the list is to show."""
+        """The list's filters."""
         fields = self.model_dump(exclude={"limit", "after"})
         status, labels = (
             frozenset(filter(None, fields.pop(name, "").split(","))) for name in ("status", "label")
@@ -109,7 +109,7 @@ class Proplets(_Listed):
 
 
 class Tasks(_Listed):
-    """A page of tasks: first what has not ended, then the newest."""
+    """A page of tasks: unfinished ones first, then the newest."""
 
     items: list[TaskItem]
 
@@ -121,13 +121,13 @@ class Schedules(_Listed):
 
 
 class Rounds(_Listed):
-    """A page of rounds: first what has not ended, then the newest."""
+    """A page of rounds: unfinished ones first, then the newest."""
 
     items: list[RoundItem]
 
 
 class Experiments(_Listed):
-    """A page of experiments: first what has not ended, then the newest."""
+    """A page of experiments: unfinished ones first, then the newest."""
 
     items: list[ExperimentItem]
 
@@ -139,15 +139,15 @@ class Models(_Listed):
 
 
 def as_row(thing: Item) -> str:
-    """Return a thing as lists and events show it."""
+    """Serialize an item as it appears in lists and events."""
     return thing.model_dump_json(exclude=set(LEFT_OUT))
 
 
 @router.get("/now", response_model=now.Now, summary="What runs now, and what needs a hand")
 def _now(watch: Watched) -> Response:
     with watch.reading() as site:
-        found = now.look(site, connected=watch.connected)
-    return Response(found.model_dump_json(), media_type=JSON)
+        overview = now.look(site, connected=watch.connected)
+    return Response(overview.model_dump_json(), media_type=JSON)
 
 
 @router.get("/search", summary="Find anything by its name, and devices by their labels")
@@ -156,7 +156,7 @@ def _search(
     q: Annotated[str, Query(description="words that are parts of it, in any letter case")] = "",
     limit: Annotated[int, Query(ge=1, le=MOST, description="how many at most")] = 20,
 ) -> Hits:
-    """The tasks of rounds are left out."""
+    """Tasks that belong to rounds are excluded."""
     with watch.reading() as site:
         return search(site, q, limit)
 
@@ -212,10 +212,10 @@ def _round(watch: Watched, round_id: str, wait: Wait = 0) -> Response:
 )
 def _timeline(watch: Watched, round_id: str) -> Response:
     with watch.reading() as site:
-        found = timeline(site, round_id)
-    if found is None:
+        result = timeline(site, round_id)
+    if result is None:
         raise unknown(Kind.ROUND, round_id)
-    return Response(found.model_dump_json(by_alias=True), media_type=JSON)
+    return Response(result.model_dump_json(by_alias=True), media_type=JSON)
 
 
 @router.get("/experiments", response_model=Experiments, summary="Experiments, the newest first")
@@ -235,8 +235,8 @@ def _curve(watch: Watched, experiment_id: str, points: Points = POINTS) -> Respo
     with watch.reading() as site:
         if experiment_id not in site.lines(Kind.EXPERIMENT):
             raise unknown(Kind.EXPERIMENT, experiment_id)
-        found = curve(site, experiment_id, points)
-    return Response(found.model_dump_json(), media_type=JSON)
+        result = curve(site, experiment_id, points)
+    return Response(result.model_dump_json(), media_type=JSON)
 
 
 @router.get("/models", response_model=Models, summary="Models, by name")
@@ -251,21 +251,21 @@ def _model(watch: Watched, name: str) -> Response:
 
 @router.get("/models/{name}/curve", response_model=Curve, summary="How its versions got better")
 def _curve_of_model(watch: Watched, name: str, points: Points = POINTS) -> Response:
-    """Whoever started the rounds that made them: experiments, or somebody a single round."""
+    """Covers versions from all rounds, whether part of an experiment or started individually."""
     with watch.reading() as site:
         if name not in site.lines(Kind.MODEL):
             raise unknown(Kind.MODEL, name)
-        found = curve_of_model(site, name, points)
-    return Response(found.model_dump_json(), media_type=JSON)
+        result = curve_of_model(site, name, points)
+    return Response(result.model_dump_json(), media_type=JSON)
 
 
 def _listed(watch: Watch, kind: Kind, asked: _Asked) -> Response:
     with watch.reading() as site:
         try:
-            found = page(site, kind, asked.wanted, asked.limit, asked.after)
+            listing = page(site, kind, asked.wanted, asked.limit, asked.after)
         except ValueError:
             raise HTTPException(422, "`after` is the `next` of an earlier page") from None
-        items = [item(site, kind, id_) for id_ in found.ids]
-    rows = ",".join(as_row(each) for each in items if each is not None)
-    tail = _Listed(total=found.total, next=found.next).model_dump_json()
+        items = [item(site, kind, id_) for id_ in listing.ids]
+    rows = ",".join(as_row(entry) for entry in items if entry is not None)
+    tail = _Listed(total=listing.total, next=listing.next).model_dump_json()
     return Response(f'{{"items":[{rows}],{tail[1:]}', media_type=JSON)

@@ -1,4 +1,4 @@
-"""The library's errors as answers, and a limit on how many requests may wait for it."""
+"""Map client library errors to HTTP errors, and limit concurrent blocking requests."""
 
 import errno
 import threading
@@ -16,11 +16,11 @@ STATUS: Final = {
     NoBroker: HTTPStatus.SERVICE_UNAVAILABLE,
     WaitedTooLong: HTTPStatus.GATEWAY_TIMEOUT,
 }
-"""What the library's errors are over HTTP; all others are conflicts with what there is."""
+"""The HTTP status of each library error. Any other becomes 409 Conflict."""
 
 ANSWER_S: Final = 30.0
 _WAITING: Final = threading.BoundedSemaphore(16)
-"""Orders that wait hold a thread each, and some must be left for readers."""
+"""Limits blocking requests, which hold a thread each, so that some threads remain for reads."""
 _OF_DISKS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno.EBUSY)
 
 
@@ -28,11 +28,11 @@ _OF_DISKS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EACCES, errno
 def refusals(
     places: threading.Semaphore = _WAITING, what: str = "orders wait for an answer"
 ) -> Iterator[None]:
-    """Answer with the words of whoever refused.
+    """Hold a concurrency slot, and convert library and disk errors to HTTP errors.
 
     Args:
-        places: How many may be at it at the same time.
-        what: What there is too much of once none is left.
+        places: The semaphore that limits concurrency.
+        what: Completes the message "too many ..." when no slot is free.
     """
     if not places.acquire(blocking=False):
         raise HTTPException(HTTPStatus.SERVICE_UNAVAILABLE, f"too many {what}; try again soon")
@@ -44,7 +44,7 @@ def refusals(
     except OSError as error:
         if error.errno not in _OF_DISKS:
             raise
-        said = f"the dashboard cannot write {error.filename or 'to its disk'}: {error.strerror}"
-        raise HTTPException(HTTPStatus.INSUFFICIENT_STORAGE, said) from error
+        detail = f"the dashboard cannot write {error.filename or 'to its disk'}: {error.strerror}"
+        raise HTTPException(HTTPStatus.INSUFFICIENT_STORAGE, detail) from error
     finally:
         places.release()

@@ -1,4 +1,4 @@
-"""From nothing to an experiment, with the demo's handwritten digits."""
+"""The route that sets up and starts an experiment on the demo's handwritten digits."""
 
 from collections.abc import Sequence
 from http import HTTPStatus
@@ -22,16 +22,16 @@ from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 from roost.wire.ids import Id
 
 _OTHERWISE: Final = "digits"
-"""Name of the data and of the model, where the demo's names are in use for something else."""
+"""The fallback name for the dataset and the model if the demo's names are taken."""
 _MOST_DEVICES: Final = 20
-"""Of more, each would get too few samples."""
+"""With more devices than this, each would get too few samples."""
 _HELD_OUT: Final = 0.1
 
 router = APIRouter(tags=["Data"])
 
 
 class Sample(BaseModel):
-    """Who learns the digits, and for how long."""
+    """The devices and the number of rounds for the digits experiment."""
 
     proplets: list[Id] = Field(
         default=[], max_length=_MOST_DEVICES, description="left out: those that this machine plays"
@@ -49,30 +49,30 @@ class Sample(BaseModel):
 def _digits(
     watch: Watched, machine: Here, sample: Sample | None = None, wait: Wait = 0
 ) -> Response:
-    """Give the demo's digits to devices that this machine plays, make a model, and start.
+    """Partition the demo's digits among the simulated devices, create a model and start training.
 
-    They are called as in the demo, `train` and `global_model`, or `digits` where that would
-    overwrite something. What is there from an earlier time is used again.
+    The dataset and model have the demo's names, `train` and `global_model`, or `digits` if that
+    would overwrite something. Those left by an earlier run are reused.
     """
     sample = sample or Sample()
     devices = played(machine, sample.proplets, "roost data digits")[:_MOST_DEVICES]
     roost = watch.sharing.roost()
     with refusals():
-        with machine.giving, roost.wire() as wire:
-            data, model = _give(machine, devices), _model(wire)
-        order = {
+        with machine.giving, roost.wire() as connection:
+            data, model = _give(machine, devices), _model(connection)
+        request = {
             "experiment_id": sample.experiment_id or fresh_id("digits"),
             "model_uri": model,
             "participants": devices,
             "rounds": sample.rounds,
             "hyperparams": {**demo.HYPERPARAMS, "dataset": data, "holdout": _HELD_OUT},
         }
-        name = roost.experiments.order(order).experiment_id
+        name = roost.experiments.order(request).experiment_id
     return started(watch, Kind.EXPERIMENT, name, wait)
 
 
 def _give(machine: Machine, devices: Sequence[str]) -> str:
-    """Deal the digits unless all have some, and return what they are called there."""
+    """Partition the digits unless every device has them, and return the dataset's name."""
     from roost.client.digits import are_in, demo_parts, write_xy  # noqa: PLC0415 - loads NumPy
 
     def write(folders: list[Path]) -> None:
@@ -80,9 +80,9 @@ def _give(machine: Machine, devices: Sequence[str]) -> str:
             write_xy(folder, part)
 
     for name in (demo.MOUNT, _OTHERWISE):
-        having = machine.having(name, devices)
-        if are_in([machine.devices[each] / name for each in having]):
-            if len(having) < len(devices):
+        holders = machine.having(name, devices)
+        if are_in([machine.devices[device] / name for device in holders]):
+            if len(holders) < len(devices):
                 machine.give(name, devices, write)
             return name
     raise HTTPException(
@@ -93,16 +93,16 @@ def _give(machine: Machine, devices: Sequence[str]) -> str:
 
 
 def _model(wire: Wire) -> str:
-    """Publish the demo's network unless it is there, and return its name."""
+    """Publish the demo's model unless it exists, and return its name."""
     from roost.client.models import fresh_model, line_of, publish_first  # noqa: PLC0415 - NumPy
     from roost.protocol.round.model import digest  # noqa: PLC0415
 
     model, index = fresh_model("mlp", demo.LAYERS, demo.SEED), model_index(wire)
     for name in (DEFAULT_MODEL_NAME, _OTHERWISE):
-        line = () if index is None else line_of(index, name)
-        if not line:
+        versions = () if index is None else line_of(index, name)
+        if not versions:
             publish_first(wire, name, model, ANSWER_S)
-        if not line or line[0].digest == digest(model.tensors):
+        if not versions or versions[0].digest == digest(model.tensors):
             return name
     raise HTTPException(
         HTTPStatus.CONFLICT,

@@ -1,4 +1,4 @@
-"""The HTTP server beside the core."""
+"""The HTTP server, which runs in a thread alongside the service's core."""
 
 import socket
 from collections.abc import Callable
@@ -14,14 +14,14 @@ from starlette.types import ASGIApp
 _CLOSE_S: Final = 1
 _PATIENCE_S: Final = 1.0
 _USUAL_PORT: Final = 80
-"""Browsers do not name it."""
+"""The default HTTP port, which browsers omit from the Host header."""
 
 
 def open_socket(settings: DashboardSettings) -> socket.socket:
-    """Return the socket on which browsers reach the dashboard.
+    """Return the dashboard's listening socket, either inherited or newly bound.
 
     Raises:
-        ChassisError: the address cannot be had.
+        ChassisError: If the address cannot be bound.
     """
     if settings.dashboard_socket is not None:
         return socket.socket(fileno=settings.dashboard_socket)
@@ -30,12 +30,12 @@ def open_socket(settings: DashboardSettings) -> socket.socket:
 
 
 def is_local(listening: socket.socket) -> bool:
-    """Whether nobody but this machine's users reaches a socket."""
+    """Return whether a socket is bound to a loopback address."""
     return ip_address(listening.getsockname()[0].partition("%")[0]).is_loopback
 
 
 def names_of(listening: socket.socket) -> set[str]:
-    """Return what browsers call a socket of this machine, as `host:port`."""
+    """Return the Host header values that browsers use for a loopback socket."""
     host, port = listening.getsockname()[:2]
     own = f"[{host}]" if ":" in host else host
     hosts = (own, *LOOPBACK)
@@ -54,17 +54,17 @@ class _Server(uvicorn.Server):
 
 
 class WebServer(ServerThread):
-    """Serves an application to browsers."""
+    """A thread that serves an ASGI application."""
 
     def __init__(
         self, application: ASGIApp, listening: socket.socket, prepare: Callable[[], object]
     ) -> None:
-        """Make a server that `start` lets begin.
+        """Create the server without starting it.
 
         Args:
-            application: What answers.
-            listening: Where browsers come; they wait there until it answers.
-            prepare: Returns when the first answer can be right.
+            application: The application to serve.
+            listening: The listening socket. Connections queue on it until the server is ready.
+            prepare: Blocks until the application can respond correctly.
         """
         config = uvicorn.Config(
             application,

@@ -1,4 +1,4 @@
-"""What is told at the address of one version, and of one device."""
+"""Routes for the details of a model version and the history of a device."""
 
 from fastapi import APIRouter, HTTPException
 from roost.dashboard.adapters.watch import Watched
@@ -14,20 +14,20 @@ router = APIRouter(tags=["See"])
 )
 def _about(watch: Watched, name: str, version: int) -> About:
     with watch.reading() as site:
-        found = about(site, name, version)
-    if found is None:
+        details = about(site, name, version)
+    if details is None:
         raise HTTPException(
             404, f"no version {version} of {name} is kept; /api/v1/models lists those that are"
         )
-    return found
+    return details
 
 
 @router.get("/proplets/{name}/history", summary="A device's rounds and load, and what leaves it")
 def _history(watch: Watched, name: str) -> History:
     with watch.reading() as site:
-        found = history(site, name)
-    if found is None:
+        device_history = history(site, name)
+    if device_history is None:
         raise HTTPException(
             404, f"nothing is known of proplet {name}; /api/v1/proplets lists the others"
         )
-    return found
+    return device_history

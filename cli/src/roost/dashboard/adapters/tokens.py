@@ -1,8 +1,8 @@
-"""Who may read, and who may order, where others than this machine's users can reach the dashboard.
+"""Token authentication for a dashboard that other machines can reach.
 
-There are two tokens, made once and kept in files of the state folder. Programs send one as
-`Authorization: Bearer`, browsers exchange it for a cookie. A query never has one: it would stay in
-histories and logs.
+There is a viewer token and an operator token, generated once and stored in the state directory.
+Programs send one as `Authorization: Bearer`, and browsers exchange one for a cookie. Tokens are
+never accepted in a query string, where they would end up in histories and logs.
 """
 
 import hashlib
@@ -35,7 +35,7 @@ _ASKS_DEVICE: Final = re.compile(r"/api/v1/tasks/[^/]+/output")
 
 
 class Role(IntEnum):
-    """What a token allows."""
+    """The access level that a token grants."""
 
     VIEWER = 1
     OPERATOR = 2
@@ -46,8 +46,8 @@ class Tokens:
     """The tokens of one dashboard.
 
     Attributes:
-        viewer: Lets read.
-        operator: Lets read and order.
+        viewer: Grants read-only access.
+        operator: Grants read access and permission to submit requests.
     """
 
     viewer: str
@@ -55,42 +55,42 @@ class Tokens:
 
     @classmethod
     def of(cls, folder: Path) -> "Tokens":
-        """Read the tokens of a state folder, or make them."""
-        found = []
+        """Load the tokens from a state directory, generating any that are missing."""
+        tokens = []
         for name in _FILES:
             file = folder / name
             if not file.exists():
                 write_whole(file, f"{secrets.token_urlsafe(32)}\n".encode(), mode=0o600)
-            found.append(file.read_text().strip())
-        return cls(*found)
+            tokens.append(file.read_text().strip())
+        return cls(*tokens)
 
     def role(self, token: str) -> Role | None:
-        """Return what a token allows; None: nothing."""
+        """Return the role that a token grants, or None if it is invalid."""
         return self.role_by_cookie(cookie_of(token))
 
     def role_by_cookie(self, value: str) -> Role | None:
-        """Return what a browser's cookie allows; None: nothing."""
-        for role, known in ((Role.OPERATOR, self.operator), (Role.VIEWER, self.viewer)):
-            if hmac.compare_digest(value.encode(), cookie_of(known).encode()):
+        """Return the role that a cookie grants, or None if it is invalid."""
+        for role, token in ((Role.OPERATOR, self.operator), (Role.VIEWER, self.viewer)):
+            if hmac.compare_digest(value.encode(), cookie_of(token).encode()):
                 return role
         return None
 
 
 def cookie_of(token: str) -> str:
-    """Return what a browser keeps instead of a token: who finds that cannot tell the token."""
+    """Derive a token's cookie value, from which the token cannot be recovered."""
     return hashlib.sha256(f"roost cookie {token}".encode()).hexdigest()
 
 
 class WithTokenOnly:
-    """Lets nobody read or order without a token; the page itself holds nothing secret."""
+    """Middleware that requires a token for the API. The static page is public."""
 
     def __init__(self, app: ASGIApp, tokens: Tokens) -> None:
-        """Guard an application."""
+        """Wrap an application."""
         self._app, self._tokens = app, tokens
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or say what is missing."""
-        answer = self._app
+        """Forward an authorized request, or respond with 401 or 403."""
+        handler = self._app
         path = scope.get("path", "")
         if (
             scope["type"] == "http"
@@ -99,21 +99,21 @@ class WithTokenOnly:
         ):
             role = scope[_ROLE] = self._role(Headers(scope=scope))
             if role is None:
-                answer = problem(
+                handler = problem(
                     HTTPStatus.UNAUTHORIZED,
                     "this needs a token: the dashboard's state folder has a viewer-token and an "
                     "operator-token",
                     {"WWW-Authenticate": "Bearer"},
                 )
             elif role is Role.VIEWER and _is_order(scope["method"], path):
-                answer = problem(HTTPStatus.FORBIDDEN, "this token may read, not order")
-        await answer(scope, receive, send)
+                handler = problem(HTTPStatus.FORBIDDEN, "this token may read, not order")
+        await handler(scope, receive, send)
 
     def _role(self, headers: Headers) -> Role | None:
-        said = headers.get("authorization", "")
-        if said:
-            is_bearer = said[: len(_BEARER)].lower() == _BEARER
-            return self._tokens.role(said[len(_BEARER) :].strip()) if is_bearer else None
+        authorization = headers.get("authorization", "")
+        if authorization:
+            is_bearer = authorization[: len(_BEARER)].lower() == _BEARER
+            return self._tokens.role(authorization[len(_BEARER) :].strip()) if is_bearer else None
         try:
             cookies = SimpleCookie(headers.get("cookie", ""))
         except CookieError:
@@ -122,9 +122,10 @@ class WithTokenOnly:
 
 
 def _is_order(method: str, path: str) -> bool:
-    """Tell whether a request has a service or a device do something.
+    """Return whether a request makes a service or a device do something.
 
-    Asking a model does not, though it has a body; taking an output has its device send it again.
+    A prediction does not, although it is a POST. Downloading a task's output does, because the
+    device has to resend it.
     """
     if method in _SAFE:
         return _ASKS_DEVICE.match(path) is not None
@@ -132,20 +133,20 @@ def _is_order(method: str, path: str) -> bool:
 
 
 class Session(BaseModel):
-    """What a browser logs in with."""
+    """A browser's login request."""
 
     token: str = Field(max_length=200)
 
 
 class Allowed(BaseModel):
-    """What somebody may do."""
+    """The caller's role and permissions."""
 
     role: Literal["operator", "viewer"]
     may_order: bool
 
     @classmethod
     def of(cls, role: Role) -> "Allowed":
-        """Return what a role may do."""
+        """Return the permissions of a role."""
         may_order = role is Role.OPERATOR
         return cls(role="operator" if may_order else "viewer", may_order=may_order)
 
@@ -155,13 +156,13 @@ router = APIRouter(tags=["Log in"])
 
 @router.get("/session", summary="What this token may do")
 def _session(request: Request) -> Allowed:
-    """On a loopback address everybody is an operator."""
+    """On a loopback address, every caller is an operator."""
     return Allowed.of(request.scope.get(_ROLE, Role.OPERATOR))
 
 
 @router.post("/session", summary="Exchange a token for a cookie")
 def _log_in(request: Request, response: Response, session: Annotated[Session, Body()]) -> Allowed:
-    """For browsers. On a loopback address nobody needs it."""
+    """Log in from a browser. This is not needed on a loopback address."""
     tokens: Tokens | None = request.app.state.tokens
     if tokens is None:
         return Allowed.of(Role.OPERATOR)

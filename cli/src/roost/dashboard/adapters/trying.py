@@ -1,4 +1,4 @@
-"""What a version of a model takes, and what it says about one row or one picture."""
+"""Routes that describe a model version and run inference on one row or image."""
 
 import threading
 from http import HTTPStatus
@@ -21,13 +21,13 @@ MODEL_BYTES: Final = 64 << 20
 _LARGEST: Final = 1e30
 _ONE_BY_ONE: Final = threading.Lock()
 _LAST: Final[dict[str, "Model"]] = {}
-"""The model that was asked last, by its file's digest: each stroke of a pen asks again."""
+"""The most recently used model by file digest, cached because every pen stroke is a request."""
 
 router = APIRouter(tags=["Take"])
 
 
 class Tensor(BaseModel):
-    """Some of a model's numbers."""
+    """The name, shape and type of one of a model's tensors."""
 
     name: str
     shape: list[int]
@@ -35,7 +35,7 @@ class Tensor(BaseModel):
 
 
 class InputItem(BaseModel):
-    """A column that a model takes."""
+    """An input column of a model."""
 
     name: str
     kind: str = Field(description="number, yes/no, date, time or words")
@@ -45,7 +45,7 @@ class InputItem(BaseModel):
 
 
 class Shape(BaseModel):
-    """What a model consists of, takes and gives."""
+    """A model's architecture, inputs and outputs."""
 
     version: int
     parameters: int
@@ -62,7 +62,7 @@ class Shape(BaseModel):
 
 
 class Asking(BaseModel):
-    """What a model is asked about: one of the two."""
+    """The input to a prediction: either `row` or `numbers`."""
 
     model_config = ConfigDict(strict=True)
 
@@ -75,7 +75,7 @@ class Asking(BaseModel):
 
 
 class Said(BaseModel):
-    """A model's answer."""
+    """A model's prediction."""
 
     version: int
     value: str | float = Field(description="a class, or a number")
@@ -87,27 +87,27 @@ class Said(BaseModel):
 
 @router.get("/models/{name}/versions/{version}/shape", summary="What a model takes and gives")
 def _shape(watch: Watched, name: str, version: Which) -> Shape:
-    """Of a model of 64 MB at most."""
+    """The model can be at most 64 MB."""
     from roost.client.guest_models import layers_of  # noqa: PLC0415 - loads NumPy
     from roost.client.predicting import numbered_classes, schema_of  # noqa: PLC0415
 
     number, model = _fetched(watch, name, version)
     shape = Shape(
         version=number,
-        parameters=sum(each.size for each in model.tensors.values()),
+        parameters=sum(tensor.size for tensor in model.tensors.values()),
         tensors=[
-            Tensor(name=key, shape=list(each.shape), type=each.dtype.name)
-            for key, each in model.tensors.items()
+            Tensor(name=key, shape=list(tensor.shape), type=tensor.dtype.name)
+            for key, tensor in model.tensors.items()
         ],
     )
     try:
         layers = layers_of(model)
     except RoostError:
         return shape
-    shape.layers = [layers[0].inputs, *(each.outputs for each in layers)]
+    shape.layers = [layers[0].inputs, *(layer.outputs for layer in layers)]
     if "schema" in model.metadata:
         schema = schema_of(model)
-        shape.takes, shape.inputs = "row", [_input(each) for each in schema.inputs]
+        shape.takes, shape.inputs = "row", [_input(column) for column in schema.inputs]
         shape.label, shape.classes = schema.output.name, list(schema.output.classes)
     else:
         is_digit = (shape.layers[0], shape.layers[-1]) == (LAYERS[0], LAYERS[-1])
@@ -118,27 +118,27 @@ def _shape(watch: Watched, name: str, version: Which) -> Shape:
 
 @router.post("/models/{name}/versions/{version}/predict", summary="Ask a model")
 def _predict(watch: Watched, name: str, version: Which, asking: Asking) -> Said:
-    """About one row, or one picture. It changes nothing, so a viewer may ask too."""
+    """Predict on one row or one image. This changes nothing, so viewers may use it too."""
     from roost.client.predicting import ask  # noqa: PLC0415 - loads NumPy
 
-    about = asking.numbers if asking.row is None else asking.row
-    if about is None or None not in (asking.row, asking.numbers):
+    inputs = asking.numbers if asking.row is None else asking.row
+    if inputs is None or None not in (asking.row, asking.numbers):
         raise HTTPException(HTTPStatus.UNPROCESSABLE_ENTITY, "give either row or numbers")
     number, model = _fetched(watch, name, version)
     with refusals():
         try:
-            answer = ask(model, about)
+            prediction = ask(model, inputs)
         except TableProblem as error:
             raise UsageProblem(f"the row cannot be used: {error}") from error
     return Said(
         version=number,
-        value=answer.value,
-        certainty=answer.probabilities.get(str(answer.value)),
-        probabilities=answer.probabilities,
-        unit=answer.unit,
+        value=prediction.value,
+        certainty=prediction.probabilities.get(str(prediction.value)),
+        probabilities=prediction.probabilities,
+        unit=prediction.unit,
         notes=[
             f"the model does not know {word!r} in column {column!r}: it counts as none"
-            for column, word in answer.unknown.items()
+            for column, word in prediction.unknown.items()
         ],
     )
 
@@ -158,15 +158,15 @@ def _fetched(watch: Watch, name: str, which: str) -> tuple[int, "Model"]:
     from roost.client.models import find_version  # noqa: PLC0415 - loads NumPy
     from roost.protocol.round.model import parse_model  # noqa: PLC0415
 
-    with refusals(*DOWNLOADS), watch.sharing.wire() as wire:
-        found = find_version(wire, name, which)
-        if found.size > MODEL_BYTES:
+    with refusals(*DOWNLOADS), watch.sharing.wire() as connection:
+        entry = find_version(connection, name, which)
+        if entry.size > MODEL_BYTES:
             raise RoostError(
-                f"{found.topic} has {found.size >> 20} MB, and models of {MODEL_BYTES >> 20} MB at "
+                f"{entry.topic} has {entry.size >> 20} MB, and models of {MODEL_BYTES >> 20} MB at "
                 "most are opened here: download it"
             )
         with _ONE_BY_ONE:
-            if found.sha256 not in _LAST:
+            if entry.sha256 not in _LAST:
                 _LAST.clear()
-                _LAST[found.sha256] = parse_model(wire.fetch(found.topic, ANSWER_S))
-            return found.version, _LAST[found.sha256]
+                _LAST[entry.sha256] = parse_model(connection.fetch(entry.topic, ANSWER_S))
+            return entry.version, _LAST[entry.sha256]

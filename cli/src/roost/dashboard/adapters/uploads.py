@@ -1,4 +1,4 @@
-"""Files that come as the body of a request; they are gone when it is answered."""
+"""File uploads, which are stored temporarily until the request has been handled."""
 
 import asyncio
 import re
@@ -20,24 +20,24 @@ _UPLOADS: Final = (threading.BoundedSemaphore(4), "files are being read")
 _SILENCE_S: Final = 60.0
 _NAME_BYTES: Final = 200
 _ID_CHARS: Final = 28
-"""With a number behind it, it is still short enough for a model."""
+"""The maximum id length, which leaves room for a numeric suffix in a model name."""
 
 
 def file_of(most: int) -> dict[str, Any]:
-    """Return the description of a body that is a file of so many bytes at most."""
+    """Return the OpenAPI description of a file body of at most `most` bytes."""
     schema = {"type": "string", "format": "binary", MOST_BYTES: most}
     return {"requestBody": {"required": True, "content": {BYTES: {"schema": schema}}}}
 
 
 def id_of(file: Path, otherwise: str) -> str:
-    """Return a file's name as one that data, models and programs can have."""
+    """Derive a dataset, model or program name from a file name, falling back to `otherwise`."""
     plain = unicodedata.normalize("NFKD", file.stem.casefold())
     words = re.findall(r"[a-z0-9]+", "".join(c for c in plain if not unicodedata.combining(c)))
     return "-".join(words)[:_ID_CHARS].rstrip("-") or otherwise
 
 
 def _harmless(name: str) -> str:
-    """Return the last part of what a sender calls its file, as one that leads nowhere else."""
+    """Reduce a client's file name to a safe base name that cannot escape its directory."""
     last = "".join(filter(str.isprintable, re.split(r"[/\\]", name)[-1]))
     return last.encode()[-_NAME_BYTES:].decode(errors="ignore").lstrip(".") or "file"
 
@@ -58,4 +58,4 @@ async def _upload(request: Request) -> AsyncIterator[Path]:
 
 
 Upload = Annotated[Path, Depends(_upload, scope="function")]
-"""The body, called as the parameter `file` says."""
+"""The request body as a temporary file, named after the `file` query parameter."""

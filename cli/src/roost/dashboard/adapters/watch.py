@@ -1,4 +1,4 @@
-"""Follows the retained topics, for readers on any thread."""
+"""A live, thread-safe read model of the retained topics."""
 
 import secrets
 import threading
@@ -22,7 +22,7 @@ from roost.wire.topic import matches
 FILTERS: Final = tuple(topic.filter for topic, _ in SOURCES)
 
 _SETTLED: Final = 6
-"""So many sweeps after a connect the broker has sent all that it keeps."""
+"""The number of sweeps after connecting by which all retained messages should have arrived."""
 _MOST_GAPS: Final = 1000
 _CONNECT_S: Final = 3.0
 _KEPT_S: Final = 30.0
@@ -32,21 +32,21 @@ class Watch:
     """The read model, kept up to date by a connection.
 
     Attributes:
-        feed: Its changes.
-        sharing: The connection, for orders.
+        feed: The change feed.
+        sharing: The shared connection for submitting requests.
     """
 
     def __init__(
         self, session: SessionPort, clock: Clock, site: Site, url: str = "", user: str = "dashboard"
     ) -> None:
-        """Follow what the broker keeps, from the next connect on.
+        """Subscribe to the retained topics, starting with the next connection.
 
         Args:
-            session: The connection.
-            clock: Unix seconds.
-            site: Where it goes.
-            url: Where the broker is.
-            user: Our name there.
+            session: The broker connection.
+            clock: Returns the Unix time in seconds.
+            site: The read model to update.
+            url: The broker's URL.
+            user: The dashboard's name at the broker.
         """
         self.feed = Feed()
         self.sharing = Sharing(session, url, user, self)
@@ -62,55 +62,56 @@ class Watch:
 
     @property
     def connected(self) -> bool:
-        """Whether the broker is there."""
+        """Whether the broker is connected."""
         return self._session.connected
 
     @contextmanager
     def reading(self) -> Iterator[Site]:
-        """Let nothing change meanwhile."""
+        """Lock the read model and yield it."""
         with self._lock:
             yield self._site
 
     def await_kept(self) -> bool:
-        """Wait until all has come that the broker keeps; False: it is away, or too slow.
+        """Wait for all retained messages. Return False if the broker is unreachable or too slow.
 
-        It sends in order, so a message to ourselves comes after what we subscribed to before.
+        The broker delivers in order, so a message to our own topic arrives after the retained
+        messages of earlier subscriptions.
         """
         if not self._session.wait_connected(_CONNECT_S):
             return False
-        mine, came = secrets.token_bytes(8), threading.Event()
+        marker, arrived = secrets.token_bytes(8), threading.Event()
 
         def take(received: Received, token: Token) -> None:
             self._session.ack(token)
-            if received.payload == mine:
-                came.set()
+            if received.payload == marker:
+                arrived.set()
 
         self._session.subscribe(self._own_topic, take)
-        self._session.publish(Publish(self._own_topic, mine))
+        self._session.publish(Publish(self._own_topic, marker))
         try:
-            return came.wait(_KEPT_S)
+            return arrived.wait(_KEPT_S)
         finally:
             self._session.unsubscribe(self._own_topic)
 
     def covers(self, topic_filter: str) -> bool:
-        """Whether all topics of a filter are remembered."""
-        return any(matches(each, topic_filter) for each in FILTERS)
+        """Return whether the read model tracks every topic that a filter matches."""
+        return any(matches(tracked, topic_filter) for tracked in FILTERS)
 
     def kept(self, topic_filter: str) -> Sequence[Received]:
-        """Return what is retained on the topics of a filter, sorted by topic."""
+        """Return the retained messages that match a filter, sorted by topic."""
         with self._lock:
-            kept = self._site.kept
+            retained = self._site.kept
             if "+" in topic_filter:
-                topics = sorted(topic for topic in kept if matches(topic_filter, topic))
+                topics = sorted(topic for topic in retained if matches(topic_filter, topic))
             else:
-                topics = [topic_filter] if topic_filter in kept else []
-            return [Received(topic, kept[topic].payload, retain=True) for topic in topics]
+                topics = [topic_filter] if topic_filter in retained else []
+            return [Received(topic, retained[topic].payload, retain=True) for topic in topics]
 
     def sweep(self) -> None:
-        """Forget what the broker has forgotten, and ask for what it kept to itself.
+        """Evict messages that the broker no longer retains, and request those it did not send.
 
-        To be called every 10 s. Some time after a connect all has come that the broker had: what
-        did not was deleted while we were away.
+        Call this every 10 s. Some time after connecting, all retained messages have arrived, so any
+        that have not were deleted while the dashboard was disconnected.
         """
         now, generation = self._clock(), self._session.generation
         if generation != self._generation:
@@ -128,13 +129,13 @@ class Watch:
         self._asked = gaps
 
     def check_connection(self) -> None:
-        """Wake the listeners if the broker has gone or come back; to be called every second."""
+        """Notify listeners if the broker connection was lost or restored. Call every second."""
         if self.connected != self._was_connected:
             self._was_connected = self.connected
             self._wake()
 
     def listen(self, listener: Callable[[], None]) -> Callable[[], None]:
-        """Call somebody after each change, on whatever thread; return what ends that."""
+        """Call `listener` after each change, on any thread. Return a function that removes it."""
         self._listeners.add(listener)
         return lambda: self._listeners.discard(listener)
 
@@ -156,9 +157,9 @@ class Watch:
 
 
 def _watch(request: Request) -> Watch:
-    found: Watch = request.app.state.watch
-    return found
+    watch: Watch = request.app.state.watch
+    return watch
 
 
 Watched = Annotated[Watch, Depends(_watch)]
-"""What routes are given."""
+"""The dependency that gives a route the `Watch`."""

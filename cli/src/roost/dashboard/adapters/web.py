@@ -1,4 +1,4 @@
-"""The whole HTTP side: API, page, guards."""
+"""The HTTP application: the API, the static page and the middleware."""
 
 import threading
 from collections.abc import Collection
@@ -60,10 +60,10 @@ _GUARDED: Final = {
 
 
 class _Page(StaticFiles):
-    """The built page: it runs and asks only what is this site's own, and nobody may frame it."""
+    """The built page, with a policy that allows only same-origin resources and forbids framing."""
 
     async def get_response(self, path: str, scope: Scope) -> Response:
-        """Return a file with the policy of the page."""
+        """Return a file with the page's security and caching headers."""
         response = await super().get_response(path, scope)
         response.headers.update(_GUARDED)
         return response
@@ -83,7 +83,7 @@ def _api() -> FastAPI:
 
 
 def _document() -> dict[str, Any]:
-    with _DESCRIBING:  # FastAPI fails where two threads describe the same routes at once
+    with _DESCRIBING:  # FastAPI's schema generation is not thread-safe.
         return _described()
 
 
@@ -105,15 +105,15 @@ def application(
     machine: Machine | None = None,
     page: Path = PAGE,
 ) -> ASGIApp:
-    """Return what answers browsers and programs.
+    """Build the dashboard's ASGI application.
 
     Args:
-        watch: What there is.
-        names: What the dashboard may be called, as `host:port`; None: anything.
-        secret: Who may read and order; None: everybody who reaches it.
-        site: Folder of the broker, where boards are invited; None: they cannot be.
-        machine: Where data and programs go; None: nowhere.
-        page: Folder of the built page.
+        watch: The live read model.
+        names: The allowed Host headers, as `host:port`, or None to allow any.
+        secret: The access tokens, or None to disable authentication.
+        site: The broker directory for inviting devices, or None to disable that.
+        machine: The storage for uploaded data and programs, or None if there is none.
+        page: The directory of the built page.
     """
     app = _api()
     app.state.watch, app.state.tokens, app.state.site = watch, secret, site
@@ -132,5 +132,5 @@ def application(
         app.mount("/", _Page(directory=page, html=True))
     else:
         app.get("/", include_in_schema=False)(lambda: HTMLResponse(_NO_PAGE))
-    held = AsDescribed(app, _paths)
-    return OwnSiteOnly(held if secret is None else WithTokenOnly(held, secret), names)
+    validated = AsDescribed(app, _paths)
+    return OwnSiteOnly(validated if secret is None else WithTokenOnly(validated, secret), names)

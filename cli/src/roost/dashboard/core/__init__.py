@@ -1,1 +1,1 @@
-"""What the retained topics say, put together for readers. Pure: no clock, no I/O."""
+"""Pure views of the retained topics for API clients, with no clock and no I/O."""

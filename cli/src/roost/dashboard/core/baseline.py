@@ -1,4 +1,4 @@
-"""How a classifier compares with always predicting the most common class, in words."""
+"""Describe how a classifier compares with always predicting the most common class."""
 
 from collections.abc import Mapping
 

@@ -1,4 +1,4 @@
-"""Curves: how good models got, over the rounds of an experiment or the versions of a model."""
+"""Learning curves over the rounds of an experiment or the versions of a model."""
 
 from bisect import bisect_left
 from collections.abc import Sequence
@@ -19,7 +19,7 @@ Point = TypeVar("Point")
 
 
 class Curve(Item):
-    """Columns of equal length, a row for each round that made a model."""
+    """A learning curve as columns of equal length, with a row per round that produced a model."""
 
     rounds: tuple[int, ...] = Field(
         description="numbers of an experiment's rounds; of a model, the numbers of its versions"
@@ -45,12 +45,12 @@ class Curve(Item):
 
 
 def curve(site: Site, experiment_id: str, points: int = POINTS) -> Curve:
-    """Return the curve of an experiment.
+    """Return an experiment's learning curve.
 
     Args:
-        site: What there is.
-        experiment_id: Which experiment.
-        points: How many rounds at most: more are thinned, the first and the last stay.
+        site: The site's read model.
+        experiment_id: The experiment's id.
+        points: The maximum number of rounds. Longer curves are downsampled, keeping both ends.
     """
     steps = of_experiment(site, experiment_id)
     state = site.read(EXPERIMENT_STATE, ExperimentState, experiment_id)
@@ -59,12 +59,12 @@ def curve(site: Site, experiment_id: str, points: int = POINTS) -> Curve:
 
 
 def curve_of_model(site: Site, name: str, points: int = POINTS) -> Curve:
-    """Return the curve of a model, whoever started the rounds that made its versions.
+    """Return a model's learning curve across all experiments and rounds.
 
     Args:
-        site: What there is.
-        name: Which model.
-        points: How many versions at most.
+        site: The site's read model.
+        name: The model's name.
+        points: The maximum number of versions.
     """
     steps = of_model(site, name)
     if not _is_trained(site, name):
@@ -74,7 +74,7 @@ def curve_of_model(site: Site, name: str, points: int = POINTS) -> Curve:
 
 
 def thin(points: Sequence[Point], most: int) -> Sequence[Point]:
-    """Return at most so many points, evenly spread, the first and the last among them."""
+    """Downsample to at most `most` evenly spaced points, including the first and the last."""
     if len(points) <= most:
         return points
     if most == 1:
@@ -84,7 +84,7 @@ def thin(points: Sequence[Point], most: int) -> Sequence[Point]:
 
 
 def _is_trained(site: Site, name: str) -> bool:
-    """Tell whether a round or an experiment works on a model now."""
+    """Return whether a round or an experiment is currently using a model."""
     bases = [site.round(line.id).fields["model_uri"] for line in site.unfinished(Kind.ROUND)]
     running = (line.id for line in site.unfinished(Kind.EXPERIMENT))
     bases += [site.existing(EXPERIMENT_STATE, ExperimentState, id_).model_topic for id_ in running]
@@ -92,30 +92,30 @@ def _is_trained(site: Site, name: str) -> bool:
 
 
 def _breaks(steps: Sequence[Step]) -> list[int]:
-    """Return the places of versions that were made from an older one than the one before them."""
+    """Return the indexes of steps whose parent is older than the preceding step."""
     return [
-        place
-        for place, (before, step) in enumerate(pairwise(steps), 1)
+        index
+        for index, (before, step) in enumerate(pairwise(steps), 1)
         if step.parent is not None and step.parent < before.version
     ]
 
 
 def _drawn(steps: Sequence[Step], points: int, verdict: Verdict) -> Curve:
-    """Put the columns together."""
-    places = thin(range(len(steps)), points)
-    shown = [steps[place] for place in places]
-    samples = (each.evaluation.get("num_samples") for each in shown)
+    """Build a curve's columns from at most `points` steps."""
+    indexes = thin(range(len(steps)), points)
+    shown = [steps[index] for index in indexes]
+    samples = (step.evaluation.get("num_samples") for step in shown)
     return Curve(
-        rounds=tuple(each.number for each in shown),
-        round_ids=tuple(each.round_id for each in shown),
-        accuracy=tuple(each.evaluation.get("accuracy") for each in shown),
-        loss=tuple(each.evaluation.get("loss") for each in shown),
+        rounds=tuple(step.number for step in shown),
+        round_ids=tuple(step.round_id for step in shown),
+        accuracy=tuple(step.evaluation.get("accuracy") for step in shown),
+        loss=tuple(step.evaluation.get("loss") for step in shown),
         samples=tuple(None if count is None else round(count) for count in samples),
-        training_accuracy=tuple(each.trained.get("accuracy") for each in shown),
-        training_loss=tuple(each.trained.get("loss") for each in shown),
-        models=tuple(each.topic for each in shown),
-        traffic=tuple(None if each.result is None else each.result.traffic for each in shown),
-        epsilon=tuple(each.epsilon for each in shown),
-        breaks=tuple(sorted({bisect_left(places, place) for place in _breaks(steps)} - {0})),
+        training_accuracy=tuple(step.trained.get("accuracy") for step in shown),
+        training_loss=tuple(step.trained.get("loss") for step in shown),
+        models=tuple(step.topic for step in shown),
+        traffic=tuple(None if step.result is None else step.result.traffic for step in shown),
+        epsilon=tuple(step.epsilon for step in shown),
+        breaks=tuple(sorted({bisect_left(indexes, index) for index in _breaks(steps)} - {0})),
         verdict=verdict,
     )

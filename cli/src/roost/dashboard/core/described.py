@@ -1,4 +1,4 @@
-"""What a request may be by the OpenAPI document, and what of it the document does not know."""
+"""Look up operations in the OpenAPI document, and find the unknown parts of a request."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
@@ -10,20 +10,20 @@ Schema = Mapping[str, Any]
 JSON: Final = "application/json"
 PROBLEM: Final = "application/problem+json"
 MOST_BYTES: Final = "x-most-bytes"
-"""In the description of a body that is a file: how large it may be."""
+"""The schema extension that gives the maximum size of a file body."""
 WORDS: Final = "x-words"
-"""In the description of a parameter that takes words with commas: those that mean something."""
+"""The schema extension that lists the valid values of a comma-separated parameter."""
 
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One method of one path.
+    """One HTTP method of one path.
 
     Attributes:
-        query: Descriptions of its parameters, by name.
-        content_type: Of its body.
-        body: The description of that.
-        parts: What descriptions refer to, by name.
+        query: The schemas of its query parameters, by name.
+        content_type: The content type of its body.
+        body: The schema of its body.
+        parts: The component schemas that `$ref` can refer to, by name.
     """
 
     query: Mapping[str, Schema]
@@ -32,7 +32,7 @@ class Operation:
     parts: Mapping[str, Schema]
 
     def unknown(self, query: Iterable[tuple[str, str]], body: object) -> list[str]:
-        """Return the parameters, words and fields that mean nothing, such as `until.los`."""
+        """Return the unknown parameters, values and fields of a request, such as `until.los`."""
         return list(dict.fromkeys([*self._of_query(query), *self._of_body(self.body, body, "")]))
 
     def _of_query(self, query: Iterable[tuple[str, str]]) -> Iterator[str]:
@@ -45,46 +45,48 @@ class Operation:
                 )
 
     def _of_body(self, schema: Schema, value: object, before: str) -> Iterator[str]:
-        for each in self._forms(schema):
-            if isinstance(value, list) and "items" in each:
-                for at, item in enumerate(value):
-                    yield from self._of_body(each["items"], item, f"{before}{at}.")
-            elif isinstance(value, dict) and "properties" in each:
+        for form in self._forms(schema):
+            if isinstance(value, list) and "items" in form:
+                for index, item in enumerate(value):
+                    yield from self._of_body(form["items"], item, f"{before}{index}.")
+            elif isinstance(value, dict) and "properties" in form:
                 for name, item in value.items():
-                    if name in each["properties"]:
-                        yield from self._of_body(each["properties"][name], item, f"{before}{name}.")
+                    if name in form["properties"]:
+                        yield from self._of_body(form["properties"][name], item, f"{before}{name}.")
                     else:
                         yield before + name
 
     def _forms(self, schema: Schema) -> list[Schema]:
-        """Return the forms that a value may have."""
+        """Return a schema's alternatives, resolving `$ref` and `anyOf`."""
         if "$ref" in schema:
             return self._forms(self.parts[schema["$ref"].rpartition("/")[2]])
-        return [form for each in schema.get("anyOf", ()) for form in self._forms(each)] or [schema]
+        return [form for option in schema.get("anyOf", ()) for form in self._forms(option)] or [
+            schema
+        ]
 
 
 class Paths:
-    """The operations of a document."""
+    """The operations of an OpenAPI document."""
 
     def __init__(self, document: Schema) -> None:
-        """Read them."""
+        """Index the document's operations by path and method."""
         parts = document["components"]["schemas"]
         self._paths = [
             (
                 re.compile(re.sub(r"\{\w+\}", "[^/]+", path)),
-                {method.upper(): _operation(each, parts) for method, each in methods.items()},
+                {method.upper(): _operation(spec, parts) for method, spec in methods.items()},
             )
             for path, methods in document["paths"].items()
         ]
 
     def at(self, path: str) -> Mapping[str, Operation]:
-        """Return what can be done with a path, by method."""
-        return next((found for pattern, found in self._paths if pattern.fullmatch(path)), {})
+        """Return the operations available at a path, by method."""
+        return next((methods for pattern, methods in self._paths if pattern.fullmatch(path)), {})
 
 
 def _operation(described: Schema, parts: Mapping[str, Schema]) -> Operation:
     parameters = described.get("parameters", ())
-    query = {each["name"]: each["schema"] for each in parameters if each["in"] == "query"}
+    query = {param["name"]: param["schema"] for param in parameters if param["in"] == "query"}
     content = described.get("requestBody", {}).get(
         "content", {JSON: {"schema": {"properties": {}}}}
     )

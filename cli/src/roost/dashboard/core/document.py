@@ -1,4 +1,4 @@
-"""The OpenAPI document, with what holds for all routes and no single one can say."""
+"""Extend the OpenAPI document with the behavior that all routes share."""
 
 from typing import Any, Final
 
@@ -25,18 +25,18 @@ _TOKEN: Final = {
 
 
 def as_it_is(document: dict[str, Any]) -> dict[str, Any]:
-    """Complete the document that FastAPI made, and return it."""
-    parts = document["components"]["schemas"]
-    parts.update(orders.schemas())
-    for method, operation in (each for path in document["paths"].values() for each in path.items()):
-        if method == "post":  # for its Content-Type, even if it says nothing
+    """Complete FastAPI's generated document in place, and return it."""
+    schemas = document["components"]["schemas"]
+    schemas.update(orders.schemas())
+    for method, operation in (pair for path in document["paths"].values() for pair in path.items()):
+        if method == "post":  # A Content-Type is required even if the body is empty.
             operation["requestBody"] = {**operation.get("requestBody", _EMPTY), "required": True}
         operation.setdefault("parameters", []).append(_PREFER)
-        answers = operation["responses"]
-        for answer in answers.values():
-            if name := answer.get("content", {}).get(JSON, {}).get("schema", {}).get("$ref"):
-                parts[name.rpartition("/")[2]]["properties"]["ignored"] = _IGNORED
-        answers["default"] = {
+        responses = operation["responses"]
+        for response in responses.values():
+            if name := response.get("content", {}).get(JSON, {}).get("schema", {}).get("$ref"):
+                schemas[name.rpartition("/")[2]]["properties"]["ignored"] = _IGNORED
+        responses["default"] = {
             "description": "Why it was not done",
             "content": {PROBLEM: {"schema": {"$ref": "#/components/schemas/Problem"}}},
         }

@@ -1,4 +1,4 @@
-"""News for readers that follow along: which things changed since they last heard."""
+"""A change feed that reports which entities have changed since a client last read it."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -11,12 +11,12 @@ LONGEST: Final = 20_000
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """What changed since a number.
+    """The changes after a given sequence number.
 
     Attributes:
-        last: The number from which on a reader is to ask next time.
-        changes: Each thing once, with the number of its last change, in that order; None: it is too
-            long ago.
+        last: The sequence number to pass in the next call.
+        changes: Each changed entity once, with and ordered by the number of its latest change.
+            None if the feed does not cover the given number.
     """
 
     last: int
@@ -24,20 +24,20 @@ class News:
 
 
 class Feed:
-    """The last change of each thing, numbered.
+    """The latest change of each entity, with a sequence number.
 
-    A reader gets what a thing is now, so earlier changes of it are of no use to anybody.
+    Clients receive an entity's current state, so its earlier changes are discarded.
     """
 
     def __init__(self, longest: int = LONGEST) -> None:
-        """Remember the changes of this many things."""
+        """Create a feed that tracks at most `longest` entities."""
         self._longest = longest
         self._numbers: dict[Change, int] = {}
         self._forgotten = 0
         self.last = 0
 
     def add(self, changes: Iterable[Change]) -> None:
-        """Number changes."""
+        """Record changes, giving each the next sequence number."""
         for change in changes:
             self.last += 1
             self._numbers.pop(change, None)
@@ -47,12 +47,12 @@ class Feed:
             self._forgotten = self._numbers.pop(oldest)
 
     def since(self, number: int) -> News:
-        """Return what changed after the change of this number."""
+        """Return the changes after sequence number `number`."""
         if not self._forgotten <= number <= self.last:
             return News(self.last, None)
-        found = []
-        for change, its_number in reversed(self._numbers.items()):
-            if its_number <= number:
+        newer = []
+        for change, sequence in reversed(self._numbers.items()):
+            if sequence <= number:
                 break
-            found.append((its_number, change))
-        return News(self.last, tuple(reversed(found)))
+            newer.append((sequence, change))
+        return News(self.last, tuple(reversed(newer)))

@@ -1,4 +1,4 @@
-"""One device over time: its rounds, what happened to it, and what has left it."""
+"""A device's history: its rounds, its status changes and the data that it has sent."""
 
 from itertools import islice
 from statistics import median
@@ -23,7 +23,7 @@ ROUNDS: Final = 50
 
 
 class PartInRound(Item):
-    """What a device did in one round."""
+    """A device's participation in one round."""
 
     round_id: str
     at: float = Field(description="when its task ended, in Unix seconds")
@@ -35,14 +35,14 @@ class PartInRound(Item):
 
 
 class Event(Item):
-    """A change of how a device is."""
+    """A change in a device's status."""
 
     at: float = Field(description="Unix seconds")
     text: str = Field(description="how it is from then on, in words that follow its name")
 
 
 class History(Item):
-    """One device over time."""
+    """The history of one device."""
 
     summary: str
     rounds: tuple[PartInRound, ...] = Field(description=f"the last {ROUNDS}, the newest first")
@@ -54,19 +54,19 @@ class History(Item):
 
 
 def history(site: Site, name: str) -> History | None:
-    """Return the history of a device; None: there is none of this name."""
+    """Return a device's history, or None if the device is unknown."""
     presence = site.presence(name)
     if presence is None or name not in site.lines(Kind.PROPLET):
         return None
     tasks = site.tasks_at(name).falling()
-    ended = (each for each in tasks if each.is_of_round and TaskStatus(each.status).final)
-    rounds = tuple(_part(site, name, each) for each in islice(ended, ROUNDS))
-    known = site.history(name)
+    ended = (task for task in tasks if task.is_of_round and TaskStatus(task.status).final)
+    rounds = tuple(_part(site, name, task) for task in islice(ended, ROUNDS))
+    recorded = site.history(name)
     return History(
         summary=_summary(rounds),
         rounds=rounds,
-        events=tuple(Event(at=at, text=text) for at, text in reversed(known.events)),
-        load=tuple(known.load),
+        events=tuple(Event(at=at, text=text) for at, text in reversed(recorded.events)),
+        load=tuple(recorded.load),
         leaves=leaving.of_device(site, presence),
     )
 
@@ -75,12 +75,16 @@ def _part(site: Site, name: str, line: Line) -> PartInRound:
     task, round_id = site.task(line.id), whole_of(line.id)
     outcome = site.read(ROUND_COMPLETE, RoundComplete, round_id)
     verdict = None if outcome is None else outcome.verdicts.get(name)
-    own = working(site, name, task, measures=False)
-    counts = verdict == ACCEPTED or (verdict is None and task.state is TaskStatus.SUCCEEDED)
-    if counts:
+    progress = working(site, name, task, measures=False)
+    is_counted = verdict == ACCEPTED or (verdict is None and task.state is TaskStatus.SUCCEEDED)
+    if is_counted:
         text = "took part"
-    elif own.waits is not None:
-        text = f"failed: {own.waits.cure}" if own.waits.reason is Cause.FAILED else own.text
+    elif progress.waits is not None:
+        text = (
+            f"failed: {progress.waits.cure}"
+            if progress.waits.reason is Cause.FAILED
+            else progress.text
+        )
     elif verdict is not None and not verdict.startswith(MISSING):
         text = f"was refused: {verdict}"
     else:
@@ -90,7 +94,7 @@ def _part(site: Site, name: str, line: Line) -> PartInRound:
         round_id=round_id,
         at=line.ended_at,
         text=text,
-        counted=counts,
+        counted=is_counted,
         took_s=round(spent.queued_s + spent.dispatched_s + spent.running_s, 3),
         cpu_s=usage.cpu_s,
         sent=usage.out_bytes,
@@ -100,7 +104,7 @@ def _part(site: Site, name: str, line: Line) -> PartInRound:
 def _summary(rounds: tuple[PartInRound, ...]) -> str:
     if not rounds:
         return "No round has invited it, as far as Roost remembers."
-    times = [each.took_s for each in rounds if each.counted]
+    times = [entry.took_s for entry in rounds if entry.counted]
     usually = f"; usually done after {float(f'{median(times):.2g}'):,g} s" if times else ""
     last = counted(len(rounds), "round")
     return f"Took part in {len(times)} of the last {last} that invited it{usually}."

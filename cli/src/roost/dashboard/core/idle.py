@@ -1,4 +1,4 @@
-"""The core of a service that decides nothing: what it knows, others have said."""
+"""The core of a service that only observes and makes no decisions."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,12 +7,12 @@ from roost.chassis.core import NOTHING, Decision, View
 
 
 class IdleCore:
-    """Has no state and changes nothing."""
+    """A core with no state and no effects."""
 
     kinds: Mapping[str, type[Any]] = {}
     volatile: frozenset[str] = frozenset()
     effects: tuple[type[Any], ...] = ()
 
     def handle(self, _event: Any, _view: View) -> Decision:
-        """Decide nothing."""
+        """Ignore the event."""
         return NOTHING

@@ -1,4 +1,4 @@
-"""What readers get: one class for each kind of thing, its fields named as on the wire."""
+"""The API's response models: one class per kind of entity, with the protocol's field names."""
 
 from collections.abc import Mapping
 from typing import Annotated, Literal
@@ -29,13 +29,13 @@ Epsilon = Annotated[
 
 
 class Item(BaseModel):
-    """One thing, as JSON for readers."""
+    """The base class of immutable API responses."""
 
     model_config = ConfigDict(frozen=True, protected_namespaces=())
 
 
 class Verdict(Item):
-    """Where a model is going, or what came of it."""
+    """An assessment of a model's trend or final result."""
 
     tone: Literal["early", "better", "same", "worse", "done", "failed"] = Field(
         description="changes only by more than the samples that measure the model are uncertain"
@@ -45,7 +45,7 @@ class Verdict(Item):
 
 
 class BestVersion(Item):
-    """The version of an experiment that people take."""
+    """The recommended model version of an experiment."""
 
     model: str
     version: int
@@ -56,7 +56,7 @@ class BestVersion(Item):
 
 
 class Leaves(Item):
-    """What stays on a device and what leaves it, in plain words."""
+    """A plain-language description of the data that stays on a device and the data that leaves."""
 
     stays: tuple[str, ...]
     leaves: tuple[str, ...]
@@ -65,7 +65,7 @@ class Leaves(Item):
 
 
 class Working(Item):
-    """What one device does for a round."""
+    """One device's progress in a round."""
 
     proplet: str
     done: float | None = Field(description="from 0 to 1; null: it works, and does not tell")
@@ -115,7 +115,7 @@ class PropletItem(Item):
 
 
 class ScheduleItem(Item):
-    """A task that the manager launches by the clock."""
+    """A task that the manager launches on a schedule."""
 
     schedule_id: str
     cron: str
@@ -169,7 +169,7 @@ class TaskItem(Item):
 
 
 class RoundItem(Item):
-    """One round of learning: its last state, and its outcome once it has ended."""
+    """A training round: its latest state, and its outcome once it has finished."""
 
     round_id: str
     state: str
@@ -211,7 +211,7 @@ class RoundItem(Item):
 
 
 class WholeRound(RoundItem):
-    """A round with what grows with the number of participants; lists leave that out."""
+    """A round with its per-participant details, which lists omit."""
 
     verdicts: Mapping[str, str] = Field(
         default={}, description="per participant: accepted, or why it has no part in the model"
@@ -223,7 +223,7 @@ class WholeRound(RoundItem):
 
 
 class ExperimentItem(Item):
-    """Many rounds in a row."""
+    """A sequence of rounds."""
 
     experiment_id: str
     state: str
@@ -278,7 +278,7 @@ class ExperimentItem(Item):
 
 
 class ModelItem(Item):
-    """All versions of one model that are kept, oldest first."""
+    """A model with all its stored versions, oldest first."""
 
     name: str
     latest: int

@@ -1,4 +1,7 @@
-"""What stays on a device, what leaves it, and who can read that; in the words of a phone's page."""
+"""Describe which data stays on a device, which leaves it and who can read it.
+
+The wording matches the page that phones show.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -50,12 +53,12 @@ _ROWS_ALONE: Final = (
 )
 _OWNER: Final = ", unless the owner of a device allows only certain programs (`roost data allow`)"
 _SURVEY: Final = re.compile(r"table-\d{4}-\d{6}-[0-9a-f]{4}-\d+")
-"""The id of a task that asks what a table holds, which `_TABLE` tells of."""
+"""The id of a table survey task, whose output `_TABLE` already describes."""
 _MODEL_TELLS: Final = "The model can still give away something about the data of all devices."
 
 
 def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
-    """Return what leaves each participant of an experiment; None: its order is not known."""
+    """Describe the data that leaves each participant, or return None if the request is unknown."""
     order: Mapping[str, Any] | None = state.order
     if order is None:
         return None
@@ -80,21 +83,21 @@ def of_experiment(site: Site, state: ExperimentState) -> Leaves | None:
     if order.get("among") is not None:
         number = max(1, state.rounds_completed)
         tasks = site.parts(Kind.TASK, derive(state.experiment_id, f"{number:04d}"))
-        names += [each.rpartition(DERIVED_SEPARATOR)[2] for each in tasks]
-    cards = (site.read(PRESENCE, Presence, each) for each in names)
-    # A device names new data only after a while, by when a short experiment is over.
+        names += [task_id.rpartition(DERIVED_SEPARATOR)[2] for task_id in tasks]
+    cards = (site.read(PRESENCE, Presence, name) for name in names)
+    # Devices announce new datasets with a delay, which a short experiment may not outlast.
     if any(each and data not in each.guarded for each in cards):
         caution = f"{caution} {_any_program([data], _OWNER)}"
     return Leaves(stays=stays, leaves=tuple(leaves), readers=readers, caution=caution)
 
 
 def of_device(site: Site, presence: Presence) -> Leaves:
-    """Return what has left a device, as far as its tasks are remembered; or else what would."""
+    """Describe the data that a device has sent in its known tasks, or else what it would send."""
     sent = [
-        each for each in site.tasks_at(presence.proplet_id).falling() if each.summed is not None
+        task for task in site.tasks_at(presence.proplet_id).falling() if task.summed is not None
     ]
-    plain = [each for each in sent if each.is_of_round and not each.summed]
-    summed = [each for each in sent if each.summed]
+    plain = [task for task in sent if task.is_of_round and not task.summed]
+    summed = [task for task in sent if task.summed]
     others = sum(not (e.is_of_round or e.summed or _SURVEY.fullmatch(e.id)) for e in sent)
     only_sums = bool(presence.mounts) and set(presence.mounts) <= set(presence.sums_of)
     only_noised = bool(presence.mounts) and set(presence.mounts) <= set(presence.budgets)
@@ -131,24 +134,24 @@ def _masked(least: int) -> str:
 
 
 def _so_far(site: Site, rounds: Sequence[Line]) -> str:
-    """Say how often numbers left that can be read, and how many bytes the most were of late."""
+    """Describe how many rounds sent unmasked updates, and the largest recent update's size."""
     if not rounds:
         return " (none so far)"
-    most = _most_bytes(site, (each.id for each in rounds))
-    return f" (in {counted(len(rounds), 'round')}{f', lately {size(most)} each' if most else ''})"
+    peak = _most_bytes(site, (row.id for row in rounds))
+    return f" (in {counted(len(rounds), 'round')}{f', lately {size(peak)} each' if peak else ''})"
 
 
 def _most_bytes(site: Site, task_ids: Iterable[str]) -> int:
-    """Return the largest output of the first few tasks; 0: none tells."""
-    usages = (site.task(each).usage for each in islice(task_ids, _NAMED))
-    return max((each.out_bytes or 0 for each in usages if each is not None), default=0)
+    """Return the largest output in bytes among the first few tasks, or 0 if none reports one."""
+    usages = (site.task(task_id).usage for task_id in islice(task_ids, _NAMED))
+    return max((usage.out_bytes or 0 for usage in usages if usage is not None), default=0)
 
 
 def _least(site: Site, presence: Presence, summed: Sequence[Line]) -> int:
-    """Return of how many devices the last sum had to be, or the next one has to."""
+    """Return the minimum group size of the device's last secure sum, or else of its next one."""
     outputs = (site.task(summed[0].id).outputs or ()) if summed else ()
-    asked = [each.sum.at_least for each in outputs if each.sum is not None]
-    return min(asked or presence.sums_of.values())
+    minimums = [output.sum.at_least for output in outputs if output.sum is not None]
+    return min(minimums or presence.sums_of.values())
 
 
 def _budgets(presence: Presence) -> Iterator[str]:
@@ -168,8 +171,8 @@ def _stays(presence: Presence) -> Iterator[str]:
 
 
 def _unguarded(presence: Presence) -> Iterator[str]:
-    """Rows stay because programs leave them there: of that only a device's owner can make sure."""
-    if names := [each for each in presence.mounts if each not in presence.guarded]:
+    """Yield a warning if any dataset is open to all programs, which only the owner can prevent."""
+    if names := [mount for mount in presence.mounts if mount not in presence.guarded]:
         yield _any_program(names, "" if _is_phone(presence) else _OWNER)
 
 
@@ -178,7 +181,7 @@ def _any_program(names: Sequence[str], cure: str) -> str:
 
 
 def _quoted(names: Sequence[str]) -> str:
-    return some([f"“{each}”" for each in names], _NAMED)
+    return some([f"“{name}”" for name in names], _NAMED)
 
 
 def _is_phone(presence: Presence) -> bool:
@@ -186,6 +189,6 @@ def _is_phone(presence: Presence) -> bool:
 
 
 def _is_open(site: Site) -> bool:
-    """Tell whether phones reach their bridge without encryption."""
+    """Return whether phones connect to their bridge without encryption."""
     card = site.read(CARD, BridgeCard)
     return card is not None and (card.url or "").startswith("http:")

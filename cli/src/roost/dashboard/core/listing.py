@@ -1,4 +1,4 @@
-"""Lists of things: sorted, filtered, a page at a time."""
+"""Sorted, filtered and paginated lists of entities."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -15,22 +15,22 @@ from roost.wire.ids import derive
 
 _BETWEEN: Final = "~"
 LISTED_BY_NAME: Final = (Kind.PROPLET, Kind.MODEL, Kind.SCHEDULE)
-"""All others are listed newest first, and before those what has not ended."""
+"""Kinds listed by name. Other kinds list unfinished entries first, then the newest."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What a list is to show; what is empty leaves nothing out.
+    """The filters of a list. A filter at its default matches everything.
 
     Attributes:
-        status: Only things that stand so, in any of these ways.
+        status: Only entities with one of these statuses.
         proplet: Only tasks and rounds of this proplet.
         experiment: Only rounds and tasks of this experiment.
-        text: Only things that have each word of this in their id, or in a label.
-        group: Only the tasks that this one has on each of its devices; empty: a task for several
-            devices only once, without these.
-        rounds: Whether tasks that rounds launched are among them.
-        labels: Only devices that have all of these, such as `room=attic`.
+        text: Only entities with every word of this text in their id or labels.
+        group: Only the per-device tasks of this multi-device task. If empty, list each
+            multi-device task once and omit its per-device tasks.
+        rounds: Whether to include tasks that rounds launched.
+        labels: Only devices that have all of these labels, such as `room=attic`.
     """
 
     status: frozenset[str] = frozenset()
@@ -44,12 +44,12 @@ class Wanted:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A part of a list.
+    """One page of a list.
 
     Attributes:
-        ids: Of its things, in order.
-        total: How many the whole list has.
-        next: Where the next page begins; None: this is the last one.
+        ids: The ids on this page, in order.
+        total: The number of entries in the whole list.
+        next: The cursor of the next page, or None if this is the last one.
     """
 
     ids: tuple[str, ...]
@@ -58,31 +58,32 @@ class Page:
 
 
 def page(site: Site, kind: Kind, wanted: Wanted, limit: int, after: str | None = None) -> Page:
-    """Return a page of a list.
+    """Return one page of a list.
 
-    The next one begins after the last thing of this one, wherever that stands by then: what is new
-    meanwhile shifts nothing.
+    The next page starts after this page's last entry, so new entries do not shift it.
 
     Args:
-        site: What there is.
-        kind: Things of this kind.
-        wanted: Which of them.
-        limit: How many at most.
-        after: `next` of the page before; None: from the beginning.
+        site: The site's read model.
+        kind: The kind of entity to list.
+        wanted: The filters.
+        limit: The maximum number of entries.
+        after: The previous page's `next` cursor, or None for the first page.
 
     Raises:
-        ValueError: `after` comes from no page.
+        ValueError: If `after` is not a valid cursor.
     """
     lines = site.lines(kind)
     order = lines.rising if kind in LISTED_BY_NAME else lines.falling
-    is_all = wanted == Wanted()
-    left = _wanted(site, kind, wanted, order(None if after is None else _read_cursor(after)))
-    shown = list(islice(left, limit + 1))
+    is_unfiltered = wanted == Wanted()
+    remaining = _wanted(site, kind, wanted, order(None if after is None else _read_cursor(after)))
+    shown = list(islice(remaining, limit + 1))
     cursor = None
     if len(shown) > limit:
         shown.pop()
         cursor = f"{shown[-1].ended_at}{_BETWEEN}{shown[-1].id}"
-    total = len(lines) if is_all else sum(1 for _ in _wanted(site, kind, wanted, lines.rising()))
+    total = (
+        len(lines) if is_unfiltered else sum(1 for _ in _wanted(site, kind, wanted, lines.rising()))
+    )
     return Page(tuple(line.id for line in shown), total, cursor)
 
 
@@ -92,7 +93,7 @@ def _read_cursor(text: str) -> Place:
 
 
 def _wanted(site: Site, kind: Kind, wanted: Wanted, lines: Iterable[Line]) -> Iterator[Line]:
-    """Yield those of the lines that are wanted."""
+    """Yield the rows that match the filters."""
     words = wanted.text.casefold().split()
     if wanted.status:
         lines = (line for line in lines if line.status in wanted.status)
@@ -110,33 +111,33 @@ def _wanted(site: Site, kind: Kind, wanted: Wanted, lines: Iterable[Line]) -> It
 
 
 def labels_of(site: Site, proplet: str) -> list[str]:
-    """Return the labels of a device that is listed, each as `name=value`."""
+    """Return a known device's labels as `name=value` strings."""
     presence = site.presence(proplet)
     assert presence is not None
     return [f"{name}={value}" for name, value in presence.labels.items()]
 
 
 def says(site: Site, kind: Kind, line: Line, words: Iterable[str]) -> bool:
-    """Tell whether each of some words in lower case is in a thing's id, or in one of its labels."""
+    """Return whether every lowercase word occurs in an entity's id or labels."""
     labels = labels_of(site, line.id) if kind is Kind.PROPLET else ()
     text = " ".join((line.id, *labels)).casefold()
     return all(word in text for word in words)
 
 
 def _group(site: Site, line: Line) -> str:
-    """Return the task for several devices that a task belongs to, if that is listed, or nothing."""
+    """Return the id of a task's multi-device parent, or "" if it has no listed parent."""
     return line.group if line.group is not None and line.group in site.lines(Kind.TASK) else ""
 
 
 def _calls(site: Site, line: Line) -> int:
-    """Count the calls of a round's reserve; nearly none has any, and reading each would be slow."""
-    kept = site.kept.get(topic_of(ROUND_STATE, line.id))
-    return MAX_RESERVE if kept is not None and b'"reserve"' in kept.payload else 0
+    """Return an upper bound on a round's reserve calls, without the cost of parsing its state."""
+    retained = site.kept.get(topic_of(ROUND_STATE, line.id))
+    return MAX_RESERVE if retained is not None and b'"reserve"' in retained.payload else 0
 
 
 def _has_part(site: Site, kind: Kind, line: Line, proplet: str) -> bool:
-    """Whether a thing is a proplet's: a task that runs there, or a round with such a task."""
+    """Return whether a row is the proplet, a task on it, or a round with a task on it."""
     if kind is Kind.ROUND:
         calls = (launch_id(line.id, n + 1) for n in range(_calls(site, line)))
-        return any(derive(each, proplet) in site.lines(Kind.TASK) for each in (line.id, *calls))
+        return any(derive(launch, proplet) in site.lines(Kind.TASK) for launch in (line.id, *calls))
     return proplet in (line.proplet, line.id)

@@ -1,4 +1,4 @@
-"""Makes the things that readers see of the messages that say what there is."""
+"""Build API items from the retained messages in the read model."""
 
 from collections.abc import Callable, Mapping
 from math import inf
@@ -30,17 +30,17 @@ Fields = Mapping[str, Any]
 
 
 def item(site: Site, kind: Kind, id_: str) -> Item | None:
-    """Return a thing with all that is known of it; None: there is none of this id."""
+    """Return an entity with all its details, or None if the id is unknown."""
     line = site.lines(kind).get(id_)
     if line is None:
         return None
-    made, fields = _MAKERS[kind]
+    item_type, fields = _MAKERS[kind]
     ended_at = None if line.ended_at == inf else line.ended_at
-    return made.model_validate({"ended_at": ended_at, **fields(site, line)})
+    return item_type.model_validate({"ended_at": ended_at, **fields(site, line)})
 
 
 def _proplet(site: Site, line: Line) -> Fields:
-    """Add to what a proplet says of itself how often it was late."""
+    """Return a proplet's reported fields, and how often its updates were late."""
     rounds = site.late()
     return {
         **site.proplet(line.id),
@@ -53,7 +53,7 @@ def _proplet(site: Site, line: Line) -> Fields:
 
 
 def _task(site: Site, line: Line) -> Fields:
-    """Show a task as its manager tells it."""
+    """Return a task's fields as its manager reports them."""
     state = site.task(line.id)
     waits = site.holds_up(state)
     return {
@@ -67,34 +67,34 @@ def _task(site: Site, line: Line) -> Fields:
 
 
 def _round(site: Site, line: Line) -> Fields:
-    """Add to a round when it began: of an old one its outcome says how long it took."""
-    found = site.round(line.id)
+    """Return a round's fields. If its start was not observed, derive it from the duration."""
+    round_ = site.round(line.id)
     started_at = line.began_at
-    if started_at is None and found.outcome is not None:
-        started_at = line.ended_at - found.outcome.duration_s
+    if started_at is None and round_.outcome is not None:
+        started_at = line.ended_at - round_.outcome.duration_s
     return {
-        **found.fields,
+        **round_.fields,
         "experiment_id": experiment_of(line.id),
         "started_at": started_at,
-        "reserve_told": reserve_lines(said) if (said := found.outcome or found.state) else (),
-        "epsilon": epsilon_of(found.fields.get("privacy")),
+        "reserve_told": reserve_lines(latest) if (latest := round_.outcome or round_.state) else (),
+        "epsilon": epsilon_of(round_.fields.get("privacy")),
     }
 
 
 def is_part(site: Site, task_id: str) -> bool:
-    """Tell whether a task belongs to a round, or to a task for several devices."""
-    whole = whole_of(task_id)
-    return whole in site.lines(Kind.ROUND) or whole in site.lines(Kind.TASK)
+    """Return whether a task belongs to a round or to a multi-device task."""
+    parent_id = whole_of(task_id)
+    return parent_id in site.lines(Kind.ROUND) or parent_id in site.lines(Kind.TASK)
 
 
 def round_of(site: Site, task_id: str) -> str | None:
-    """Return the round that a task belongs to: the task's id begins with the round's."""
+    """Return the round that a task belongs to, if any. Its id is a prefix of the task's."""
     round_id = whole_of(task_id)
     return round_id if round_id in site.lines(Kind.ROUND) else None
 
 
 def experiment_of(round_id: str) -> str | None:
-    """Return the experiment that a round belongs to: it is the first part of its id."""
+    """Return the experiment that a round belongs to, if any. Its id is a prefix of the round's."""
     experiment, separator, _ = round_id.partition(DERIVED_SEPARATOR)
     return experiment if separator else None
 
@@ -112,7 +112,7 @@ def _experiment(site: Site, line: Line) -> Fields:
 
 
 def _model(site: Site, line: Line) -> Fields:
-    """Show a model as the index lists it."""
+    """Return a model's fields from the model index."""
     listed = site.index.models[line.id]
     best = listed.best and listed.best.version
     return {**vars(listed), "name": line.id, "best": best}
@@ -130,4 +130,4 @@ _MAKERS: Final[Mapping[Kind, tuple[type[Item], Callable[[Site, Line], Fields]]]]
     Kind.MODEL: (ModelItem, _model),
     Kind.SCHEDULE: (ScheduleItem, _schedule),
 }
-"""What readers see of each kind, and who gathers its fields."""
+"""The item class of each kind, and the function that collects its fields."""

@@ -1,4 +1,4 @@
-"""What runs now, and what needs a hand."""
+"""The overview: work in progress, and problems that need attention."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, takewhile
@@ -23,13 +23,13 @@ from roost.wire.topic import Topic
 
 SHOWN: Final = 50
 _TOLD_ANYWAY: Final = (Cause.DISK_FULL, Cause.TROUBLE)
-"""Of these a person hears whether or not something waits for the device."""
+"""Causes that are reported even if no work is waiting for the device."""
 _PASS: Final = (Cause.BUSY, Cause.FAILED)
-"""Nobody can do anything about these while a round runs."""
+"""Causes that are not reported, because nobody can fix them during a round."""
 
 
 class Trouble(Item):
-    """Something that waits for a person."""
+    """A problem that needs attention."""
 
     what: str = Field(description="what is wrong, in a few words")
     why: str = Field(description="the reason, as far as it is known")
@@ -42,7 +42,7 @@ class Trouble(Item):
 
 
 class Counts(Item):
-    """How much there is."""
+    """Totals for the site."""
 
     proplets_online: int
     proplets: int
@@ -51,13 +51,13 @@ class Counts(Item):
 
 
 class Broker(Item):
-    """The connection that everything here comes by."""
+    """The state of the dashboard's broker connection."""
 
     connected: bool
 
 
 class Now(Item):
-    """What a person looks at first."""
+    """An overview of the site."""
 
     running: tuple[ExperimentItem | WholeRound | TaskItem, ...] = Field(
         description="experiments, rounds and tasks that have not ended; rounds of an experiment "
@@ -70,34 +70,34 @@ class Now(Item):
 
 
 _Rounds = Sequence[tuple[WholeRound, Sequence[Working]]]
-"""Those that run, and what their devices do."""
+"""The running rounds, each with the progress of its devices."""
 
 
 def look(site: Site, *, connected: bool) -> Now:
-    """Return what a person looks at first.
+    """Build the overview of a site.
 
     Args:
-        site: What there is.
-        connected: Whether the broker is.
+        site: The site's read model.
+        connected: Whether the dashboard is connected to the broker.
     """
     proplets = site.lines(Kind.PROPLET)
     online = sum(line.status == PresenceStatus.ONLINE for line in proplets.rising())
     running = tuple(_running(site))
     rounds = [
-        (each, workers(site, each.round_id, measures=each.measure_on is not None))
-        for each in running
-        if isinstance(each, WholeRound)
+        (entry, workers(site, entry.round_id, measures=entry.measure_on is not None))
+        for entry in running
+        if isinstance(entry, WholeRound)
     ]
     return Now(
         running=running,
         at_work={
-            each.round_id: at_work(
+            round_.round_id: at_work(
                 devices,
-                each.updates,
-                each.k_of_n or 0,
-                time_left_of_round(site, each.round_id, site.time),
+                round_.updates,
+                round_.k_of_n or 0,
+                time_left_of_round(site, round_.round_id, site.time),
             )
-            for each, devices in rounds
+            for round_, devices in rounds
         },
         needs_a_hand=tuple(_troubles(site, rounds, connected=connected)),
         counts=Counts(
@@ -117,8 +117,8 @@ def _running(site: Site) -> Iterator[ExperimentItem | WholeRound | TaskItem]:
             for line in site.unfinished(kind)
             if kind is not Kind.TASK or not is_part(site, line.id)
         )
-        found = (item(site, kind, line.id) for line in islice(lines, SHOWN))
-        yield from (e for e in found if isinstance(e, ExperimentItem | WholeRound | TaskItem))
+        items = (item(site, kind, line.id) for line in islice(lines, SHOWN))
+        yield from (e for e in items if isinstance(e, ExperimentItem | WholeRound | TaskItem))
 
 
 def _troubles(site: Site, rounds: _Rounds, *, connected: bool) -> Iterator[Trouble]:
@@ -139,7 +139,7 @@ def _troubles(site: Site, rounds: _Rounds, *, connected: bool) -> Iterator[Troub
 
 
 def _of_beginning(site: Site) -> Iterator[Trouble]:
-    """What a first round needs."""
+    """Yield the missing prerequisites of a first round."""
     if not any(line.status == PresenceStatus.ONLINE for line in site.lines(Kind.PROPLET).rising()):
         yield Trouble(
             what="No device is online",
@@ -147,7 +147,7 @@ def _of_beginning(site: Site) -> Iterator[Trouble]:
             cure="`roost up --proplets 3` runs some on this machine; `roost proplet invite` lets a "
             "board join.",
         )
-    if not site.lines(Kind.MODEL) and not site.lines(Kind.TASK):  # who runs programs needs none
+    if not site.lines(Kind.MODEL) and not site.lines(Kind.TASK):  # Tasks alone need no model.
         yield Trouble(
             what="There is no model yet",
             why="A round trains one that is there.",
@@ -159,20 +159,20 @@ def _of_beginning(site: Site) -> Iterator[Trouble]:
 def _saying(
     site: Site, lines: Iterable[Line], topic: Topic, is_odd: Callable[[bytes], bool]
 ) -> list[str]:
-    """Return the ids of those whose messages may tell of trouble.
+    """Return the ids whose raw retained payload satisfies `is_odd`.
 
-    Only these are read whole: nearly all are well, and reading each would take long.
+    This avoids parsing every message, which would be slow when nearly all are healthy.
     """
-    kept = ((line.id, site.kept.get(topic_of(topic, line.id))) for line in lines)
-    return [name for name, told in kept if told is not None and is_odd(told.payload)]
+    retained = ((line.id, site.kept.get(topic_of(topic, line.id))) for line in lines)
+    return [name for name, message in retained if message is not None and is_odd(message.payload)]
 
 
 def _of_devices(site: Site) -> Iterator[Trouble]:
-    """Devices that are online and say what keeps them from working."""
+    """Yield duplicate device names, and faults that online devices report."""
     yield from _of_names(site)
     lines = site.lines(Kind.PROPLET).rising()
-    found = [(e.id, e.waits) for e in lines if e.waits and e.waits.reason in _TOLD_ANYWAY]
-    for name, waits in found[:SHOWN]:
+    faulty = [(e.id, e.waits) for e in lines if e.waits and e.waits.reason in _TOLD_ANYWAY]
+    for name, waits in faulty[:SHOWN]:
         yield Trouble(
             what=f"{name} {waits.text}",
             why=site.proplet(name)["trouble"],
@@ -181,22 +181,22 @@ def _of_devices(site: Site) -> Iterator[Trouble]:
             id=name,
             since=waits.since,
         )
-    if len(found) > SHOWN:
+    if len(faulty) > SHOWN:
         yield Trouble(
-            what=f"{len(found) - SHOWN:,} more devices have trouble",
+            what=f"{len(faulty) - SHOWN:,} more devices have trouble",
             why="Each says which in the list of devices.",
             cure="Mend that on the devices; they go on by themselves.",
         )
 
 
 def _of_waiting(site: Site, rounds: _Rounds) -> Iterator[Trouble]:
-    """Devices without which a round or a task does not get on; each once."""
-    found: dict[str, tuple[Wait, str]] = {}
+    """Yield one problem for each device that blocks a round or a task."""
+    blocking: dict[str, tuple[Wait, str]] = {}
     for name, waits, why in chain(_holding_rounds(rounds), _holding_tasks(site)):
         if waits.reason not in (*_TOLD_ANYWAY, *_PASS):
-            found.setdefault(name, (waits, why))
-    for name in sorted(found, key=natural)[:SHOWN]:
-        waits, why = found[name]
+            blocking.setdefault(name, (waits, why))
+    for name in sorted(blocking, key=natural)[:SHOWN]:
+        waits, why = blocking[name]
         yield Trouble(
             what=f"{name} {waits.text}",
             why=why,
@@ -205,40 +205,46 @@ def _of_waiting(site: Site, rounds: _Rounds) -> Iterator[Trouble]:
             id=name,
             since=waits.since,
         )
-    if len(found) > SHOWN:
+    if len(blocking) > SHOWN:
         yield Trouble(
-            what=f"Work waits for {len(found) - SHOWN:,} more devices",
+            what=f"Work waits for {len(blocking) - SHOWN:,} more devices",
             why="Each says why in the list of devices.",
             cure="It goes on by itself when they do.",
         )
 
 
 def _holding_rounds(rounds: _Rounds) -> Iterator[tuple[str, Wait, str]]:
-    """Yield the devices that do not work, of rounds that the others cannot close alone."""
-    for found, devices in rounds:
-        held = [(e.proplet, e.waits) for e in devices if e.waits and e.waits.reason != Cause.BUSY]
-        needed = found.k_of_n if found.needed is None else found.needed
-        if len(held) > (found.participants or 0) - (needed or 0):
-            why = f"Round {found.round_id} needs more updates than the others can give."
-            yield from ((name, waits, why) for name, waits in held)
+    """Yield the stalled devices of rounds that cannot reach their quorum without them."""
+    for round_, devices in rounds:
+        stalled = [
+            (e.proplet, e.waits) for e in devices if e.waits and e.waits.reason != Cause.BUSY
+        ]
+        needed = round_.k_of_n if round_.needed is None else round_.needed
+        if len(stalled) > (round_.participants or 0) - (needed or 0):
+            why = f"Round {round_.round_id} needs more updates than the others can give."
+            yield from ((name, waits, why) for name, waits in stalled)
 
 
 def _holding_tasks(site: Site) -> Iterator[tuple[str, Wait, str]]:
-    """Yield the devices at which a task waits; services speak for themselves."""
+    """Yield the devices that block a task. Long-running tasks are reported separately."""
     for device in site.lines(Kind.PROPLET).rising():
         if device.waits is None:
             continue
-        held = takewhile(lambda line: line.ended_at == inf, site.tasks_at(device.id).falling())
-        for task in (site.task(each.id) for each in islice(held, SHOWN) if not each.is_of_round):
+        unfinished = takewhile(
+            lambda line: line.ended_at == inf, site.tasks_at(device.id).falling()
+        )
+        for task in (site.task(row.id) for row in islice(unfinished, SHOWN) if not row.is_of_round):
             if task.service is None and (waits := site.holds_up(task)) is not None:
                 yield device.id, waits, f"Task {task.task_id} waits for it."
                 break
 
 
 def _of_names(site: Site) -> Iterator[Trouble]:
-    """Names that two devices use."""
-    known = site.lines(Kind.PROPLET).rising()
-    for name in _saying(site, known, PROPLET_STATE, lambda said: b'"rivals_at"' in said)[:SHOWN]:
+    """Yield a problem for each name that two devices use."""
+    rows = site.lines(Kind.PROPLET).rising()
+    for name in _saying(site, rows, PROPLET_STATE, lambda payload: b'"rivals_at"' in payload)[
+        :SHOWN
+    ]:
         yield Trouble(
             what=f"Two boards use the name {name}",
             why="They take each other's connection away, as after a memory card was copied.",
@@ -249,14 +255,16 @@ def _of_names(site: Site) -> Iterator[Trouble]:
 
 
 def _of_services(site: Site) -> Iterator[Trouble]:
-    """Programs that are to stay up, and say why they do not."""
+    """Yield a problem for each long-running task that reports an error."""
     lines = site.unfinished(Kind.TASK)
-    names = _saying(site, lines, STATE, lambda said: b'"service"' in said and b'"message"' in said)
+    names = _saying(
+        site, lines, STATE, lambda payload: b'"service"' in payload and b'"message"' in payload
+    )
     for name in names[:SHOWN]:
-        if why := site.task(name).message:
+        if message := site.task(name).message:
             yield Trouble(
                 what=f"{name} does not run well",
-                why=why,
+                why=message,
                 cure=f"It is started again by itself. `roost task show {name}` tells what it said.",
                 kind=Kind.TASK,
                 id=name,
@@ -270,23 +278,26 @@ def _of_services(site: Site) -> Iterator[Trouble]:
 
 
 def _of_schedules(site: Site) -> Iterator[Trouble]:
-    """Schedules that cannot run, or whose last run failed, unless they are paused."""
+    """Yield a problem for each unpaused schedule that cannot run or whose last run failed."""
     lines = site.lines(Kind.SCHEDULE).rising()
     for name in _saying(
-        site, lines, SCHEDULE_STATE, lambda said: b'"reason"' in said or b'"problem"' in said
+        site,
+        lines,
+        SCHEDULE_STATE,
+        lambda payload: b'"reason"' in payload or b'"problem"' in payload,
     ):
-        found = site.existing(SCHEDULE_STATE, ScheduleState, name)
-        if found.paused:
+        schedule = site.existing(SCHEDULE_STATE, ScheduleState, name)
+        if schedule.paused:
             continue
-        if found.problem:
+        if schedule.problem:
             yield Trouble(
                 what=f"{name} does not run",
-                why=found.problem,
+                why=schedule.problem,
                 cure="`roost schedule add` with the same name corrects it.",
                 kind=Kind.SCHEDULE,
                 id=name,
             )
-        last = found.last_run
+        last = schedule.last_run
         if last is None or last.outcome not in {TaskStatus.FAILED, TaskStatus.EXPIRED}:
             continue
         run = site.read(STATE, TaskState, last.task_id)
@@ -314,15 +325,15 @@ def _of_models(site: Site) -> Iterator[Trouble]:
 
 
 def _of_last_round(site: Site) -> Iterator[Trouble]:
-    """A failed round needs a hand until another one has ended."""
-    over = (line for line in site.lines(Kind.ROUND).falling() if line.ended_at != inf)
-    for line in islice(over, 1):
-        found = site.round(line.id)
-        if found.status is RoundStatus.FAILED:
-            told = why_failed(site, line.id) or found.fields["message"]
+    """Yield a problem if the most recently finished round failed."""
+    finished = (line for line in site.lines(Kind.ROUND).falling() if line.ended_at != inf)
+    for line in islice(finished, 1):
+        round_ = site.round(line.id)
+        if round_.status is RoundStatus.FAILED:
+            explanation = why_failed(site, line.id) or round_.fields["message"]
             yield Trouble(
                 what=f"Round {line.id} failed",
-                why=told or found.fields.get("reason") or "The coordinator gave no reason.",
+                why=explanation or round_.fields.get("reason") or "The coordinator gave no reason.",
                 cure="Mend what the reason names, and start another round.",
                 kind=Kind.ROUND,
                 id=line.id,

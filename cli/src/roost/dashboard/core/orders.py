@@ -1,4 +1,4 @@
-"""The bodies of orders: the fields of a message, and some that are settled before it is sent."""
+"""Request bodies: a protocol message's fields, plus options that are resolved before sending."""
 
 from typing import Annotated, Any, Final, Literal
 
@@ -22,22 +22,22 @@ def _no_truth(value: object) -> object:
 Whole = Annotated[
     int, BeforeValidator(_no_truth), Field(json_schema_extra={"type": ["integer", "string"]})
 ]
-"""A whole number, which may come as a text. False is none: it would be version 0."""
+"""An integer, which may be given as a string. Booleans are rejected: False would mean version 0."""
 
 
 class Order(BaseModel):
-    """Checks what is read here; all else is checked as the message, with the words of that."""
+    """A request body. Declared fields are validated here, the rest by the protocol message."""
 
     model_config = ConfigDict(extra="allow", strict=True, protected_namespaces=())
 
     @property
     def fields(self) -> dict[str, Any]:
-        """What was said."""
+        """The fields that the client set."""
         return self.model_dump(exclude_unset=True)
 
 
 class RoundOrder(Order):
-    """Beside the fields of `fl/rounds/start`."""
+    """A round request, which also accepts the fields of `fl/rounds/start`."""
 
     model_uri: str = Field(
         default="", pattern=MODEL_URI, description="a model's name, or the topic of a version"
@@ -64,7 +64,7 @@ class RoundOrder(Order):
 
 
 class ExperimentOrder(RoundOrder):
-    """Beside the fields of `fl/experiments/start`."""
+    """An experiment request, which also accepts the fields of `fl/experiments/start`."""
 
     data: Id | None = Field(
         default=None,
@@ -83,7 +83,7 @@ class ExperimentOrder(RoundOrder):
 
 
 class TaskOrder(Order):
-    """Beside the fields of `tasks/launch`."""
+    """A task request, which also accepts the fields of `tasks/launch`."""
 
     program: str | None = Field(
         default=None, description="instead of image: a name that `/programs` lists"
@@ -91,7 +91,7 @@ class TaskOrder(Order):
 
 
 class ScheduleOrder(Order):
-    """The fields of `tasks/schedules/{schedule_id}/set`."""
+    """A schedule request, with the fields of `tasks/schedules/{schedule_id}/set`."""
 
     task: TaskOrder
 
@@ -105,15 +105,15 @@ _MESSAGES: Final[dict[type[Order], type[Message]]] = {
 
 
 def schemas() -> dict[str, Any]:
-    """Return the descriptions of orders and of their parts, by name."""
-    found: dict[str, Any] = {}
+    """Return the JSON schemas of the request bodies and their components, by name."""
+    by_name: dict[str, Any] = {}
     for order, message in _MESSAGES.items():
         schema = message.model_json_schema(ref_template=_REF)
-        found |= schema.pop("$defs", {})
+        by_name |= schema.pop("$defs", {})
         for name, own in order.model_json_schema(ref_template=_REF)["properties"].items():
-            if "description" in own or "$ref" in own:  # of others the message knows more
+            if "description" in own or "$ref" in own:  # Otherwise the message's schema is richer.
                 schema["properties"][name] = {k: v for k, v in own.items() if k != "default"}
         if order is not ScheduleOrder:
-            del schema["required"]  # what is left out is chosen
-        found[order.__name__] = schema
-    return found
+            del schema["required"]  # Omitted fields get defaults.
+        by_name[order.__name__] = schema
+    return by_name

@@ -1,4 +1,4 @@
-"""How far each device is in a round that runs, or why it gave nothing to one that failed."""
+"""Per-device progress in a running round, and the reasons why a round failed."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -26,7 +26,7 @@ _ENDS: Final = {
 
 
 class AtWork(Item):
-    """A round that runs, device by device."""
+    """The progress of a running round, per device."""
 
     done: float = Field(description="how far it is, from 0 to 1")
     text: str = Field(description="the same in words")
@@ -37,25 +37,27 @@ class AtWork(Item):
 
 
 def workers(site: Site, round_id: str, *, measures: bool) -> list[Working]:
-    """Return what each device does that has a task in a round."""
+    """Return the progress of each device that has a task in a round."""
     return [
-        working(site, each.rpartition(DERIVED_SEPARATOR)[2], site.task(each), measures=measures)
-        for each in site.parts(Kind.TASK, round_id)
+        working(
+            site, task_id.rpartition(DERIVED_SEPARATOR)[2], site.task(task_id), measures=measures
+        )
+        for task_id in site.parts(Kind.TASK, round_id)
     ]
 
 
 def at_work(devices: Sequence[Working], updates: int, needed: int, left: Left | None) -> AtWork:
-    """Return how far a round is.
+    """Summarize a round's progress.
 
     Args:
-        devices: What each participant does.
-        updates: How many were accepted.
-        needed: How many close the round: it is as far as so many of the quickest are.
-        left: How long it goes on.
+        devices: The progress of each participant.
+        updates: The number of accepted updates.
+        needed: The quorum. The round's progress is the mean over that many of the fastest devices.
+        left: The estimated time remaining.
     """
-    shares = sorted((each.done or 0.0 for each in devices), reverse=True)[:needed]
+    shares = sorted((device.done or 0.0 for device in devices), reverse=True)[:needed]
     urgent = sorted(devices, key=lambda e: (e.waits is None, e.done or 0.0, natural(e.proplet)))
-    shown = sorted(urgent[:SHOWN], key=lambda each: natural(each.proplet))
+    shown = sorted(urgent[:SHOWN], key=lambda device: natural(device.proplet))
     text = (
         f"{updates:,} of {counted(needed, 'update')} {'is' if 1 in (updates, needed) else 'are'} in"
     )
@@ -68,7 +70,7 @@ def at_work(devices: Sequence[Working], updates: int, needed: int, left: Left | 
 
 
 def working(site: Site, proplet: str, task: TaskState, *, measures: bool) -> Working:
-    """Return what a device does for a round, which trains unless it only measures."""
+    """Return a device's progress in a round. `measures` is true for an evaluation-only round."""
     waits = site.holds_up(task)
     done: float | None = float(task.state is TaskStatus.SUCCEEDED)
     if task.state is TaskStatus.RUNNING:
@@ -81,20 +83,20 @@ def working(site: Site, proplet: str, task: TaskState, *, measures: bool) -> Wor
 
 
 def why_failed(site: Site, round_id: str) -> str | None:
-    """Say what kept the devices of a round from their work; None: their tasks do not tell."""
+    """Explain why a round's devices sent no updates, or return None if their tasks do not show."""
     outcome = site.read(ROUND_COMPLETE, RoundComplete, round_id)
     hyperparams = ((outcome and outcome.order) or {}).get("hyperparams")
     data = hyperparams.get("dataset", "train") if isinstance(hyperparams, dict) else "train"
-    who: dict[str, list[str]] = {}
+    devices_by_reason: dict[str, list[str]] = {}
     for task in map(site.task, sorted(site.parts(Kind.TASK, round_id), key=natural)):
-        if (why := _hindered(site, task, str(data))) is not None:
-            who.setdefault(why, []).append(task.proplet or "")
-    most = sorted(who.items(), key=lambda each: -len(each[1]))[:_NAMED]
-    return " ".join(f"{some(names, _NAMED)}: {why}." for why, names in most) or None
+        if (reason := _hindered(site, task, str(data))) is not None:
+            devices_by_reason.setdefault(reason, []).append(task.proplet or "")
+    commonest = sorted(devices_by_reason.items(), key=lambda entry: -len(entry[1]))[:_NAMED]
+    return " ".join(f"{some(names, _NAMED)}: {reason}." for reason, names in commonest) or None
 
 
 def _hindered(site: Site, task: TaskState, data: str) -> str | None:
-    """Say why a task gave nothing: by its own end, or else by how its device is now."""
+    """Explain why a task had no result, from its failure or else its device's current state."""
     device = site.lines(Kind.PROPLET).get(task.proplet or "")
     if task.state is not TaskStatus.FAILED:
         is_late = task.state is not TaskStatus.SUCCEEDED
@@ -114,9 +116,9 @@ def _hindered(site: Site, task: TaskState, data: str) -> str | None:
 
 
 def _running(task: TaskState, doing: str) -> tuple[float | None, str]:
-    """Return how far a program has come, if it tells: what goes into a private sum does not."""
-    found = counted_by(task.progress)
-    if found is None:
+    """Return a task's fraction done (None if unreported, as in a secure sum) and status text."""
+    counter = counted_by(task.progress)
+    if counter is None:
         return None, doing
-    unit, part, whole = found
-    return part / whole, with_time_left(f"{unit} {part:,} of {whole:,}", time_left(task))
+    unit, done, total = counter
+    return done / total, with_time_left(f"{unit} {done:,} of {total:,}", time_left(task))

@@ -1,4 +1,4 @@
-"""What is in doubt about a table, as questions with answers that a person can click."""
+"""Present the ambiguities in an uploaded table as questions with clickable answers."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -6,7 +6,7 @@ from typing import Final
 from pydantic import BaseModel, Field
 
 Options = Sequence[tuple[str, str | None]]
-"""Names of options of `roost data import`, each with its value."""
+"""Options of `roost data import`, as pairs of name and value."""
 
 _IN_WORDS: Final[Mapping[str | tuple[str, str], str]] = {
     "header": "It names the columns",
@@ -29,28 +29,28 @@ _IN_WORDS: Final[Mapping[str | tuple[str, str], str]] = {
 
 
 class Answer(BaseModel):
-    """One way to read it."""
+    """One way to resolve an ambiguity."""
 
     text: str
     query: str = Field(description="add this to the query, and send the file again")
 
 
 class Question(BaseModel):
-    """Something that can be read in more than one way."""
+    """An ambiguity in a table, with its possible answers."""
 
     text: str
     answers: list[Answer]
 
 
 def answer_text(options: Options) -> str:
-    """Return what options of one name say, in words."""
+    """Describe options that share one name in plain language."""
     name, first = options[0]
     words = _IN_WORDS.get((name, first or "")) or _IN_WORDS.get(name, f"{name} {{}}")
     return words.format(", ".join(value or "" for _, value in options))
 
 
 def as_query(options: Options) -> list[tuple[str, str]]:
-    """Return options as the parameters of a query."""
+    """Convert options to query parameters."""
     return [
         ("header", "false") if name == "no-header" else (name.replace("-", "_"), value or "true")
         for name, value in options

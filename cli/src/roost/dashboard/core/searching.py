@@ -1,4 +1,4 @@
-"""One search over the names of all things and the labels of devices."""
+"""Search across all entity names and device labels."""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -11,11 +11,11 @@ from roost.dashboard.core.listing import LISTED_BY_NAME, labels_of, says
 from roost.protocol.task.presence import PresenceStatus
 
 _KINDS: Final = (Kind.PROPLET, Kind.EXPERIMENT, Kind.MODEL, Kind.SCHEDULE, Kind.TASK, Kind.ROUND)
-"""In the order in which they are shown: there are few of the first, and thousands of the last."""
+"""Kinds in display order, from those with few entries to those with thousands."""
 
 
 class Hit(BaseModel):
-    """A thing that was found."""
+    """A search result."""
 
     kind: Kind
     id: str
@@ -24,14 +24,14 @@ class Hit(BaseModel):
 
 
 class Hits(BaseModel):
-    """What was found: first what is called exactly so."""
+    """Search results, with exact name matches first."""
 
     items: list[Hit]
     total: int
 
 
 class LabelItem(BaseModel):
-    """A label that devices have."""
+    """A device label, with the number of devices that have it."""
 
     label: str = Field(description="such as room=attic")
     proplets: int = Field(description="how many have it")
@@ -39,20 +39,20 @@ class LabelItem(BaseModel):
 
 
 class Labels(BaseModel):
-    """All labels, by name."""
+    """All device labels, sorted by name."""
 
     items: list[LabelItem]
 
 
 def search(site: Site, text: str, limit: int) -> Hits:
-    """Return things that have each word of a text in their names or labels, in any letter case."""
+    """Find entities with every word of `text` in their name or labels, ignoring case."""
     text = text.strip().casefold()
-    found = list(_hits(site, text.split())) if text else []
-    first = nsmallest(limit, found, key=lambda hit: hit[1].casefold() != text)
+    hits = list(_hits(site, text.split())) if text else []
+    first = nsmallest(limit, hits, key=lambda hit: hit[1].casefold() != text)
     items = [
         Hit(kind=kind, id=id_, status=status, label=label) for kind, id_, status, label in first
     ]
-    return Hits(items=items, total=len(found))
+    return Hits(items=items, total=len(hits))
 
 
 def _hits(site: Site, words: Sequence[str]) -> Iterator[tuple[Kind, str, str, str | None]]:
@@ -64,20 +64,22 @@ def _hits(site: Site, words: Sequence[str]) -> Iterator[tuple[Kind, str, str, st
 
 
 def _label(site: Site, id_: str, words: Sequence[str]) -> str | None:
-    """Return the first label that has one of the words which an id lacks."""
+    """Return the first label that contains a search word missing from the id."""
     lacking = [word for word in words if word not in id_.casefold()]
-    own = labels_of(site, id_) if lacking else ()
-    return next((each for each in own if any(word in each.casefold() for word in lacking)), None)
+    candidates = labels_of(site, id_) if lacking else ()
+    return next(
+        (label for label in candidates if any(word in label.casefold() for word in lacking)), None
+    )
 
 
 def labels(site: Site) -> Labels:
     """Return the labels of all devices."""
     known, online = Counter[str](), Counter[str]()
     for line in site.lines(Kind.PROPLET).rising():
-        own = labels_of(site, line.id)
-        known.update(own)
-        online.update(own if line.status == PresenceStatus.ONLINE else ())
+        names = labels_of(site, line.id)
+        known.update(names)
+        online.update(names if line.status == PresenceStatus.ONLINE else ())
     items = [
-        LabelItem(label=each, proplets=known[each], online=online[each]) for each in sorted(known)
+        LabelItem(label=name, proplets=known[name], online=online[name]) for name in sorted(known)
     ]
     return Labels(items=items)

@@ -1,4 +1,4 @@
-"""What an experiment was set to, in words, and in what it differs from the others."""
+"""Describe an experiment's settings, and how they differ from those of other experiments."""
 
 import json
 from collections import Counter
@@ -44,7 +44,7 @@ _LABELS: Final = {
     "until.seconds": "Ends after seconds",
     "until.megabytes": "Ends after MB",
 }
-"""In the order in which they are shown; the others follow, called as in orders."""
+"""Labels in display order. Other settings follow, labeled after their request fields."""
 _PLACES: Final = {name: place for place, name in enumerate(_LABELS)}
 _GROUPS: Final = ("hyperparams", "strategy_settings", "until")
 _UNTOLD: Final = ("v", "rounds")
@@ -60,26 +60,26 @@ _NAMED, _LONGEST, _REMEMBERED = 3, 120, 4096
 
 
 def settings(site: Site, experiment_id: str) -> dict[str, str]:
-    """Return what an experiment's order set, by label; what has its default is left out.
+    """Return an experiment's non-default settings, by label.
 
-    So is the digest of the program that most experiments run: it tells nobody anything.
+    The program's digest is omitted if most experiments use it, because it is uninformative.
     """
-    found = dict(_ordered(site, experiment_id))
-    program = found.get(_PROGRAM, "")
+    by_label = dict(_ordered(site, experiment_id))
+    program = by_label.get(_PROGRAM, "")
     if program.startswith("blob:") and program == _usual_of(site)[_PROGRAM]:
-        del found[_PROGRAM]
-    return found
+        del by_label[_PROGRAM]
+    return by_label
 
 
 def differs(site: Site, experiment_id: str) -> dict[str, str]:
-    """Return the settings in which an experiment is not as more than half of all are."""
+    """Return the settings in which an experiment differs from the majority of experiments."""
     own = _ordered(site, experiment_id)
-    if not own:  # its order was too long to be told
+    if not own:  # Its request was too large to include in its state.
         return {}
     usual = _usual_of(site)
-    lacks = (label for label, text in usual.items() if text not in (None, _UNSET))
-    told = {label: own.get(label, _UNSET) for label in (*own, *lacks)}
-    return {label: text for label, text in told.items() if text != usual[label]}
+    common = (label for label, text in usual.items() if text not in (None, _UNSET))
+    values = {label: own.get(label, _UNSET) for label in (*own, *common)}
+    return {label: text for label, text in values.items() if text != usual[label]}
 
 
 def _ordered(site: Site, experiment_id: str) -> Mapping[str, str]:
@@ -87,30 +87,30 @@ def _ordered(site: Site, experiment_id: str) -> Mapping[str, str]:
 
 
 def _usual_of(site: Site) -> Mapping[str, str | None]:
-    """Return by label what more than half of the experiments have; None: they do not agree."""
+    """Return each setting's majority value by label, or None where there is no majority."""
     return site.derived(ALL, "usual", lambda: _usual(site))
 
 
 def _usual(site: Site) -> Mapping[str, str | None]:
-    orders = [found for each in site.lines(Kind.EXPERIMENT) if (found := _ordered(site, each))]
+    requests = [values for id_ in site.lines(Kind.EXPERIMENT) if (values := _ordered(site, id_))]
     counts: dict[str, Counter[str]] = {}
-    for order in orders:
-        for label, text in order.items():
+    for request in requests:
+        for label, text in request.items():
             counts.setdefault(label, Counter())[text] += 1
     usual: dict[str, str | None] = {}
     for label, count in counts.items():
-        count[_UNSET] += len(orders) - count.total()
+        count[_UNSET] += len(requests) - count.total()
         ((text, most),) = count.most_common(1)
-        usual[label] = text if 2 * most > len(orders) else None
+        usual[label] = text if 2 * most > len(requests) else None
     return usual
 
 
 @lru_cache(maxsize=_REMEMBERED)
 def _settings(state: bytes) -> Mapping[str, str]:
     order = ExperimentState.model_validate_json(state).order or {}
-    found = sorted(_flat(order), key=lambda each: (_PLACES.get(each[0], len(_PLACES)), each[0]))
+    fields = sorted(_flat(order), key=lambda pair: (_PLACES.get(pair[0], len(_PLACES)), pair[0]))
     labelled: dict[str, str] = {}
-    for name, value in found:
+    for name, value in fields:
         label = _LABELS.get(name) or name.rpartition(".")[2].replace("_", " ").capitalize()
         labelled[name if label in labelled else label] = _in_words(name, value, order)
     return labelled
@@ -123,7 +123,7 @@ def _flat(order: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
             continue
         if name in _GROUPS and isinstance(value, dict):
             inner = ((f"{name}.{k}", v) for k, v in value.items() if v is not None)
-            yield from (each for each in inner if each != _USUAL_DATA)
+            yield from (pair for pair in inner if pair != _USUAL_DATA)
         else:
             yield name, value
 

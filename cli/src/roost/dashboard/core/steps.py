@@ -1,4 +1,4 @@
-"""The versions that an experiment or a model went through, each with what is known of it."""
+"""The sequence of versions of an experiment or a model, with their metrics."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
@@ -14,19 +14,19 @@ Numbers = Mapping[str, float]
 
 
 class Step(NamedTuple):
-    """A version, and the round that made it.
+    """A model version and the round that produced it.
 
     Attributes:
-        number: Of the round in its experiment; in a model's row, of the version.
-        topic: The version's.
-        version: Its number.
-        parent: The number of the one that it was made from.
-        round_id: None: the round is forgotten.
-        evaluation: How good it is on samples that nobody trains on.
-        test: How good it is on a test set.
-        trained: What its participants saw while they trained.
-        epsilon: What was spent for it under differential privacy.
-        result: What came of the round; None: only the index knows the version.
+        number: The round's number in its experiment, or the version number in a model's sequence.
+        topic: The version's topic.
+        version: The version number.
+        parent: The number of the version that it was derived from.
+        round_id: The round's id, or None if the round has been evicted.
+        evaluation: Metrics on held-out samples.
+        test: Metrics on a test set.
+        trained: The participants' training metrics.
+        epsilon: The differential privacy budget spent on it.
+        result: The round's result, or None if the version is known only from the index.
     """
 
     number: int
@@ -42,7 +42,7 @@ class Step(NamedTuple):
 
 
 def model_of(topic: str | None) -> str:
-    """Return the name of the model that a version's topic is of."""
+    """Return the model name in a version's topic."""
     return (topic or "").rpartition("/")[2].rpartition("_v")[0]
 
 
@@ -53,48 +53,51 @@ def version_of(topic: str | None) -> int | None:
 
 
 def of_experiment(site: Site, experiment_id: str) -> list[Step]:
-    """Return the versions that an experiment made, in order."""
+    """Return the versions that an experiment produced, in order."""
     return site.derived(experiment_id, "steps", lambda: _made_by(site, experiment_id))
 
 
 def _made_by(site: Site, experiment_id: str) -> list[Step]:
-    """Its curve outlives its rounds; a coordinator of before has no curves."""
+    """Merge an experiment's rounds with its curve, which outlives them but may be absent.
+
+    Older coordinators do not publish curves.
+    """
     rounds = dict(_results(site, site.parts(Kind.ROUND, experiment_id)))
     numbers = ((round_id.rpartition(DERIVED_SEPARATOR)[2], round_id) for round_id in rounds)
     ids = {int(number): round_id for number, round_id in numbers if number.isdecimal()}
     points = dict(site.points(experiment_id))
-    told = {number: rounds[round_id] for number, round_id in ids.items()} | points
-    made = sorted((number, each) for number, each in told.items() if each.made)
-    if not made:
+    results = {number: rounds[round_id] for number, round_id in ids.items()} | points
+    produced = sorted((number, res) for number, res in results.items() if res.made)
+    if not produced:
         return []
-    index = _only(site.index, model_of(made[-1][1].made))
+    index = _only(site.index, model_of(produced[-1][1].made))
     pairs = chain(
-        ((each.base, each.measured) for each in chain(rounds.values(), points.values())),
-        ((each.made, each.evaluation) for each in points.values()),
+        ((res.base, res.measured) for res in chain(rounds.values(), points.values())),
+        ((res.made, res.evaluation) for res in points.values()),
     )
     measured = evaluations(pairs, index)
-    return [_step(number, ids.get(number), each, measured) for number, each in made]
+    return [_step(number, ids.get(number), res, measured) for number, res in produced]
 
 
 def of_model(site: Site, name: str) -> list[Step]:
-    """Return the versions of a model that were trained or measured, whoever started the rounds."""
+    """Return a model's trained or evaluated versions, from all experiments and rounds."""
     rounds = dict(_results(site, site.lines(Kind.ROUND)))
     index = _only(site.index, name)
-    measured = evaluations(((each.base, each.measured) for each in rounds.values()), index)
-    found = {
-        each.version: Step(
-            each.version, each.topic, each.version, each.parent, None, each.evaluation, each.test,
-            each.metrics, epsilon_of(each.privacy), None,
+    measured = evaluations(((res.base, res.measured) for res in rounds.values()), index)
+    steps = {
+        v.version: Step(
+            v.version, v.topic, v.version, v.parent, None, v.evaluation, v.test,
+            v.metrics, epsilon_of(v.privacy), None,
         )
         for line in index.models.values()
-        for each in line.versions
-        if each.metrics or each.evaluation
+        for v in line.versions
+        if v.metrics or v.evaluation
     }  # fmt: skip
     for round_id, result in rounds.items():
         if model_of(result.made) == name and (number := version_of(result.made)) is not None:
             step = _step(number, round_id, result, measured)
-            found[number] = step._replace(test=found[number].test) if number in found else step
-    return [found[number] for number in sorted(found)]
+            steps[number] = step._replace(test=steps[number].test) if number in steps else step
+    return [steps[number] for number in sorted(steps)]
 
 
 def _only(index: ModelIndex, name: str) -> ModelIndex:
@@ -102,9 +105,9 @@ def _only(index: ModelIndex, name: str) -> ModelIndex:
 
 
 def _results(site: Site, round_ids: Iterable[str]) -> Iterator[tuple[str, Result]]:
-    """Yield those of the rounds that have ended."""
+    """Yield the id and result of each finished round in `round_ids`."""
     lines = site.lines(Kind.ROUND)
-    return ((each, result) for each in round_ids if (result := lines[each].result) is not None)
+    return ((id_, result) for id_ in round_ids if (result := lines[id_].result) is not None)
 
 
 def _step(

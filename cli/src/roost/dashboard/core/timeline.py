@@ -1,7 +1,7 @@
-"""One round as a time line: what each device did, and when.
+"""A round's timeline: what each device did, and when.
 
-Only durations cross the wire. A task's durations follow each other from its launch on, and all
-tasks of a round are launched when it begins; so they give each bar its place.
+Messages carry durations but no timestamps. A task's phases are consecutive from its launch, and a
+round launches all its tasks when it starts, so the durations determine each bar's position.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -25,7 +25,7 @@ Doing = Literal["waiting", "fetching", "training", "sent", "refused", "late"]
 
 
 class Bar(Item):
-    """What a device did for a while."""
+    """One phase of a device's work."""
 
     state: Doing
     from_: float = Field(serialization_alias="from", description="Unix seconds")
@@ -33,7 +33,7 @@ class Bar(Item):
 
 
 class Lane(Item):
-    """One device."""
+    """One device's row in a timeline."""
 
     proplet: str
     verdict: str | None = Field(description="accepted, or why not; null: not known yet")
@@ -57,7 +57,7 @@ class Closing(Item):
 
 
 class Timeline(Item):
-    """A round, device by device."""
+    """The timeline of a round, per device."""
 
     from_: float = Field(
         serialization_alias="from",
@@ -69,65 +69,65 @@ class Timeline(Item):
 
 
 class _Run(NamedTuple):
-    """What is known of a participant's task: its state, and when that came."""
+    """The state of a participant's task, and the time when that state arrived."""
 
     state: TaskState
     at: float
 
     @property
     def begin(self) -> float:
-        """When it was launched."""
+        """The time when the task was launched."""
         spent = self.state.durations
         return self.at - spent.queued_s - spent.dispatched_s - spent.running_s
 
 
 def timeline(site: Site, round_id: str) -> Timeline | None:
-    """Return the time line of a round; None: there is no such round."""
-    found = item(site, Kind.ROUND, round_id)
-    if not isinstance(found, WholeRound):
+    """Return a round's timeline, or None if the round is unknown."""
+    round_ = item(site, Kind.ROUND, round_id)
+    if not isinstance(round_, WholeRound):
         return None
-    runs = dict(_runs(site, round_id, found))
-    is_over = found.state in (RoundStatus.COMPLETED, RoundStatus.FAILED)
-    begin = found.started_at
+    runs = dict(_runs(site, round_id, round_))
+    is_over = round_.state in (RoundStatus.COMPLETED, RoundStatus.FAILED)
+    begin = round_.started_at
     if begin is None:
         begin = 0.0 if is_over else min((run.begin for run in runs.values()), default=0.0)
-    end = begin + (found.duration_s or 0.0) if is_over else None
+    end = begin + (round_.duration_s or 0.0) if is_over else None
     begins = {
         name: _begin_of(site, round_id, late, runs.get(name))
-        for name, late in found.staleness.items()
+        for name, late in round_.staleness.items()
     }
-    begins |= {name: begin + call.after_s for name, call in (found.reserve or {}).items()}
-    names = [name for name in found.verdicts if not name.startswith(_UNINVITED)]
+    begins |= {name: begin + call.after_s for name, call in (round_.reserve or {}).items()}
+    names = [name for name in round_.verdicts if not name.startswith(_UNINVITED)]
     lanes = tuple(
         Lane(
             proplet=name,
-            verdict=found.verdicts.get(name),
-            rounds_late=found.staleness.get(name, 0),
-            evaluation=_measured(runs.get(name)) if found.measure_on else {},
-            bars=tuple(_bars(runs.get(name), begins.get(name, begin), found.verdicts.get(name))),
-            **_doing(site, name, runs.get(name), found),
+            verdict=round_.verdicts.get(name),
+            rounds_late=round_.staleness.get(name, 0),
+            evaluation=_measured(runs.get(name)) if round_.measure_on else {},
+            bars=tuple(_bars(runs.get(name), begins.get(name, begin), round_.verdicts.get(name))),
+            **_doing(site, name, runs.get(name), round_),
         )
         for name in sorted({*names, *runs})
     )
-    return Timeline(from_=begin, to=end, kth=_closing(lanes, found), devices=lanes)
+    return Timeline(from_=begin, to=end, kth=_closing(lanes, round_), devices=lanes)
 
 
 def _doing(site: Site, name: str, run: _Run | None, found: WholeRound) -> dict[str, Any]:
     if run is None:
         return {}
-    now = working(site, name, run.state, measures=found.measure_on is not None)
-    return {"done": now.done, "text": now.text, "waits": now.waits}
+    progress = working(site, name, run.state, measures=found.measure_on is not None)
+    return {"done": progress.done, "text": progress.text, "waits": progress.waits}
 
 
 def _measured(run: _Run | None) -> dict[str, int | float]:
-    """Return what a device reported last, as far as it is numbers."""
-    told = (run.state.progress if run else None) or {}
-    return {name: value for name, value in told.items() if type(value) in (int, float)}
+    """Return the numeric values in a device's last progress report."""
+    progress = (run.state.progress if run else None) or {}
+    return {name: value for name, value in progress.items() if type(value) in (int, float)}
 
 
 def _runs(site: Site, round_id: str, found: WholeRound) -> Iterator[tuple[str, _Run]]:
     """Yield the round's tasks, by participant."""
-    others = (each.rpartition(DERIVED_SEPARATOR)[2] for each in site.parts(Kind.TASK, round_id))
+    others = (id_.rpartition(DERIVED_SEPARATOR)[2] for id_ in site.parts(Kind.TASK, round_id))
     names = (*found.verdicts, *found.staleness, *others)
     for name in dict.fromkeys(names):
         call, late = (found.reserve or {}).get(name), found.staleness.get(name, 0)
@@ -138,7 +138,7 @@ def _runs(site: Site, round_id: str, found: WholeRound) -> Iterator[tuple[str, _
 
 
 def _trained_for(round_id: str, late: int) -> str:
-    """Return the round of an experiment that began so many rounds before this one."""
+    """Return the id of the round that started `late` rounds earlier in the same experiment."""
     experiment, _, number = round_id.rpartition(DERIVED_SEPARATOR)
     is_late = late > 0 and number.isdecimal()
     return derive(experiment, f"{int(number) - late:04d}") if is_late else round_id
@@ -173,7 +173,7 @@ def _bars(run: _Run | None, begin: float, verdict: str | None) -> Iterator[Bar]:
 
 
 def _end(status: TaskStatus, verdict: str | None) -> Doing:
-    """Say what became of a device's work."""
+    """Classify the outcome of a device's work."""
     if verdict == ACCEPTED or (verdict is None and status is TaskStatus.SUCCEEDED):
         return "sent"
     is_late = (
@@ -183,7 +183,7 @@ def _end(status: TaskStatus, verdict: str | None) -> Doing:
 
 
 def _closing(lanes: Iterable[Lane], found: WholeRound) -> Closing | None:
-    """Return the k-th of the accepted updates, in the order in which they were ready."""
+    """Return the k-th accepted update, in order of completion."""
     ready = sorted(
         (lane.bars[-1].from_, lane.proplet)
         for lane in lanes

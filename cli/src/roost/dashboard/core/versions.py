@@ -1,4 +1,4 @@
-"""One version of a model: how good it is, who made it, and what it descends from."""
+"""Details of a model version: its quality, origin and lineage."""
 
 from collections.abc import Iterator, Mapping
 from itertools import groupby
@@ -23,7 +23,7 @@ DEVICES: Final = 100
 
 
 class Ancestors(Item):
-    """Versions in a row that one experiment made, or a single one."""
+    """Consecutive ancestor versions from one experiment, or a single ancestor."""
 
     text: str
     version: int = Field(description="the newest of them")
@@ -52,7 +52,7 @@ class About(Item):
 
 
 class _Origin(NamedTuple):
-    """What made a version, and of which; `result` as long as the round's numbers are known."""
+    """A version's publisher and parent. `result` is set while the round's metrics are known."""
 
     publish_id: str
     parent: int | None
@@ -70,26 +70,30 @@ class _Origin(NamedTuple):
 
 
 def about(site: Site, name: str, number: int) -> About | None:
-    """Return what is known of a version; None: it is not kept."""
+    """Return a version's details, or None if it is not stored."""
     line = site.index.models.get(name)
-    found = next((each for each in line.versions if each.version == number), None) if line else None
-    if line is None or found is None:
+    version = (
+        next((entry for entry in line.versions if entry.version == number), None) if line else None
+    )
+    if line is None or version is None:
         return None
     origins = _origins(site, name, line)
-    outcome = site.read(ROUND_COMPLETE, RoundComplete, found.publish_id)
+    outcome = site.read(ROUND_COMPLETE, RoundComplete, version.publish_id)
     verdicts = outcome.verdicts if outcome else {}
-    devices = sorted((who for who, said_ in verdicts.items() if said_ == ACCEPTED), key=natural)
-    numbers = found.test or found.evaluation
+    devices = sorted(
+        (device for device, verdict in verdicts.items() if verdict == ACCEPTED), key=natural
+    )
+    metrics = version.test or version.evaluation
     return About(
         model=name,
         version=number,
-        size=found.size,
-        accuracy=numbers.get("accuracy"),
-        loss=numbers.get("loss"),
-        is_best=line.best is found,
-        quality=_quality(found),
-        epsilon=epsilon_of(found.privacy),
-        promise=found.privacy and meaning(found.privacy.epsilon),
+        size=version.size,
+        accuracy=metrics.get("accuracy"),
+        loss=metrics.get("loss"),
+        is_best=line.best is version,
+        quality=_quality(version),
+        epsilon=epsilon_of(version.privacy),
+        promise=version.privacy and meaning(version.privacy.epsilon),
         made=_made(origins[number]),
         round_id=outcome and outcome.round_id,
         experiment_id=origins[number].experiment,
@@ -99,27 +103,29 @@ def about(site: Site, name: str, number: int) -> About | None:
 
 
 def _origins(site: Site, name: str, line: ModelLine) -> dict[int, _Origin]:
-    """Return what made each version; of those that are no longer kept, curves and rounds know."""
-    rounds = [(each.id, each.result) for each in site.lines(Kind.ROUND).values()]
+    """Return each version's origin, using curves and rounds for versions no longer stored."""
+    rounds = [(row.id, row.result) for row in site.lines(Kind.ROUND).values()]
     for experiment in site.lines(Kind.EXPERIMENT):
-        rounds += [(derive(experiment, f"{n:04d}"), each) for n, each in site.points(experiment)]
-    results = {id_: each for id_, each in rounds if each and model_of(each.made) == name}
-    found = {
-        version_of(each.made) or 0: _Origin(id_, version_of(each.base), each)
-        for id_, each in results.items()
+        rounds += [(derive(experiment, f"{n:04d}"), point) for n, point in site.points(experiment)]
+    results = {id_: result for id_, result in rounds if result and model_of(result.made) == name}
+    origins = {
+        version_of(result.made) or 0: _Origin(id_, version_of(result.base), result)
+        for id_, result in results.items()
     }
-    for each in line.versions:
-        found[each.version] = _Origin(each.publish_id, each.parent, results.get(each.publish_id))
-    return found
+    for entry in line.versions:
+        origins[entry.version] = _Origin(
+            entry.publish_id, entry.parent, results.get(entry.publish_id)
+        )
+    return origins
 
 
 def _quality(version: ModelVersion) -> str:
-    numbers = version.test or version.evaluation
-    measure = measure_of([numbers])
+    metrics = version.test or version.evaluation
+    measure = measure_of([metrics])
     if measure is None:
         return "not measured on samples that no device trains on"
-    text = f"{said(numbers, measure)} on {samples_of(numbers, is_test=bool(version.test))}"
-    return f"{text}.{baseline_sentence(numbers)}".removesuffix(".")
+    text = f"{said(metrics, measure)} on {samples_of(metrics, is_test=bool(version.test))}"
+    return f"{text}.{baseline_sentence(metrics)}".removesuffix(".")
 
 
 def _made(origin: _Origin) -> str:
@@ -130,12 +136,12 @@ def _made(origin: _Origin) -> str:
             f"It is version {origin.parent} again: somebody, or an experiment, went back to that."
         )
     number = origin.publish_id.rpartition(DERIVED_SEPARATOR)[2].lstrip("0")
-    who = f"{number} of {origin.experiment}" if origin.experiment else origin.publish_id
+    round_name = f"{number} of {origin.experiment}" if origin.experiment else origin.publish_id
     if origin.result is None:
-        return f"Round {who} made it."
+        return f"Round {round_name} made it."
     devices, samples = origin.result.updates, origin.result.samples
     learned = f"{counted(devices, 'device')} learned from {counted(samples, 'sample')}"
-    return f"Round {who} made it of what {learned}."
+    return f"Round {round_name} made it of what {learned}."
 
 
 def _ancestors(origins: Mapping[int, _Origin], number: int) -> Iterator[Ancestors]:
