@@ -242,14 +242,24 @@ def _(case: Case) -> str:
     return said
 
 
-@says("data_refused (209):")
-def _(case: Case) -> str:
+def guarded_round(case: Case, name: str, image: str) -> str:
+    """Run a round with a device that lets one image read its data, and write only to x/#."""
     data = case.tmp / "data"
     shutil.copytree(case.place.state.proplet("proplet-1") / "data", data)
-    rules = f'[[allow]]\nmount = "train"\nimages = ["sha256:{"0" * 64}"]\ntopics = ["x/#"]\n'
+    rules = f'[[allow]]\nmount = "train"\nimages = ["{image}"]\ntopics = ["x/#"]\n'
     (data / "mounts.toml").write_text(rules)
-    with board(case, "board-guarded", data):
-        return run_round(case.place, case.roost, "--participants", "proplet-1,board-guarded")
+    with board(case, name, data):
+        return run_round(case.place, case.roost, "--participants", f"proplet-1,{name}")
+
+
+@says("data_refused (209):")
+def _(case: Case) -> str:
+    return guarded_round(case, "board-guarded", "*")
+
+
+@says("cannot take part: the owner's policy does not allow")
+def _(case: Case) -> str:
+    return guarded_round(case, "board-strict", f"sha256:{'0' * 64}")
 
 
 @says("is being drained and takes no new task")
