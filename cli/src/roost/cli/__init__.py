@@ -1,5 +1,5 @@
-"""The `roost` command: run everything on one machine, and talk to a Roost anywhere.
+"""The `roost` command line: run Roost on one machine, or manage a remote one.
 
-Each command lives in a module of `roost.cli.commands`, imported only when it is called. What a
-command prints goes through `roost.cli.output`, what can go wrong is in `roost.cli.errors`.
+Each command lives in a module of `roost.cli.commands` and is imported on demand. Output goes
+through `roost.cli.output`; exceptions and exit codes are in `roost.cli.errors`.
 """

@@ -1,4 +1,4 @@
-"""`python -m roost.cli` is `roost`."""
+"""Entry point for `python -m roost.cli`, equivalent to `roost`."""
 
 import sys
 

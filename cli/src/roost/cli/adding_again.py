@@ -1,4 +1,4 @@
-"""Adds the masked parts of a round again, and compares the total with what the coordinator got."""
+"""Verification of a secure aggregation round by recomputing the sum of its masked inputs."""
 
 from contextlib import closing
 from pathlib import Path
@@ -23,42 +23,50 @@ from roost.sums.adder import NotAdded
 
 
 def add_parts_again(state: StateDir, round_id: str, counted: Path, base: bytes) -> tuple[int, int]:
-    """Return how many devices are in a round's sum, and how many members agreed to that.
+    """Recompute a round's sum and check it against the update that the coordinator used.
 
     Args:
-        state: The state folder of the sum server's machine.
-        round_id: Which round.
-        counted: What the coordinator averaged.
-        base: The model that the round began with.
+        state: The state folder on the sum server's machine.
+        round_id: The round to verify.
+        counted: The file with the update that the coordinator aggregated.
+        base: The round's base model.
+
+    Returns:
+        The number of devices in the sum, and of committee members who signed that set.
 
     Raises:
-        CliError: the parts are no longer kept, or their total is another one.
+        CliError: If the masked inputs are no longer stored, too few members signed, or the sum
+            cannot be recomputed or differs.
     """
     folder = state.service(SUM_SERVER)
-    told, parts = _kept(folder, round_id)
-    plan = plan_of(told)
-    signatures = {int(n): bytes.fromhex(each) for n, each in told.signatures.items()}
-    agreed = masks.agreed(plan, told.present, signatures)
+    stored_sum, parts = _kept(folder, round_id)
+    plan = plan_of(stored_sum)
+    signatures = {
+        int(n): bytes.fromhex(signature) for n, signature in stored_sum.signatures.items()
+    }
+    agreed = masks.agreed(plan, stored_sum.present, signatures)
     if agreed < plan.says.need:
         raise CliError(
             f"{agreed} members signed which devices are in the sum of round {round_id}, and "
             f"{plan.says.need} had to"
         )
     with TemporaryDirectory(prefix="roost-") as name:
-        into = Path(name, "total")
+        total_file = Path(name, "total")
         try:
-            make_total(add_again(told, parts), folder / "parts", into)
-        except (masks.NotOpened, NotAdded) as why:
-            raise CliError(f"the parts of round {round_id} cannot be added again: {why}") from why
-        total = into.read_bytes()
+            make_total(add_again(stored_sum, parts), folder / "parts", total_file)
+        except (masks.NotOpened, NotAdded) as error:
+            raise CliError(
+                f"the parts of round {round_id} cannot be added again: {error}"
+            ) from error
+        total = total_file.read_bytes()
     content = encode_safetensors(parse_model(base).tensors, {}) if is_json(base) else base
-    made = as_differences(total, read_total(total).share, read_layout(content).entries)
-    if made != counted.read_bytes():
+    recomputed = as_differences(total, read_total(total).share, read_layout(content).entries)
+    if recomputed != counted.read_bytes():
         raise CliError(
             f"the update that the coordinator counted in round {round_id} is not the sum of the "
             "parts that devices handed in"
         )
-    return len(told.present), agreed
+    return len(stored_sum.present), agreed
 
 
 def _kept(folder: Path, round_id: str) -> tuple[Sum, dict[int, Part]]:
@@ -73,7 +81,9 @@ def _kept(folder: Path, round_id: str) -> tuple[Sum, dict[int, Part]]:
         copy_database(folder / DATABASE, copy)
         core = SumServerCore
         with closing(Store(copy, core.kinds, core.effects, migrations_of(core))) as store:
-            told: Sum | None = store.get((SUM, round_id))
-            if told is None or not told.plan:
+            stored_sum: Sum | None = store.get((SUM, round_id))
+            if stored_sum is None or not stored_sum.plan:
                 raise gone
-            return told, {n: store.get((PART, part_id(round_id, n))) for n in told.present}
+            return stored_sum, {
+                n: store.get((PART, part_id(round_id, n))) for n in stored_sum.present
+            }

@@ -1,4 +1,4 @@
-"""Waiting until the proplets that run here have told of a program that was just allowed."""
+"""Waiting for local proplets to advertise a newly allowed program."""
 
 from collections.abc import Sequence
 
@@ -9,14 +9,14 @@ from roost.client.retained import online_proplets
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 
-#: Proplets look each second; a busy machine takes longer.
 _WITHIN_S = 10.0
+"""Proplets poll every second, but a busy machine takes longer."""
 
 
 def await_told(broker: str, program: str, proplets: Sequence[str]) -> None:
-    """Wait until an order for the program finds these proplets ready; not for long.
+    """Wait briefly for the proplets to advertise the program, so that tasks can use it.
 
-    A broker that does not let this command in is no reason to fail: the program is allowed.
+    Broker errors are ignored: the program has been allowed either way.
     """
     quiet()
     try:
@@ -27,7 +27,7 @@ def await_told(broker: str, program: str, proplets: Sequence[str]) -> None:
 
 
 def is_told(wire: Wire, program: str, proplets: Sequence[str], within_s: float) -> bool:
-    """Whether all of these proplets that are online say in time that they may run a program."""
+    """Return whether all the given proplets that are online advertise the program in time."""
     online = set(online_proplets(wire)) & set(proplets)
     missing = {PRESENCE.format(proplet_id=name) for name in online}
 

@@ -1,6 +1,6 @@
-"""`roost`: finds the command, and turns how it ended into an exit code.
+"""The `roost` entry point: dispatches to a command and maps its outcome to an exit code.
 
-Commands are imported when they are called, so that `roost --help` and small commands start fast.
+Commands are imported on demand, so that `roost --help` and small commands start quickly.
 """
 
 import importlib
@@ -21,7 +21,7 @@ from roost.cli.errors import INTERRUPTED, OK, CliError, UsageProblem
 from roost.cli.other_names import meant
 from roost.cli.output import Output
 
-#: command: (module, attribute, what it is for)
+# Maps each command name to (module, attribute, summary).
 _COMMANDS = {
     "up": ("up", "up", "Run broker, services and proplets on this machine until Ctrl-C."),
     "demo": ("demo", "demo", "Let five proplets learn handwritten digits, to 95 % or better."),
@@ -61,29 +61,29 @@ _COMMANDS = {
         "Check this machine and the running Roost, and name what is wrong.",
     ),
 }
-#: Those that run or keep a whole Roost on this machine.
+# Commands that run or maintain a complete Roost on this machine.
 _NOT_ON_WINDOWS = {"up", "demo", "try", "broker", "team", "backup", "restore"}
 _ON_LINUX = {"doctor"}
 
 
-class _HasEnough(Exception):  # noqa: N818 - no error
+class _HasEnough(Exception):  # noqa: N818 - not an error
     """The reader of our output, such as `head`, has closed the pipe."""
 
 
 class _Terminated(BaseException):
-    """SIGTERM came."""
+    """Raised in the main thread on SIGTERM."""
 
 
 class LazyGroup(click.Group):
     """A group that imports a command only to run it or to show its own help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The commands in the order of the table."""
+        """Return the command names in the order of `_COMMANDS`."""
         del ctx
         return list(_COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import the command, or None if there is none of that name."""
+        """Import and return the command, or return None if the name is unknown."""
         del ctx
         if cmd_name not in _COMMANDS:
             return None
@@ -96,22 +96,22 @@ class LazyGroup(click.Group):
         if name not in sys.modules:
             with quick_imports():
                 importlib.import_module(name)
-        found = getattr(sys.modules[name], attribute)
-        assert isinstance(found, click.Command)
-        return found
+        command = getattr(sys.modules[name], attribute)
+        assert isinstance(command, click.Command)
+        return command
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run a command; click itself would report a closed pipe as a failure."""
+        """Run a command, intercepting a closed pipe, which click would report as a failure."""
         try:
             return super().invoke(ctx)
-        except BrokenPipeError as problem:
-            raise _HasEnough from problem
+        except BrokenPipeError as error:
+            raise _HasEnough from error
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands without importing them."""
         del ctx
         with formatter.section("Commands"):
-            formatter.write_dl([(name, about) for name, (_, _, about) in _COMMANDS.items()])
+            formatter.write_dl([(name, summary) for name, (_, _, summary) in _COMMANDS.items()])
 
 
 @click.group(
@@ -136,40 +136,40 @@ def main(argv: Sequence[str] | None = None, **extra: Any) -> int:
     """Run a command line.
 
     Args:
-        argv: the words after `roost`; those of this process by default.
-        extra: passed on to click.
+        argv: The arguments after `roost`. Defaults to this process's arguments.
+        extra: Keyword arguments passed to click.
 
     Returns:
         The exit code.
     """
     args = list(sys.argv[1:] if argv is None else argv)
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
-        # Windows writes to a pipe or file in its code page, which lacks most letters.
+        # Windows encodes pipes and files in its code page, which lacks most characters.
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         with _tidy_at_sigterm():
             code = cli.main(args=args, prog_name="roost", standalone_mode=False, **extra)
-    except CliError as problem:
-        return _show(problem, as_json="--json" in args)
-    except click.ClickException as problem:
-        _show_usage(problem, as_json="--json" in args)
+    except CliError as error:
+        return _show(error, as_json="--json" in args)
+    except click.ClickException as error:
+        _show_usage(error, as_json="--json" in args)
         return UsageProblem.exit_code
     except (KeyboardInterrupt, click.Abort):
         return INTERRUPTED
     except _HasEnough:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return OK
-    except (ModuleNotFoundError, OSError) as problem:
-        named = _with_a_cure(problem)
-        if named is None:
+    except (ModuleNotFoundError, OSError) as error:
+        cli_error = _with_a_cure(error)
+        if cli_error is None:
             raise
-        return _show(named, as_json="--json" in args)
+        return _show(cli_error, as_json="--json" in args)
     return code if isinstance(code, int) else OK
 
 
 @contextmanager
 def _tidy_at_sigterm() -> Iterator[None]:
-    """Clean up after SIGTERM, which `timeout` sends, as after Ctrl-C."""
+    """Unwind the stack on SIGTERM (which `timeout` sends), so cleanup runs as on Ctrl-C."""
     if threading.current_thread() is not threading.main_thread():  # as in tests
         yield
         return
@@ -177,18 +177,18 @@ def _tidy_at_sigterm() -> Iterator[None]:
     def end(_number: int, _frame: object) -> None:
         raise _Terminated
 
-    before = signal.signal(signal.SIGTERM, end)
+    previous_handler = signal.signal(signal.SIGTERM, end)
     try:
         yield
-    except _Terminated:  # everything is cleaned up: end as the sender expects
+    except _Terminated:  # Cleanup is done: die from the signal, as the sender expects.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         os.kill(os.getpid(), signal.SIGTERM)
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(signal.SIGTERM, previous_handler)
 
 
 def _with_a_cure(problem: ModuleNotFoundError | OSError) -> CliError | None:
-    """Return the message for what a person can do something about; None for a bug of ours."""
+    """Convert an error that the user can fix to a `CliError`; return None for a bug in Roost."""
     if isinstance(problem, OSError):
         return problem.filename and CliError(f"{problem.filename}: {problem.strerror}")
     if problem.name is None or problem.name.startswith("roost."):
@@ -206,8 +206,8 @@ def _show(problem: CliError, *, as_json: bool) -> int:
 
 
 def _show_usage(problem: click.ClickException, *, as_json: bool) -> None:
-    if (instead := meant(problem)) is not None:
-        problem = click.UsageError(f"{problem.message} {instead}", getattr(problem, "ctx", None))
+    if (suggestion := meant(problem)) is not None:
+        problem = click.UsageError(f"{problem.message} {suggestion}", getattr(problem, "ctx", None))
     if as_json:
         Output(as_json=True).error(problem.format_message(), exit_code=UsageProblem.exit_code)
     else:

@@ -1,4 +1,4 @@
-"""`--team`: a command acts on a team's state folder, as that team's operator."""
+"""The `--team` option: run a command in a team's state folder, as the team's operator."""
 
 import os
 from collections.abc import Iterator
@@ -9,29 +9,29 @@ from roost.cli.state import StateDir
 
 @contextmanager
 def acting(state: StateDir, team: str | None) -> Iterator[StateDir]:
-    """Yield the state folder that is meant; meanwhile a team's settings are in the environment.
+    """Yield the effective state folder, with the team's settings (if any) in the environment.
 
     Args:
-        state: What `--state` names: the site's folder, or a team's own.
-        team: What `--team` names.
+        state: The value of `--state`: the site's folder or a team's.
+        team: The value of `--team`.
 
     Raises:
-        UsageProblem: there is no such team.
+        UsageProblem: If the team does not exist.
     """
     site = state.site or state
     name = team if team is not None or state.site is None else state.root.name
     if name is None:
         yield state
         return
-    from roost.site import acl, folder, teams  # noqa: PLC0415 - not for other commands
+    from roost.site import acl, folder, teams  # noqa: PLC0415 - only needed for teams
 
-    found = teams.folder_of(folder.BrokerFolder(site.broker), name)
-    password = found.read_environment("people", acl.OPERATOR)["ROOST_PASSWORD"]
-    before = dict(os.environ)
-    # Not the rest of that file: the machine may have another address by now.
-    os.environ.update(found.environment(acl.OPERATOR, password, found.site().people_url))
+    team_dir = teams.folder_of(folder.BrokerFolder(site.broker), name)
+    password = team_dir.read_environment("people", acl.OPERATOR)["ROOST_PASSWORD"]
+    saved_environ = dict(os.environ)
+    # Reuse only the password: the machine's address may have changed since the file was written.
+    os.environ.update(team_dir.environment(acl.OPERATOR, password, team_dir.site().people_url))
     try:
         yield site.team(name)
     finally:
         os.environ.clear()
-        os.environ.update(before)
+        os.environ.update(saved_environ)

@@ -1,4 +1,4 @@
-"""A `roost up` that another command runs for itself and ends with itself."""
+"""A background `roost up` process that lives as long as the command that started it."""
 
 import json
 import os
@@ -24,7 +24,7 @@ Event = dict[str, Any]
 
 
 class BackgroundRoost:
-    """The JSON events of a `roost up --json`, read on a thread of its own."""
+    """A `roost up --json` process whose events are read on a separate thread."""
 
     def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
@@ -33,15 +33,15 @@ class BackgroundRoost:
         threading.Thread(target=self._read, daemon=True).start()
 
     def ready(self, state: StateDir) -> Event:
-        """Wait until everything runs.
+        """Wait until all services and proplets are running, and return the `ready` event.
 
         Raises:
-            CliError: it ended instead, as its own error says, or some proplet did not come.
-            WaitedTooLong: it did neither.
+            CliError: If the process reports an error or exits, or a proplet does not start.
+            WaitedTooLong: If startup stalls.
         """
-        patience = Patience(self.process.pid, _READY_S)
+        timeout = Patience(self.process.pid, _READY_S)
         while True:
-            if patience.is_over():
+            if timeout.is_over():
                 raise WaitedTooLong(
                     f"Roost did not start, and has loaded nothing for {_READY_S:g} s: see "
                     f"{state.logs}"
@@ -61,11 +61,11 @@ class BackgroundRoost:
                 return event
 
     def next(self, kind: str) -> Event:
-        """Wait for an event of this kind.
+        """Wait for the next event of the given kind.
 
         Raises:
-            CliError: it ended instead.
-            WaitedTooLong: nothing of the kind happened.
+            CliError: If the process exits first.
+            WaitedTooLong: If no such event arrives in time.
         """
         deadline = time.monotonic() + _READY_S
         while True:
@@ -93,12 +93,12 @@ class BackgroundRoost:
 def running_roost(
     state: StateDir, *options: str, env: Mapping[str, str] | None = None
 ) -> Iterator[BackgroundRoost]:
-    """Run `roost up` on a state folder while the block runs.
+    """Run `roost up` for the duration of the `with` block.
 
     Args:
-        state: the folder.
-        options: further options of `roost up`.
-        env: its variables; None: those of this process.
+        state: The state folder.
+        options: Additional options for `roost up`.
+        env: The environment, or None to inherit this process's.
     """
     state.logs.mkdir(parents=True, exist_ok=True)
     argv = [sys.executable, "-m", "roost.cli", "up", "--json", "--state", str(state.root), *options]
@@ -127,6 +127,6 @@ def running_roost(
 
 
 def _as_error(event: Event) -> CliError:
-    """The child's error as our own, of the same kind."""
+    """Convert the child's error event to the exception type that matches its exit code."""
     kinds = {kind.exit_code: kind for kind in (CliError, UsageProblem, NoBroker, WaitedTooLong)}
     return kinds.get(event.get("exit_code", 1), CliError)(str(event["error"]))

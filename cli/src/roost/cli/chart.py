@@ -1,4 +1,4 @@
-"""Curves by round as an SVG picture."""
+"""SVG line charts of metrics by round."""
 
 import math
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -10,7 +10,7 @@ from typing import Final
 
 Point = tuple[float, float]
 
-#: That people tell apart who see fewer (Okabe and Ito 2008); grey is for what is only compared.
+# Colour-blind-safe palette (Okabe and Ito 2008). Grey is reserved for baselines.
 _COLOURS: Final = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00", "#56B4E9", "#000000")
 _GREY: Final = "#999999"
 _WIDTH, _HEIGHT, _LEFT, _TOP, _BOTTOM = 460, 280, 50, 40, 40
@@ -19,7 +19,7 @@ _LINE, _LETTER = 17, 7
 
 @dataclass(frozen=True)
 class _Grid:
-    """Where numbers lie in the picture: from round 0 to `last`, between lines `step` apart."""
+    """The chart's coordinate system: rounds 0 to `last`, with grid lines `step` apart."""
 
     last: float
     step: float
@@ -40,56 +40,58 @@ def draw(
     are_shares: bool = True,
     across: str = "round",
 ) -> str:
-    """Return the picture of a curve for each name.
+    """Return an SVG chart with one labelled curve per name.
 
     Args:
-        title: What is drawn.
-        curves: By name, for each run its rounds and values; what is drawn is the mean of all runs.
-        grey: Names to draw in grey.
-        marks: Names and values of others' results, drawn as dashed lines.
-        are_shares: Whether values are shown in per cent.
-        across: What grows from left to right.
+        title: The chart's title.
+        curves: The (round, value) points of each run, by name. The mean of the runs is drawn.
+        grey: The names of the curves to draw in grey.
+        marks: Reference values by name, drawn as dashed lines.
+        are_shares: Whether values are fractions, to be shown as percentages.
+        across: The label of the x axis.
     """
     colours = cycle(_COLOURS)
-    drawn = [
+    series = [
         (name, _mean_of(runs), _GREY if name in grey else next(colours), "")
         for name, runs in curves.items()
     ]
-    last = max(points[-1][0] for _, points, *_ in drawn)
+    last = max(points[-1][0] for _, points, *_ in series)
     for name, value in (marks or {}).items():
-        drawn.append((name, [(0, value), (last, value)], "#333333", ' stroke-dasharray="2 4"'))
-    grid = _grid(last, [value for _, points, *_ in drawn for _, value in points], are_shares)
+        series.append((name, [(0, value), (last, value)], "#333333", ' stroke-dasharray="2 4"'))
+    grid = _grid(last, [value for _, points, *_ in series for _, value in points], are_shares)
     parts = [_text(_LEFT, 20, title, 'font-size="14" font-weight="bold"'), *_axes(grid, are_shares)]
     parts.append(_text(_LEFT + _WIDTH / 2, _TOP + _HEIGHT + 34, across, 'text-anchor="middle"'))
-    below = 0.0
-    for name, points, colour, dashes in sorted(drawn, key=lambda each: -each[1][-1][1]):
+    label_y = 0.0
+    for name, points, colour, dashes in sorted(series, key=lambda curve: -curve[1][-1][1]):
         path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(grid.place, points))
         line = f'fill="none" stroke="{colour}" stroke-width="2"{dashes}'
         (x, y), right, value = grid.place(points[-1]), _LEFT + _WIDTH + 14, points[-1][1]
-        below = max(y, below + _LINE)
+        label_y = max(y, label_y + _LINE)
         figure = f"{100 * value:.1f} %" if are_shares else f"{value:.3g}"
-        to_name = f"M{x:.1f} {y:.1f}H{right - 14}L{right} {below:.1f}"
+        leader = f"M{x:.1f} {y:.1f}H{right - 14}L{right} {label_y:.1f}"
         parts += [
             f'<polyline points="{path}" {line}/>',
-            f'<path d="{to_name}" fill="none" stroke="{colour}" stroke-dasharray="1 3"/>',
-            _text(right + 4, below + 4, f"{name}: {figure}", f'fill="{colour}"'),
+            f'<path d="{leader}" fill="none" stroke="{colour}" stroke-dasharray="1 3"/>',
+            _text(right + 4, label_y + 4, f"{name}: {figure}", f'fill="{colour}"'),
         ]
-    width = _LEFT + _WIDTH + _LETTER * (max(len(name) for name, *_ in drawn) + 12)
-    size = f'width="{width}" height="{max(_TOP + _HEIGHT + _BOTTOM, below + _LINE):.0f}"'
+    width = _LEFT + _WIDTH + _LETTER * (max(len(name) for name, *_ in series) + 12)
+    size = f'width="{width}" height="{max(_TOP + _HEIGHT + _BOTTOM, label_y + _LINE):.0f}"'
     svg = f'<svg xmlns="http://www.w3.org/2000/svg" {size} font-family="sans-serif" font-size="12">'
     return "\n".join([svg, '<rect width="100%" height="100%" fill="white"/>', *parts, "</svg>", ""])
 
 
 def _mean_of(runs: Sequence[Sequence[Point]]) -> list[Point]:
-    """As far as all of them went."""
-    return [(each[0][0], mean(value for _, value in each)) for each in zip(*runs, strict=False)]
+    """Return the pointwise mean of the runs, truncated to the shortest."""
+    return [
+        (points[0][0], mean(value for _, value in points)) for points in zip(*runs, strict=False)
+    ]
 
 
 def _grid(last: float, values: Sequence[float], are_shares: bool) -> _Grid:
     low, high = min(values), max(values)
-    least = (high - low or abs(high) or 1) / 10
-    power = 10.0 ** math.floor(math.log10(least))
-    step = 0.1 if are_shares else next(n * power for n in (1, 2, 5, 10) if n * power >= least)
+    min_step = (high - low or abs(high) or 1) / 10
+    power = 10.0 ** math.floor(math.log10(min_step))
+    step = 0.1 if are_shares else next(n * power for n in (1, 2, 5, 10) if n * power >= min_step)
     top = min(10, math.floor(high / step) + 1) if are_shares else math.floor(high / step) + 1
     return _Grid(last, step, range(min(math.floor(low / step), top - 1), top + 1))
 

@@ -1,4 +1,4 @@
-"""A supervised process: what to run, what became of it, when to start it again."""
+"""A supervised child process: its command, output, exit status and restart schedule."""
 
 import ctypes
 import os
@@ -17,20 +17,20 @@ from roost.wire.backoff import backoff
 
 _FIRST_DELAY_S = 0.5
 _MAX_DELAY_S = 30.0
-# What ran well was killed, most likely, and a round waits for it.
+# A process that ran steadily was most likely killed, and a round is waiting: restart it quickly.
 _STEADY_DELAY_S = 0.1
 _STEADY_AFTER_S = 20.0
-#: macOS raises PermissionError for a process group whose members are all zombies.
 _ALREADY_EXITED = (ProcessLookupError, PermissionError)
+"""macOS raises PermissionError for a process group whose members are all zombies."""
 _TAIL_LINES = 12
 _MAX_LINE = 64_000
 _PR_SET_PDEATHSIG = 1
-#: Tells a child the descriptor of its report pipe.
 REPORT_FD = "ROOST_REPORT_FD"
+"""The environment variable that gives a child the file descriptor of its report pipe."""
 
 
 def restart_delay(failures: int) -> float:
-    """Seconds to wait before the start that follows `failures` quick ends in a row."""
+    """Return the restart delay in seconds after `failures` consecutive early exits."""
     if failures == 0:
         return _STEADY_DELAY_S
     return backoff(failures, _FIRST_DELAY_S, _MAX_DELAY_S)
@@ -38,15 +38,15 @@ def restart_delay(failures: int) -> float:
 
 @dataclass(frozen=True)
 class Program:
-    """A process to run.
+    """The specification of a process to run.
 
     Attributes:
-        name: the service's name in logs.
-        argv: the command.
-        env: added to the supervisor's own environment.
-        reports: whether it gets a pipe for reports (its descriptor is in ROOST_REPORT_FD).
-        inherits: descriptors of ours that it gets, under the same numbers.
-        module: what `argv` runs, if that is to be a copy of this process.
+        name: The service's name in logs.
+        argv: The command line.
+        env: Variables added to the supervisor's environment.
+        reports: Whether the process gets a report pipe (its descriptor is in ROOST_REPORT_FD).
+        inherits: File descriptors that the process inherits, under the same numbers.
+        module: The module that `argv` runs, to fork this process instead of executing `argv`.
     """
 
     name: str
@@ -58,7 +58,7 @@ class Program:
 
 
 class Child:
-    """A `Program` with its process, if it has one now."""
+    """A `Program` and its current process, if any."""
 
     def __init__(self, program: Program) -> None:
         self.program = program
@@ -73,34 +73,34 @@ class Child:
 
     @property
     def alive(self) -> bool:
-        """Whether its process runs, as far as was looked."""
+        """Whether the process was running when last checked."""
         return self.process is not None
 
     @property
     def stdout(self) -> IO[bytes]:
-        """The read end of its output; only while alive."""
+        """The read end of the process's output pipe. Only available while `alive`."""
         assert self.process is not None
         assert self.process.stdout is not None
         return self.process.stdout
 
     def start(self) -> None:
-        """Run the program now.
+        """Start the process.
 
         Raises:
-            OSError: it cannot be run at all.
+            OSError: If the program cannot be executed.
         """
         if sys.platform == "win32":
             raise NotImplementedError
         env = {**os.environ, "PYTHONUNBUFFERED": "1", **self.program.env}
-        theirs: tuple[int, ...] = ()
+        child_fds: tuple[int, ...] = ()
         if self.program.reports:
             self.report_pipe, write_end = os.pipe()
             env[REPORT_FD] = str(write_end)
-            theirs = (write_end,)
+            child_fds = (write_end,)
         try:
-            self.process = self._process(env, (*theirs, *self.program.inherits))
+            self.process = self._process(env, (*child_fds, *self.program.inherits))
         finally:
-            for fd in theirs:
+            for fd in child_fds:
                 os.close(fd)
         os.set_blocking(self.stdout.fileno(), False)
         self._unwatch = end_with_us(self.process.pid)
@@ -108,43 +108,43 @@ class Child:
         self.start_at = None
 
     def _process(self, env: Mapping[str, str], fds: tuple[int, ...]) -> Popen[bytes] | Forked:
-        first = die_with(os.getpid())
+        before_exec = die_with(os.getpid())
         if self.program.module is not None:
-            return Forked(self.program.module, env, fds, first)
+            return Forked(self.program.module, env, fds, before_exec)
         return Popen(  # noqa: S603 - what `roost up` was told to run
             self.program.argv,
             env=env,
             stdin=DEVNULL,
             stdout=PIPE,
             stderr=STDOUT,
-            process_group=0,  # a terminal's Ctrl-C is for the supervisor alone
+            process_group=0,  # Only the supervisor should receive the terminal's Ctrl-C.
             pass_fds=fds,
-            preexec_fn=first,  # noqa: PLW1509 - the supervisor has one thread
+            preexec_fn=before_exec,  # noqa: PLW1509 - the supervisor has one thread
         )
 
     def lines(self) -> list[str] | None:
-        """What it has printed since the last call; None at the end of its output."""
+        """Return the lines printed since the last call, or None at end of file."""
         try:
             chunk = self.stdout.read(_MAX_LINE)
-        except BlockingIOError:  # pragma: no cover - raw pipes answer None instead
+        except BlockingIOError:  # pragma: no cover - raw pipes return None instead
             chunk = None
         if chunk is None:
             return []
-        whole = (self._partial + chunk).split(b"\n")
-        self._partial = whole.pop()
+        raw_lines = (self._partial + chunk).split(b"\n")
+        self._partial = raw_lines.pop()
         if not chunk or len(self._partial) > _MAX_LINE:
-            whole += [self._partial] if self._partial else []
+            raw_lines += [self._partial] if self._partial else []
             self._partial = b""
-        lines = [line.decode(errors="replace").rstrip("\r") for line in whole]
+        lines = [line.decode(errors="replace").rstrip("\r") for line in raw_lines]
         self.tail.extend(lines)
         return lines if chunk or lines else None
 
     def reap_code(self) -> int | None:
-        """Its exit code once it has ended (negative: the signal that ended it), else None."""
+        """Return the exit code (negative for a signal), or None if there is none yet."""
         return None if self.process is None else self.process.poll()
 
     def bury(self) -> float:
-        """Forget the ended process and plan the next start; the seconds until then."""
+        """Discard the exited process, schedule its restart and return the delay in seconds."""
         self._unwatch()
         now = time.monotonic()
         self.failures = 0 if now - self._started > _STEADY_AFTER_S else self.failures + 1
@@ -155,13 +155,13 @@ class Child:
         return delay_s
 
     def signal(self, number: int) -> None:
-        """Send it a signal."""
+        """Send a signal to the process, if there is one."""
         if self.process is not None:
             with suppress(*_ALREADY_EXITED):
                 self.process.send_signal(number)
 
     def kill(self) -> None:
-        """Kill its whole process group."""
+        """Kill the child's entire process group."""
         if sys.platform == "win32":
             raise NotImplementedError
         if self.process is not None:
@@ -170,22 +170,24 @@ class Child:
 
 
 def die_with(parent: int) -> Callable[[], None]:
-    """A function for the child, between fork and exec: end when `parent` ends."""
+    """Return a pre-exec hook that makes the child terminate when `parent` exits."""
 
     def before_exec() -> None:
         if _LIBC is not None:
             _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
-        if os.getppid() != parent:  # it ended before the line above
+        if os.getppid() != parent:  # The parent exited before prctl took effect.
             os._exit(1)
 
     return before_exec
 
 
 def end_with_us(pid: int) -> Callable[[], None]:
-    """What `die_with` does on Linux, for macOS: a shell waits for the end of a pipe of ours.
+    """Terminate `pid` when this process exits, as `die_with` does on Linux.
+
+    On macOS, a shell waits for a pipe from this process to close. On Linux this does nothing.
 
     Returns:
-        What to call once the process has ended: another one may get its id.
+        A function to call once `pid` has exited, because the id may be reused.
     """
     if sys.platform == "linux":
         return lambda: None
@@ -203,5 +205,5 @@ def end_with_us(pid: int) -> Callable[[], None]:
     return unwatch
 
 
-#: Loaded before any fork: the function above must not import or allocate much.
+# Loaded before any fork: the pre-exec hook must not import or allocate much.
 _LIBC = ctypes.CDLL(None) if sys.platform == "linux" else None

@@ -1,7 +1,7 @@
-"""What each service and proplet needs to connect from another host, in the folder of its own.
+"""Per-service and per-proplet credentials for connecting to the broker from another host.
 
-In containers nobody shares a loopback address or a disk with the broker: settings with a password
-and the authority's certificate lie in each one's own folder, and no one can read another's.
+Containers share neither a loopback address nor a disk with the broker. Each client therefore gets
+its settings, password and the CA certificate in a private folder that no other client can read.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,20 +23,20 @@ _SETTINGS, _AUTHORITY = "roost.env", "ca.pem"
 def hand_out(
     folder: BrokerFolder, state: StateDir, proplets: Sequence[str], host: str | None = None
 ) -> dict[str, Path]:
-    """Write the settings of services, operator and proplets into their folders of the state folder.
+    """Write connection settings for the services, operator and proplets to their folders.
 
     Args:
-        folder: The broker's.
-        state: Where the others' folders are; everyone must see its own under the same path.
-        proplets: Those that run there; who is new becomes a device.
-        host: What they call the broker's machine; by default what invited boards call it.
+        folder: The broker's folder.
+        state: The state folder. Each client must see its subfolder at the same path.
+        proplets: The proplets in the state folder. New ones are registered as devices.
+        host: The broker's host name for these clients. Defaults to the one in invitations.
 
     Returns:
-        The files of settings, by name.
+        The settings file of each client, by name.
 
     Raises:
-        UsageProblem: the broker was never set up, or somebody else has a proplet's name, or the
-            broker's certificate is not good for that host.
+        UsageProblem: If the broker is not set up, a proplet's name is taken, or the broker's
+            certificate does not cover `host`.
     """
     site, written = folder.site(), dict[str, Path]()
     if host is not None:
@@ -60,8 +60,8 @@ def hand_out(
 
 def _write(folder: BrokerFolder, into: Path, settings: Mapping[str, str], url: str) -> Path:
     private_folder(into)
-    authority, file = into / _AUTHORITY, into / _SETTINGS
-    write_private(authority, folder.paths.authority.read_bytes())
-    reached = {**settings, "ROOST_BROKER": url, "ROOST_CA_FILE": str(authority)}
-    write_private(file, "".join(f"{key}={value}\n" for key, value in reached.items()))
+    ca_file, file = into / _AUTHORITY, into / _SETTINGS
+    write_private(ca_file, folder.paths.authority.read_bytes())
+    environment = {**settings, "ROOST_BROKER": url, "ROOST_CA_FILE": str(ca_file)}
+    write_private(file, "".join(f"{key}={value}\n" for key, value in environment.items()))
     return file

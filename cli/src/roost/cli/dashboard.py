@@ -1,7 +1,7 @@
-"""The dashboard beside a local Roost: where browsers reach it.
+"""The listening socket and settings of a local Roost's dashboard.
 
-The port is opened here and handed on, so that no other program takes it while the dashboard starts
-or is restarted.
+The port is opened here and inherited by the dashboard, so that no other program can take it while
+the dashboard starts or restarts.
 """
 
 import json
@@ -17,10 +17,10 @@ from roost.cli.ports import holder_of
 from roost.cli.state import StateDir
 from roost.site.settings import bracketed, own_addresses, reached_here
 
-#: Its name as a service.
 DASHBOARD: Final = "dashboard"
-#: Instead of a port: no dashboard.
+"""The dashboard's service name."""
 OFF: Final = "off"
+"""The port value that disables the dashboard."""
 _PORT = "ROOST_DASHBOARD_PORT"
 _HOST = "ROOST_DASHBOARD_HOST"
 _FIRST = 8080
@@ -30,11 +30,11 @@ _MOST = 65535
 
 @dataclass(frozen=True)
 class Door:
-    """An open port.
+    """The dashboard's open port.
 
     Attributes:
-        listening: its socket.
-        url: what browsers on this machine call it.
+        listening: The listening socket.
+        url: The URL for browsers on this machine.
     """
 
     listening: socket.socket
@@ -42,30 +42,30 @@ class Door:
 
     @property
     def settings(self) -> dict[str, str]:
-        """What the dashboard must be told."""
-        port = self.listening.getsockname()[1]  # the environment may say otherwise, even `off`
+        """The environment variables that pass the socket to the dashboard."""
+        port = self.listening.getsockname()[1]  # Overrides the environment, which may be `off`.
         return {"ROOST_DASHBOARD_SOCKET": str(self.listening.fileno()), _PORT: str(port)}
 
     def lines(self, state: StateDir) -> list[str]:
-        """Say where the page is, and what other machines need to open it."""
+        """Return lines that give the dashboard's URL and explain access from other machines."""
         host, port = self.listening.getsockname()[:2]
-        here = f"See and steer it in a browser: {self.url}"
+        local_line = f"See and steer it in a browser: {self.url}"
         address = ip_address(host.partition("%")[0])
         if address.is_loopback:
-            return [here]
+            return [local_line]
         others = own_addresses(host)[:1] if address.is_unspecified else ()
-        orders, looks = (
-            state.service(DASHBOARD) / f"{who}-token" for who in ("operator", "viewer")
+        operator, viewer = (
+            state.service(DASHBOARD) / f"{role}-token" for role in ("operator", "viewer")
         )
         return [
-            here,
-            *(f"From other machines: http://{bracketed(each)}:{port}" for each in others),
-            f"It asks for a token: that in {orders} lets order, that in {looks} lets look.",
+            local_line,
+            *(f"From other machines: http://{bracketed(other)}:{port}" for other in others),
+            f"It asks for a token: that in {operator} lets order, that in {viewer} lets look.",
         ]
 
 
 def folders(state: StateDir, proplets: Sequence[str]) -> dict[str, str]:
-    """Settings that tell the dashboard where this machine keeps data and programs."""
+    """Return the settings that point the dashboard to this machine's data and image folders."""
     data = {name: str(state.proplet(name) / "data") for name in proplets}
     return {
         "ROOST_DASHBOARD_DEVICES": json.dumps(data),
@@ -74,14 +74,15 @@ def folders(state: StateDir, proplets: Sequence[str]) -> dict[str, str]:
 
 
 def open_door(said: str | None = None) -> Door | None:
-    """Open the port for browsers; None if there shall be no dashboard.
+    """Open the dashboard's port, or return None if the dashboard is disabled.
 
     Args:
-        said: a port, or `off`; None: as ROOST_DASHBOARD_PORT says, else 8080 or the next free one.
+        said: A port number or `off`. Defaults to ROOST_DASHBOARD_PORT, then to the first free port
+            from 8080.
 
     Raises:
-        UsageProblem: it is neither.
-        NoBroker: the port that was said is taken.
+        UsageProblem: If the value is neither a port nor `off`.
+        NoBroker: If the requested port is unavailable.
     """
     wanted = said or os.environ.get(_PORT)
     if wanted == OFF:
@@ -89,20 +90,20 @@ def open_door(said: str | None = None) -> Door | None:
     host = os.environ.get(_HOST, "127.0.0.1")
     if wanted is None:
         ports = range(_FIRST, _FIRST + _TRIES)
-        found = next(filter(None, (_open(host, port) for port in ports)), None) or _open(host, 0)
+        listener = next(filter(None, (_open(host, port) for port in ports)), None) or _open(host, 0)
     else:
         if not wanted.isdecimal() or int(wanted) > _MOST:
             raise UsageProblem(f"{wanted!r} is no port for the dashboard: give a number, or {OFF}")
-        found = _open(host, int(wanted))
-    if found is None:
+        listener = _open(host, int(wanted))
+    if listener is None:
         holder = holder_of(int(wanted or 0))
         taken = f"in use by {holder}" if holder else f"not to be had at {host}"
         raise NoBroker(
             f"port {wanted}, for the dashboard, is {taken}; leave --dashboard-port and {_PORT} out "
             f"to take a free one, or say {OFF}"
         )
-    shown = bracketed(reached_here(host))
-    return Door(found, f"http://{shown}:{found.getsockname()[1]}")
+    url_host = bracketed(reached_here(host))
+    return Door(listener, f"http://{url_host}:{listener.getsockname()[1]}")
 
 
 def _open(host: str, port: int) -> socket.socket | None:

@@ -1,4 +1,4 @@
-"""What the demo does, step by step."""
+"""The steps of `roost demo`."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -58,24 +58,24 @@ def run_demo(
     slow: float | None = None,
     work_s: float | None = None,
 ) -> int:
-    """Run the demo from data to last line.
+    """Run the demo, from preparing the data to printing the result.
 
     Args:
-        out: where to tell.
-        state: the folder that keeps everything.
-        rounds: how many.
-        port: loopback port of the broker; None for a free one.
+        out: The command's output.
+        state: The state folder.
+        rounds: The number of rounds.
+        port: The broker's loopback port, or None to choose a free one.
         broker: `auto`, `embedded` or `mosquitto`.
-        stays: whether everything runs on after the last round, until Ctrl-C.
-        proplets: how many devices share the digits.
-        slow: how many times slower the last one plays to be.
-        work_s: each takes the steps that fit so many seconds; None: its epochs.
+        stays: Whether to keep running after the last round, until Ctrl-C.
+        proplets: The number of devices that share the digits.
+        slow: The simulated slowdown factor of the last device.
+        work_s: Each device's training time per round in seconds, or None to train by epochs.
 
     Returns:
-        0 if the last model reached the target.
+        0 if the final model reached the target accuracy, otherwise 1.
 
     Raises:
-        CliError: something did not work; the message says what.
+        CliError: If any step fails.
     """
     if (pid := state.running_pid()) is not None:
         raise UsageProblem(
@@ -84,65 +84,69 @@ def run_demo(
         )
     test = _prepare_data(out, state, proplets)
     options = ["--proplets", str(proplets)]
-    if state.site is None:  # a team has the site's broker
+    if state.site is None:  # A team uses the site's broker.
         options += ["--broker", broker, "--port", str(port or choose_port(out, state))]
     options += ["--slow", str(slow)] if slow else []
     options += [] if stays else ["--forked"]
     with running_roost(state, *options) as roost:
         roost.on_ended = lambda event: out.note(_ended(event, state))
         out.status(f"starting broker, manager, model server, coordinator and {proplets} proplets …")
-        found = roost.ready(state)
+        ready = roost.ready(state)
         plan = _plan(state)
         out.line(f"Everything runs ({plan.kind} broker on port {plan.port}; logs in {state.logs}).")
         if plan.about:
             out.line(plan.about)
-        url = found["dashboard"]
+        url = ready["dashboard"]
         if url:
             out.line(f"Watch it learn in a browser: {url}")
         with Wire.connect(plan.url) as wire:
             _prepare_model(out, wire)
-            told = Told.of(state)
-            course = _course(out, wire, rounds, found, told, work_s)
-            measured, model = _learn(out, wire, test, course, told, proplets)
-        is_good = _judge(out, measured, model)
+            progress = Told.of(state)
+            experiment = _course(out, wire, rounds, ready, progress, work_s)
+            final_accuracy, model = _learn(out, wire, test, experiment, progress, proplets)
+        reached_target = _judge(out, final_accuracy, model)
         if stays:
             _stay(out, roost, url)
-    _tell_what_follows(out, state, plan, {**found, "model": model})
-    return 0 if is_good else 1
+    _tell_what_follows(out, state, plan, {**ready, "model": model})
+    return 0 if reached_target else 1
 
 
 def _prepare_data(out: Output, state: StateDir, proplets: int) -> Split:
-    """Deal the digits unless that was done before; the test split."""
+    """Partition the digits among the proplets unless already done, and return the test split."""
     names = [f"proplet-{n}" for n in range(1, proplets + 1)]
     held_back = state.held_back(TEST_SPLIT)
-    given = [name for name in names if (state.mount(name, MOUNT) / "x.npy").exists()]
-    if not (held_back / "x.npy").exists() or len(given) < proplets:
-        if given:
+    with_data = [name for name in names if (state.mount(name, MOUNT) / "x.npy").exists()]
+    if not (held_back / "x.npy").exists() or len(with_data) < proplets:
+        if with_data:
             raise UsageProblem(
-                f"{', '.join(given)} in {state.root} have other data than the demo's, which it "
+                f"{', '.join(with_data)} in {state.root} have other data than the demo's, which it "
                 "will not replace: give the demo a folder of its own with --state"
             )
-        rows, tests = deal_digits(state, names, SEED)
-        out.line(f"Each proplet gets its own handwritten digits; {tests} more are kept for tests.")
+        rows, test_size = deal_digits(state, names, SEED)
+        out.line(
+            f"Each proplet gets its own handwritten digits; {test_size} more are kept for tests."
+        )
         for row in rows:
             out.line(f"  {row['proplet']}: {row['samples']:>3} samples, most of {row['most_of']}")
     return Split(np.load(held_back / "x.npy"), np.load(held_back / "y.npy"))
 
 
 def choose_port(out: Output, state: StateDir) -> int:
-    """The port used last, the usual one, or else a free one; says so if it is another."""
+    """Return the last-used or default port, or a free one (with a note) if that is taken."""
     last = state.read_instance()
-    wanted = last.port if last and last.kind != "external" else DEFAULT_PORT
-    if not is_open("127.0.0.1", wanted):
-        return wanted
+    preferred = last.port if last and last.kind != "external" else DEFAULT_PORT
+    if not is_open("127.0.0.1", preferred):
+        return preferred
     port = DEFAULT_PORT if not is_open("127.0.0.1", DEFAULT_PORT) else free_port()
-    who = holder_of(wanted) or "another program"
-    out.note(f"Port {wanted} is in use by {who}; this demo uses {port}, and `roost up` will too.")
+    holder = holder_of(preferred) or "another program"
+    out.note(
+        f"Port {preferred} is in use by {holder}; this demo uses {port}, and `roost up` will too."
+    )
     return port
 
 
 def _plan(state: StateDir) -> BrokerPlan:
-    """The broker that the background Roost has chosen."""
+    """Return the plan of the broker that the background Roost chose."""
     instance = state.read_instance()
     assert instance is not None
     _, host, port = parse_url(instance.broker)
@@ -151,7 +155,7 @@ def _plan(state: StateDir) -> BrokerPlan:
 
 
 def _prepare_model(out: Output, wire: Wire) -> None:
-    """Publish version 0, or go on from what an earlier demo has learned."""
+    """Publish version 0 of the model, unless an earlier demo left one to continue from."""
     index = model_index(wire)
     if index is not None and DEFAULT_MODEL_NAME in index.models:
         newest = find_version(wire, DEFAULT_MODEL_NAME, "latest")
@@ -166,13 +170,13 @@ def _prepare_model(out: Output, wire: Wire) -> None:
 
 @dataclass(frozen=True)
 class _Course:
-    """The experiment that the demo watches.
+    """The experiment that the demo follows.
 
     Attributes:
-        experiment_id: its id.
-        rounds: how many it has.
-        done: how many of them were told before.
-        order: starts it; None if it was running already.
+        experiment_id: The experiment's id.
+        rounds: The total number of rounds.
+        done: The number of rounds already reported.
+        order: The request that starts the experiment, or None if it was already started.
     """
 
     experiment_id: str
@@ -189,24 +193,24 @@ def _course(
     told: Told,
     work_s: float | None = None,
 ) -> _Course:
-    """An experiment from the newest model, or the one that an interrupted demo left running."""
+    """Resume an interrupted demo's experiment, or prepare a new one from the latest model."""
     known = experiment_states(wire)
     base = find_version(wire, DEFAULT_MODEL_NAME, "latest")
     for state in known:
         is_ours = state.experiment_id == told.experiment_id
-        runs = state.experiment_id.startswith(_ID) and not state.state.final
-        # It went on as soon as the coordinator was there, and may be over by now.
+        is_running = state.experiment_id.startswith(_ID) and not state.state.final
+        # The experiment resumed as soon as the coordinator started, and may have finished.
         is_over = state.state is ExperimentStatus.COMPLETED and state.model_topic == base.topic
-        if runs or (is_ours and is_over):
+        if is_running or (is_ours and is_over):
             out.line("Continuing the demo that was interrupted.")
             done = told.rounds if is_ours else state.rounds_completed
             return _Course(state.experiment_id, state.rounds, done)
-    # The guest draws its random numbers by round id: with the same id, the same accuracies.
+    # The guest seeds its RNG with the round id, so a fixed id gives reproducible accuracies.
     name = f"{_ID}{base.version}"
     if name in {state.experiment_id for state in known}:
         name = fresh_id(name)
     told.note(name, 0)
-    order = ExperimentStart(
+    request = ExperimentStart(
         experiment_id=name,
         rounds=rounds,
         model_uri=base.topic,
@@ -217,26 +221,26 @@ def _course(
         timeout_s=_ROUND_S if work_s is None else patience_s(work_s),
         work_s=work_s,
     )
-    return _Course(name, rounds, 0, order)
+    return _Course(name, rounds, 0, request)
 
 
 def _learn(
     out: Output, wire: Wire, test: Split, course: _Course, told: Told, proplets: int = PROPLETS
 ) -> tuple[float, str]:
-    """Watch the experiment, a line for each round; the last accuracy and model topic.
+    """Follow the experiment, printing a line per round; return the final accuracy and model topic.
 
     Raises:
-        CliError: a round or the experiment failed.
+        CliError: If a round or the experiment fails.
     """
     seen = set(range(course.done + 1))
-    teller = ExperimentTeller(out, course.rounds, proplets)
+    reporter = ExperimentTeller(out, course.rounds, proplets)
 
     round_s = course.order.timeout_s if course.order else _ROUND_S
     earlier = all_kept(wire, ROUND_COMPLETE, RoundComplete) if course.order is None else []
-    ended = teller.follow(wire, course.experiment_id, course.order, round_s)
+    ended = reporter.follow(wire, course.experiment_id, course.order, round_s)
     for complete in chain(earlier, ended):
         experiment, _, name = complete.round_id.rpartition(":")
-        if experiment != course.experiment_id or not name.isdecimal():  # it only measured
+        if experiment != course.experiment_id or not name.isdecimal():  # an evaluation round
             continue
         number = int(name)
         if number in seen:  # retained, from before the interruption
@@ -245,18 +249,18 @@ def _learn(
         if complete.model_topic is None:
             raise CliError(complete_text(complete))
         told.note(course.experiment_id, number)
-        teller.tell(complete, {"accuracy": _measure(wire, complete.model_topic, test)})
+        reporter.tell(complete, {"accuracy": _measure(wire, complete.model_topic, test)})
     told.forget()
-    return _measure(wire, teller.model, test), teller.model
+    return _measure(wire, reporter.model, test), reporter.model
 
 
 def _measure(wire: Wire, topic: str, test: Split) -> float:
-    """Accuracy on the test split, from the bytes that the model's topic holds."""
+    """Fetch the model from its topic and return its accuracy on the test split."""
     return accuracy(parse_model(wire.fetch(topic, _FETCH_S)).tensors, test.x, test.y)
 
 
 def _judge(out: Output, measured: float, model: str) -> bool:
-    """Hold the last model against the goal."""
+    """Report and return whether the final model reached the target accuracy."""
     good = measured >= TARGET
     verdict = "done" if good else "missed"
     out.result(
@@ -268,7 +272,7 @@ def _judge(out: Output, measured: float, model: str) -> bool:
 
 
 def _stay(out: Output, roost: BackgroundRoost, url: str | None) -> None:
-    """Let a person look at it, until Ctrl-C."""
+    """Keep Roost running until Ctrl-C, so that the user can explore it."""
     page = f": see it, and start more, in a browser: {url}" if url else "."
     out.line(f"\nEverything still runs{page}\nCtrl-C ends it.")
     with suppress(KeyboardInterrupt):
@@ -278,8 +282,8 @@ def _stay(out: Output, roost: BackgroundRoost, url: str | None) -> None:
 def _tell_what_follows(
     out: Output, state: StateDir, plan: BrokerPlan, found: Mapping[str, Any]
 ) -> None:
-    go_on = f"{own_name()} up{state.option}"
-    out.line(f"\nThe state is kept. Continue with\n  {go_on}\nand then, in another terminal:")
+    command = f"{own_name()} up{state.option}"
+    out.line(f"\nThe state is kept. Continue with\n  {command}\nand then, in another terminal:")
     for line in first_steps(plan, found, state):
         out.line(line)
 

@@ -1,4 +1,4 @@
-"""How far a person has seen a demo, so that one that was interrupted goes on there."""
+"""The saved progress of a demo, used to resume it after an interruption."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from roost.cli.state import StateDir
 
 @dataclass
 class Told:
-    """What a demo has told of its experiment.
+    """The rounds of its experiment that a demo has reported.
 
     Attributes:
-        state: the folder that remembers it.
-        experiment_id: the experiment of a demo that did not end; empty: there is none.
-        rounds: how many of its rounds were told.
+        state: The state folder that stores the progress.
+        experiment_id: The experiment of an unfinished demo, or empty if there is none.
+        rounds: The number of rounds reported.
     """
 
     state: StateDir
@@ -25,19 +25,19 @@ class Told:
 
     @classmethod
     def of(cls, state: StateDir) -> Told:
-        """What the last demo in a state folder left."""
+        """Load the progress that the last demo saved in a state folder."""
         try:
-            found = json.loads((state.root / "demo.json").read_bytes())
-            return cls(state, str(found["experiment_id"]), int(found["rounds"]))
+            saved = json.loads((state.root / "demo.json").read_bytes())
+            return cls(state, str(saved["experiment_id"]), int(saved["rounds"]))
         except (OSError, ValueError, KeyError, TypeError):
             return cls(state)
 
     def note(self, experiment_id: str, rounds: int) -> None:
-        """Remember that these rounds are told now."""
+        """Save the number of rounds reported so far."""
         self.experiment_id, self.rounds = experiment_id, rounds
         text = json.dumps({"experiment_id": experiment_id, "rounds": rounds})
         write_whole(self.state.root / "demo.json", text.encode())
 
     def forget(self) -> None:
-        """The demo has ended as it should."""
+        """Delete the saved progress once the demo has finished."""
         (self.state.root / "demo.json").unlink(missing_ok=True)

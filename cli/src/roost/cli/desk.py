@@ -1,4 +1,4 @@
-"""The earlier name of `roost.cli.readiness`, by which installed systemd units start it."""
+"""The former name of `roost.cli.readiness`, which installed systemd units still run."""
 
 from roost.cli.readiness import main
 

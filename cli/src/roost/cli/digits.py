@@ -1,4 +1,4 @@
-"""`roost.client.digits`, under the name by which programs for earlier releases import it."""
+"""An alias of `roost.client.digits` for programs written against earlier releases."""
 
 from roost.client.digits import CLASSES, Split, deal, load_digits, split_off_test, write_xy
 

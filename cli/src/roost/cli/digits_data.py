@@ -1,4 +1,4 @@
-"""The demo's data: handwritten digits in the proplets' folders, the test split outside them."""
+"""The demo's handwritten digits: a partition per proplet and a held-out test split."""
 
 import numpy as np
 from roost.cli.state import StateDir
@@ -11,13 +11,13 @@ __all__ = ["ALPHA", "MOUNT", "TEST_SPLIT", "deal_digits"]
 def deal_digits(
     state: StateDir, names: list[str], seed: int, *, alpha: float = ALPHA
 ) -> tuple[list[dict[str, object]], int]:
-    """Write the digits into the folders of `names`.
+    """Partition the digits into the data folders of the named proplets.
 
     Returns:
-        A row for each proplet, and the size of the test split.
+        A summary row for each proplet, and the size of the test split.
 
     Raises:
-        UsageProblem: there are too many proplets.
+        UsageProblem: If there are too many proplets.
     """
     parts, test = demo_parts(len(names), seed, alpha)
     write_xy(state.held_back(TEST_SPLIT), test)
@@ -37,7 +37,7 @@ def deal_digits(
 
 
 def _commonest(part: Split) -> str:
-    """The three commonest digits of a part, such as `8 (25 %), 9 (19 %), 6 (18 %)`."""
+    """Format a partition's three most common digits, as in `8 (25 %), 9 (19 %), 6 (18 %)`."""
     counts = np.bincount(part.y, minlength=1)
-    order = np.argsort(-counts, kind="stable")[:3]
-    return ", ".join(f"{d} ({100 * counts[d] / len(part):.0f} %)" for d in order)
+    top_digits = np.argsort(-counts, kind="stable")[:3]
+    return ", ".join(f"{d} ({100 * counts[d] / len(part):.0f} %)" for d in top_digits)

@@ -1,4 +1,4 @@
-"""Let a proplet finish its tasks and take no new ones (TASK-090 and following)."""
+"""Draining a proplet: it finishes its tasks and accepts no new ones (TASK-090 and following)."""
 
 import time
 
@@ -15,48 +15,50 @@ _NAMED = 5
 
 
 def order(wire: Wire, name: str, answer_s: float, *, drain: bool) -> Presence:
-    """Repeat the order until the proplet's presence confirms it; stay subscribed to the presence.
+    """Repeat a drain or undrain request until the proplet's presence confirms it.
+
+    The connection stays subscribed to the presence.
 
     Raises:
-        WaitedTooLong: no confirmation came; the message says what is known of the proplet.
+        WaitedTooLong: If no confirmation arrives. The message includes the proplet's status.
     """
     wire.subscribe(topics.PRESENCE.format(proplet_id=name))
     deadline = time.monotonic() + answer_s
     last: Presence | None = None
-    while (left := deadline - time.monotonic()) > 0:
+    while (remaining_s := deadline - time.monotonic()) > 0:
         wire.publish(topics.DRAIN.format(proplet_id=name), DrainProplet(drain=drain))
-        again = time.monotonic() + min(left, _AGAIN_S)
-        while (found := _next(wire, again - time.monotonic())) is not None:
-            last = found
-            if found.draining is drain and found.status is PresenceStatus.ONLINE:
-                return found
-        if last is None:  # the broker keeps the presence of each that ever came
+        retry_at = time.monotonic() + min(remaining_s, _AGAIN_S)
+        while (presence := _next(wire, retry_at - time.monotonic())) is not None:
+            last = presence
+            if presence.draining is drain and presence.status is PresenceStatus.ONLINE:
+                return presence
+        if last is None:  # No retained presence, so the proplet has never connected.
             break
     raise WaitedTooLong(_why_not(name, last, answer_s), timeout_s=answer_s)
 
 
 def end(wire: Wire, out: Output, found: Presence) -> Presence:
-    """Wait until the proplet has no tasks left but services, or the drain was undone."""
+    """Wait until only long-running tasks remain on the proplet, or the drain is cancelled."""
     while found.draining and found.unfinished:
         out.note(text(found))
-        news = _next(wire, None)
-        assert news is not None, "without a limit it waits until something comes"
-        if news.status is PresenceStatus.ONLINE:  # a last will says nothing of it
-            found = news
+        update = _next(wire, None)
+        assert update is not None, "without a limit it waits until something comes"
+        if update.status is PresenceStatus.ONLINE:  # A last will has no drain status.
+            found = update
     return found
 
 
 def text(found: Presence) -> str:
-    """Whether the proplet takes tasks, and how many still run."""
+    """Describe whether the proplet accepts tasks and how many are still running."""
     name = found.proplet_id
     if not found.draining:
         return f"{name} takes tasks"
-    if left := found.unfinished:
-        named = ", ".join(left[:_NAMED]) + (", …" if len(left) > _NAMED else "")
-        count = counted(len(left), "task")
+    if unfinished := found.unfinished:
+        task_ids = ", ".join(unfinished[:_NAMED]) + (", …" if len(unfinished) > _NAMED else "")
+        count = counted(len(unfinished), "task")
         return (
-            f"{name} takes no new tasks; {count} still running: {named}; "
-            f"`roost task cancel {left[0]}` ends it now"
+            f"{name} takes no new tasks; {count} still running: {task_ids}; "
+            f"`roost task cancel {unfinished[0]}` ends it now"
         )
     if found.running:
         services = counted(len(found.running), "service")
@@ -67,8 +69,8 @@ def text(found: Presence) -> str:
 def _next(wire: Wire, timeout_s: float | None) -> Presence | None:
     received = wire.next(timeout_s)
     while received is not None:
-        if (found := read(topics.PRESENCE, received, Presence)) is not None:
-            return found
+        if (presence := read(topics.PRESENCE, received, Presence)) is not None:
+            return presence
         received = wire.next(timeout_s)
     return None
 

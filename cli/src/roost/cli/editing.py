@@ -44,7 +44,7 @@ def editing(file: Path) -> Iterator[Path]:
 
 
 def _open_lock(folder: Path) -> int:
-    """Open what to lock: the folder, since the file itself is replaced while the lock is held."""
-    if sys.platform == "win32":  # it cannot open a folder
+    """Open a handle for locking the folder; the file itself is replaced under the lock."""
+    if sys.platform == "win32":  # Windows cannot open a folder.
         return os.open(folder / ".lock", READ_WRITE | os.O_CREAT)
     return os.open(folder, os.O_RDONLY)

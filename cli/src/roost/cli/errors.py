@@ -1,6 +1,6 @@
-"""How a command ends: its exit codes, and what can go wrong, which `roost.client.errors` lists.
+"""Exit codes and exceptions of commands. The exceptions are defined in `roost.client.errors`.
 
-Ctrl-C ends a command with 130, as shells expect.
+A command interrupted by Ctrl-C exits with 130, as shells expect.
 """
 
 from roost.client.errors import NoBroker, UsageProblem, WaitedTooLong

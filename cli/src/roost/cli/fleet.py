@@ -1,4 +1,4 @@
-"""How a terminal shows a site as it is now."""
+"""The terminal view of a site's current devices, tasks and rounds."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
@@ -22,31 +22,33 @@ _ROUNDS: Final = ("round", "state", "updates", "of", "time", "about")
 
 
 def told(site: Site) -> dict[str, object]:
-    """Return all devices, and what runs or waits, for a program."""
+    """Return all devices, their telemetry, and unfinished tasks and rounds as JSON data."""
     names = site.names(Kind.PROPLET)
     rounds = (site.round(name).state for name in _unfinished(site, Kind.ROUND))
-    feels = {name: site.read(TELEMETRY, Telemetry, name) for name in names}
+    telemetry = {name: site.read(TELEMETRY, Telemetry, name) for name in names}
     return {
         "devices": _plain(filter(None, map(site.presence, names))),
         "tasks": _plain(site.task(name) for name in _unfinished(site, Kind.TASK)),
         "rounds": _plain(filter(None, rounds)),
-        "telemetry": {name: each.model_dump(mode="json") for name, each in feels.items() if each},
+        "telemetry": {
+            name: reading.model_dump(mode="json") for name, reading in telemetry.items() if reading
+        },
     }
 
 
 def _plain(messages: Iterable[Message]) -> list[dict[str, object]]:
-    return [each.model_dump(mode="json", exclude_none=True) for each in messages]
+    return [message.model_dump(mode="json", exclude_none=True) for message in messages]
 
 
 def screen(site: Site, lines: int, now: float) -> Iterator[str]:
-    """Yield what a terminal with so many lines shows, the busiest and troubled first."""
+    """Yield a screen that fits `lines` lines, listing faulty and busy devices first."""
     devices = proplet_rows(site)
     devices.sort(key=_urgency)
     tasks = task_rows(site, now, _unfinished(site, Kind.TASK))
     rounds = round_rows(site, _unfinished(site, Kind.ROUND))
-    online = sum(each["status"] == PresenceStatus.ONLINE for each in devices)
-    waiting = sum(each["state"] == TaskStatus.QUEUED for each in tasks)
-    away = sum(bool(each["away"]) for each in tasks)
+    online = sum(row["status"] == PresenceStatus.ONLINE for row in devices)
+    waiting = sum(row["state"] == TaskStatus.QUEUED for row in tasks)
+    away = sum(bool(row["away"]) for row in tasks)
     yield (
         f"{online} of {len(devices)} devices online, {len(tasks) - waiting - away} tasks run, "
         f"{waiting} wait, {len(rounds)} rounds"
@@ -57,11 +59,11 @@ def screen(site: Site, lines: int, now: float) -> Iterator[str]:
         (_TASKS, tasks, _task),
         (_DEVICES, devices, _device),
     ]
-    left = lines - 1
-    for number, (columns, rows, in_words) in enumerate(tables):
+    lines_left = lines - 1
+    for number, (columns, rows, format_row) in enumerate(tables):
         if rows:
-            shown = _cut(columns, rows, in_words, left // (len(tables) - number))
-            left -= len(shown)
+            shown = _cut(columns, rows, format_row, lines_left // (len(tables) - number))
+            lines_left -= len(shown)
             yield from shown
 
 
@@ -108,7 +110,7 @@ def _round(site: Site, row: Row, now: float) -> Row:
 def _cut(
     columns: Sequence[str], rows: Sequence[Row], in_words: Callable[[Row], Row], lines: int
 ) -> list[str]:
-    """Return an empty line and a table, so many lines in all; rows left out are counted."""
+    """Return a blank line and a table that together fit `lines`, with a count of omitted rows."""
     room = max(1, lines - 2)
     left_out = len(rows) - room
     shown = rows if left_out <= 0 else rows[: max(1, room - 1)]

@@ -1,4 +1,4 @@
-"""Following a round, an experiment or a task until it has ended, and showing its progress."""
+"""Progress reporting for a round, experiment or task until it finishes."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -44,26 +44,28 @@ def round_end(
     order: Order | None = None,
     accepted_only: bool = False,
 ) -> RoundComplete | RoundState:
-    """Wait until a subscribed round has ended, and show its progress.
+    """Wait for a round to finish, showing its progress.
 
     Args:
-        wire: subscribed to it.
-        out: gets the progress.
-        round_id: which round.
-        answer_s: how long to wait for its first state.
-        order: starts it; repeated until its state arrives, which is harmless.
-        accepted_only: return when its first state arrives.
+        wire: A connection that is subscribed to the round.
+        out: The command's output.
+        round_id: The round to follow.
+        answer_s: The timeout in seconds for the round's first state.
+        order: The idempotent start request, repeated until the first state arrives.
+        accepted_only: Whether to return as soon as the first state arrives.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        CliError: the coordinator refused the order.
+        WaitedTooLong: If no state arrives in time.
+        CliError: If the coordinator rejects the request.
     """
-    teller = RoundTeller(out)
+    reporter = RoundTeller(out)
     last: RoundComplete | RoundState | None = None
-    hear = teller.hear if out.shows_status and not accepted_only else None
-    for last in round_changes(wire, round_id, answer_s, order=order, tell=out.note, on_task=hear):
+    on_task = reporter.hear if out.shows_status and not accepted_only else None
+    for last in round_changes(
+        wire, round_id, answer_s, order=order, tell=out.note, on_task=on_task
+    ):
         if isinstance(last, RoundState):
-            teller.tell(last)
+            reporter.tell(last)
         if accepted_only:
             break
     assert last is not None
@@ -72,12 +74,12 @@ def round_end(
 
 @dataclass
 class ExperimentTeller:
-    """Tells how the rounds of an experiment go that this machine plays, a line for each.
+    """A reporter that prints one line per round of a locally simulated experiment.
 
     Attributes:
-        out: where to tell.
-        rounds: how many there are.
-        learning: how many devices learn in each.
+        out: The command's output.
+        rounds: The total number of rounds.
+        learning: The number of devices that train in each round.
     """
 
     out: Output
@@ -89,13 +91,13 @@ class ExperimentTeller:
     def follow(
         self, wire: Wire, experiment_id: str, order: ExperimentStart | None, round_s: float
     ) -> Iterator[RoundComplete]:
-        """Yield each round as it ends, until the experiment has ended.
+        """Yield the outcome of each round until the experiment finishes.
 
         Args:
-            wire: to the broker.
-            experiment_id: which experiment.
-            order: starts it; None if it runs already.
-            round_s: how long a round may take.
+            wire: The broker connection.
+            experiment_id: The experiment to follow.
+            order: The start request, or None if the experiment is already running.
+            round_s: The maximum duration of a round in seconds.
         """
         subscribe_experiment(wire, experiment_id)
         start = None if order is None else partial(wire.publish, EXPERIMENT_START.template, order)
@@ -113,15 +115,15 @@ class ExperimentTeller:
             self._end = change
             number = change.rounds_completed + 1
             if not change.state.final:
-                far = with_time_left(f"round {number:>2} of {self.rounds}", time_left(change))
-                self.out.status(f"{far}: the devices are training …")
+                progress = with_time_left(f"round {number:>2} of {self.rounds}", time_left(change))
+                self.out.status(f"{progress}: the devices are training …")
 
     @property
     def model(self) -> str:
-        """The topic of the model that the experiment made.
+        """The topic of the experiment's final model.
 
         Raises:
-            CliError: it ended before its last round.
+            CliError: If the experiment ended before its last round.
         """
         end = self._end
         assert end is not None
@@ -130,21 +132,23 @@ class ExperimentTeller:
         return end.model_topic
 
     def tell(self, complete: RoundComplete, measured: Evaluation, printed: str = "") -> None:
-        """Tell how a round went, and once what is odd about it.
+        """Report a round's outcome, and any warnings that have not been shown before.
 
         Args:
-            complete: its outcome.
-            measured: how good its model is; empty: nobody knows.
-            printed: said in the place of numbers if there are none.
+            complete: The round's outcome.
+            measured: The evaluation of the round's model; empty if it was not evaluated.
+            printed: Fallback text to show if there are no metrics.
         """
         number = int(complete.round_id.rpartition(":")[2])
         trained = {
             n: v for n, v in complete.metrics.items() if not (complete.work and n == "steps")
         }
-        said = share_text(measured or trained) or printed
-        said = "   ".join(filter(None, [said, steps_text(complete.work)]))
+        summary = share_text(measured or trained) or printed
+        summary = "   ".join(filter(None, [summary, steps_text(complete.work)]))
         spent = {"epsilon": complete.privacy.epsilon} if complete.privacy else {}
-        said = "   ".join(filter(None, [said, *(f"epsilon {shown(e)}" for e in spent.values())]))
+        summary = "   ".join(
+            filter(None, [summary, *(f"epsilon {shown(e)}" for e in spent.values())])
+        )
         self.out.result(
             {
                 "event": "round",
@@ -160,33 +164,36 @@ class ExperimentTeller:
                 **complete.model_dump(mode="json", include={"work"}, exclude_none=True),
             },
             f"round {number:>2} of {self.rounds}   {complete.updates} of {self.learning} updates   "
-            f"{complete.duration_s:5.1f} s   {said}".rstrip(),
+            f"{complete.duration_s:5.1f} s   {summary}".rstrip(),
         )
         for line in work_lines(complete.work) if number == self.rounds else ():
             self.out.line(line)
-        faults = [f"{who} handed in nothing: {why}" for who, why in faults_of(complete).items()]
-        for odd in (complete.message, *faults):
-            if odd is not None and odd not in self._odd:
-                self._odd.add(odd)
-                self.out.note(f"round {number}: {odd}")
+        faults = [
+            f"{device} handed in nothing: {reason}"
+            for device, reason in faults_of(complete).items()
+        ]
+        for warning in (complete.message, *faults):
+            if warning is not None and warning not in self._odd:
+                self._odd.add(warning)
+                self.out.note(f"round {number}: {warning}")
 
 
 def task_end(
     wire: Wire, out: Output, task_id: str, answer_s: float, *, accepted_only: bool = False
 ) -> TaskState:
-    """Wait until a subscribed task has ended; arguments and errors as for `round_end`.
+    """Wait for a subscribed task to finish. The arguments are as for `round_end`.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        CliError: the manager refused the order.
+        WaitedTooLong: If no state arrives in time.
+        CliError: If the manager rejects the request.
     """
-    told: str | None = None
+    reported: str | None = None
     last: TaskState | None = None
     for last in task_changes(wire, task_id, answer_s, tell=out.note):
-        what = _WAITS.get(last.state)
-        if what is not None and last.message not in (None, told):
-            told = last.message  # a name that was mistyped is not worth the whole deadline
-            out.note(f"task {task_id} {what} until its deadline: {told}")
+        waiting = _WAITS.get(last.state)
+        if waiting is not None and last.message not in (None, reported):
+            reported = last.message  # Report it now: a typo should not cost the whole deadline.
+            out.note(f"task {task_id} {waiting} until its deadline: {reported}")
         if accepted_only:
             break
         if not last.state.final:

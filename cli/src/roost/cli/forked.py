@@ -1,7 +1,7 @@
-"""Services in copies of this process, which has loaded most of what they import.
+"""Services run in forks of this process, which has already imported most of what they need.
 
-Each starts a second of processor time sooner. It has the name of this process in `ps`, so this is
-for a Roost that ends soon.
+Forking saves about a second of CPU time per service. The forks have this process's name in `ps`,
+so this is meant for a short-lived Roost.
 """
 
 import atexit
@@ -21,11 +21,11 @@ _OUTPUTS = (1, 2)
 
 
 def load(modules: Iterable[str]) -> None:
-    """Import what will run, once for all copies."""
+    """Import the services' modules once, before forking."""
     for module in modules:
         import_module(_main_of(module))
-        del sys.modules[_main_of(module)]  # it runs anew, as the main program
-    gc.freeze()  # a collection in one copy would write to memory that all share
+        del sys.modules[_main_of(module)]  # It is run again, as `__main__`.
+    gc.freeze()  # A collection in a fork would write to shared pages.
 
 
 def _main_of(module: str) -> str:
@@ -34,13 +34,13 @@ def _main_of(module: str) -> str:
 
 
 class Forked:
-    """`python -m MODULE` without a new interpreter, as `subprocess.Popen` shows a process.
+    """A fork that runs `python -m MODULE`, with the interface of `subprocess.Popen`.
 
     Args:
-        module: what runs.
-        env: all of its environment.
-        keeps: descriptors of this process that it gets.
-        first: called in the new process.
+        module: The module to run.
+        env: The child's complete environment.
+        keeps: The file descriptors that the child inherits.
+        first: A hook that is called in the child before anything else.
     """
 
     pid: int
@@ -50,29 +50,29 @@ class Forked:
     ) -> None:
         if sys.platform == "win32":
             raise NotImplementedError
-        reads, writes = os.pipe()
+        read_fd, write_fd = os.pipe()
         sys.stdout.flush()
         sys.stderr.flush()
         self.pid = os.fork()
         if self.pid == 0:
-            _become(module, env, {writes, *keeps}, writes, first)
-        with suppress(OSError):  # whoever is first; a signal to the group must not miss it
+            _become(module, env, {write_fd, *keeps}, write_fd, first)
+        with suppress(OSError):  # Both sides set the group, so no group signal misses the child.
             os.setpgid(self.pid, self.pid)
-        os.close(writes)
-        self.stdout: IO[bytes] = open(reads, "rb", buffering=0)  # noqa: PTH123, SIM115 - a pipe
+        os.close(write_fd)
+        self.stdout: IO[bytes] = open(read_fd, "rb", buffering=0)  # noqa: PTH123, SIM115 - a pipe
         self._code: int | None = None
 
     def poll(self) -> int | None:
-        """Its exit code if it has ended."""
+        """Return the exit code, or None if the process is still running."""
         if sys.platform == "win32":
             raise NotImplementedError
         if self._code is None:
-            found, status = os.waitpid(self.pid, os.WNOHANG)
-            self._code = os.waitstatus_to_exitcode(status) if found else None
+            exited_pid, status = os.waitpid(self.pid, os.WNOHANG)
+            self._code = os.waitstatus_to_exitcode(status) if exited_pid else None
         return self._code
 
     def send_signal(self, number: int) -> None:
-        """Send it a signal, unless it has ended."""
+        """Send a signal to the process, unless it has exited."""
         if self.poll() is None:
             os.kill(self.pid, number)
 
@@ -80,7 +80,7 @@ class Forked:
 def _become(
     module: str, env: Mapping[str, str], keeps: set[int], output: int, first: Callable[[], None]
 ) -> NoReturn:
-    """Turn this copy into the service; it never returns to the code of the process it was."""
+    """Run the service in the forked child, and exit without returning to the parent's code."""
     code = 1
     try:
         first()
@@ -96,9 +96,9 @@ def _become(
         os.environ.clear()
         os.environ.update(env)
         sys.argv = [module]
-        atexit._clear()  # noqa: SLF001 - what this process was to do at its end
+        atexit._clear()  # noqa: SLF001 - drop the parent's exit handlers
         code = _run(module)
-    except BaseException:  # noqa: BLE001 - nothing may go on as the process that this was
+    except BaseException:  # noqa: BLE001 - must not unwind into the parent's code
         traceback.print_exc()
     finally:
         with suppress(Exception):
@@ -110,13 +110,13 @@ def _become(
 
 
 def _leave_signals() -> None:
-    """Take no more part in the signals of the process that this was, nor in their handlers."""
+    """Leave the parent's process group and reset its signal handlers."""
     if sys.platform == "win32":
         raise NotImplementedError
     os.setpgid(0, 0)
     signal.set_wakeup_fd(-1)
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
-        signal.signal(ending, signal.SIG_DFL)
+    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD):
+        signal.signal(signum, signal.SIG_DFL)
 
 
 def _run(module: str) -> int:

@@ -1,4 +1,4 @@
-"""`roost up --listen`: a local Roost whose broker devices of other machines reach as well."""
+"""`roost up --listen`: a local Roost whose broker also accepts remote devices."""
 
 import sys
 from collections.abc import Mapping, Sequence
@@ -23,13 +23,13 @@ from roost.site.settings import Site
 
 @dataclass(frozen=True)
 class Hosted:
-    """A broker's folder that is ready to be used.
+    """The result of setting up a broker folder for remote devices.
 
     Attributes:
-        url: What devices connect to.
-        about: One line for a person.
-        credentials: Settings with user name and password, by service and local proplet.
-        programs: What runs beside the services: where boards exchange their invitations.
+        url: The URL that devices connect to.
+        about: A description for the user.
+        credentials: Settings with a user name and password, by service and local proplet.
+        programs: Additional processes to run: the enrollment server that redeems invitations.
     """
 
     url: str
@@ -39,17 +39,17 @@ class Hosted:
 
 
 def host(wishes: Wishes, plan: BrokerPlan, root: Path, proplets: Mapping[str, Path]) -> Hosted:
-    """Write the configuration over the one for the loopback alone.
+    """Replace the loopback-only broker configuration with one that accepts remote devices.
 
     Args:
-        wishes: Where to listen, and more.
-        plan: The broker that was chosen.
-        root: Its folder.
-        proplets: Those of this machine, with the folders of their state.
+        wishes: The listen address and related options.
+        plan: The chosen broker.
+        root: The broker's folder.
+        proplets: The state folder of each local proplet, by name.
 
     Raises:
-        UsageProblem: the address is none, or the broker has neither TLS nor rights.
-        NoBroker: a port is taken.
+        UsageProblem: If the address is invalid or the broker is not a locally started mosquitto.
+        NoBroker: If a port is in use.
     """
     if plan.kind != "mosquitto":
         raise UsageProblem(
@@ -69,10 +69,10 @@ def host(wishes: Wishes, plan: BrokerPlan, root: Path, proplets: Mapping[str, Pa
 
 
 def broker_of_team(root: Path) -> BrokerPlan:
-    """Return the site's broker, as the operator of the team with this folder reaches it.
+    """Return the plan for reaching the site's broker as the operator of the team at `root`.
 
     Raises:
-        NoBroker: it does not run.
+        NoBroker: If the broker is not running.
     """
     site = BrokerFolder(root).site()
     if not is_open(site.hosts[0], site.people_port, timeout_s=3):
@@ -85,16 +85,16 @@ def broker_of_team(root: Path) -> BrokerPlan:
 
 
 def host_team(root: Path, workloads: BindingLayers, proplets: Mapping[str, Path]) -> Hosted:
-    """Let the services and local proplets of a team connect, with rights for these bindings.
+    """Set up a team's credentials, and broker permissions for its workload bindings.
 
     Args:
-        root: The team's folder within the broker's.
-        workloads: Folders of its workload bindings.
-        proplets: Those of this machine, with the folders of their state.
+        root: The team's folder within the broker's folder.
+        workloads: The folders of the team's workload bindings.
+        proplets: The state folder of each local proplet, by name.
     """
     folder = BrokerFolder(root)
     team = folder.team()
-    assert team is not None  # commands refuse one that is not there
+    assert team is not None  # Commands reject unknown teams.
     builtin = str(workloads.builtin or "")
     folder.setup_team(replace(team, workloads=str(workloads.folder), builtin_workloads=builtin))
     url = folder.site().url
@@ -105,13 +105,15 @@ def host_team(root: Path, workloads: BindingLayers, proplets: Mapping[str, Path]
 def _credentials(
     folder: BrokerFolder, proplets: Mapping[str, Path], now: datetime
 ) -> dict[str, dict[str, str]]:
-    found = folder.service_environments((*SERVICES, BRIDGE)) | folder.local_devices(list(proplets))
+    credentials = folder.service_environments((*SERVICES, BRIDGE)) | folder.local_devices(
+        list(proplets)
+    )
     vouch_here(folder.paths, proplets, now)
-    return found
+    return credentials
 
 
 def why_closed(root: Path) -> str | None:
-    """Say that devices of other machines cannot connect, though they could at an earlier start.
+    """Return a warning if an earlier start accepted remote devices, which this one does not.
 
     Args:
         root: The broker's folder.
@@ -122,7 +124,7 @@ def why_closed(root: Path) -> str | None:
     try:
         site = folder.site()
     except RoostError:
-        return None  # whoever wants it open reads why it cannot be
+        return None  # `roost up --listen` will report the error.
     return (
         f"devices and sites of other machines cannot connect now, as they could at {site.url}: "
         f"that takes `roost up --listen {site.listen}:{site.port}`"
@@ -130,14 +132,14 @@ def why_closed(root: Path) -> str | None:
 
 
 def _about(site: Site) -> str:
-    said = (
+    text = (
         f"devices of other machines: {site.url}, operators: {site.people_url}; "
         "`roost proplet invite` lets a board join"
     )
     if site.run_as != "root":
-        return said
+        return text
     return (
-        f"{said}\nThe broker runs as root: better as an ordinary user, or with --state below /var"
+        f"{text}\nThe broker runs as root: better as an ordinary user, or with --state below /var"
     )
 
 

@@ -1,4 +1,4 @@
-"""What there is of images, as rows for tables."""
+"""Table rows that describe images."""
 
 from collections import defaultdict
 from collections.abc import Collection, Container, Sequence
@@ -23,25 +23,25 @@ COLUMNS = ("image", "size", "from", "signatures", "running_on", "tasks")
 
 
 def image_rows(wire: Wire) -> list[Row]:
-    """Images that are offered at the broker, and those that tasks name, which it remembers.
+    """Return a row for each image that the broker offers or that a retained task refers to.
 
-    Roost's training guest is the first one: guests of earlier releases are offered as well.
+    The current training guest comes first, since guests of earlier releases are offered as well.
     """
-    found = wire.collect(BLOB_MANIFEST.filter, BLOB_SIGNATURES.filter, tasks.STATE.filter)
-    named: defaultdict[str, list[TaskState]] = defaultdict(list)
-    for received in found:
+    retained = wire.collect(BLOB_MANIFEST.filter, BLOB_SIGNATURES.filter, tasks.STATE.filter)
+    tasks_by_image: defaultdict[str, list[TaskState]] = defaultdict(list)
+    for received in retained:
         state = read(tasks.STATE, received, TaskState)
         if state is not None and state.image:
-            named[state.image].append(state)
-    rows = {name: _row(name, _source(name)) for name in named}
-    rows |= _offered(found, named)
+            tasks_by_image[state.image].append(state)
+    rows = {name: _row(name, _source(name)) for name in tasks_by_image}
+    rows |= _offered(retained, tasks_by_image)
     guest = file_sha256(guest_path())
-    order = sorted(rows, key=lambda name: (not name.endswith(guest), name))
-    return [rows[name] | _use(named.get(name, ())) for name in order]
+    names = sorted(rows, key=lambda name: (not name.endswith(guest), name))
+    return [rows[name] | _use(tasks_by_image.get(name, ())) for name in names]
 
 
 def _offered(found: Sequence[Received], named: Container[str]) -> dict[str, Row]:
-    """Rows of the blobs that say they are programs, or that tasks name, by reference."""
+    """Return rows, by reference, for the blobs that are marked as programs or used by tasks."""
     signed = {
         (ids["owner"], ids["sha256"]): _number(received)
         for received in found
@@ -62,7 +62,7 @@ def _offered(found: Sequence[Received], named: Container[str]) -> dict[str, Row]
 
 
 def _number(received: Received) -> int:
-    """How many signatures came; of what are none, whoever wrote it, the others' rows must stand."""
+    """Count a bundle's signatures; a malformed one counts as 0, so the table still prints."""
     try:
         return len(read_bundle(received.payload, received.topic))
     except ImageRefused:
@@ -70,8 +70,8 @@ def _number(received: Received) -> int:
 
 
 def _use(states: Collection[TaskState]) -> Row:
-    """How many tasks an image has, and where they run."""
-    running = {each.proplet for each in states if not each.state.final and each.proplet}
+    """Return the number of an image's tasks and the proplets that are running them."""
+    running = {task.proplet for task in states if not task.state.final and task.proplet}
     return {"running_on": ",".join(sorted(running)) or None, "tasks": len(states)}
 
 
@@ -86,10 +86,10 @@ def _source(name: str) -> str:
 
 
 def tag_rows(registry: Registry, where: Reference) -> list[Row]:
-    """The tags of a repository; of what is no Wasm image, why.
+    """Return a row for each tag of a repository, with a message for tags that are not Wasm images.
 
     Raises:
-        ImageError: the registry does not answer.
+        ImageError: If the registry does not respond.
     """
     with registry.visit(where) as visit:
         tags = [tag for tag in visit.tags() if not is_attachment(tag)]
@@ -101,8 +101,8 @@ def _tag_row(registry: Registry, where: Reference) -> Row:
     with registry.visit(where) as visit:
         try:
             return {**row, **_seen(where, visit)}
-        except ImageError as problem:
-            return {**row, "message": str(problem)}
+        except ImageError as error:
+            return {**row, "message": str(error)}
 
 
 def _seen(where: Reference, visit: Visit) -> Row:
@@ -116,13 +116,13 @@ def _seen(where: Reference, visit: Visit) -> Row:
 
 
 def module_row(module: Module) -> Row:
-    """What a module says of itself."""
+    """Return a module's metadata: memory, producers, exports and imports."""
     pages = module.memory_pages
     return {
         "wasi_command": module.why_no_command is None,
         "why_not": module.why_no_command,
         "memory_mb": None if pages is None else pages * PAGE_BYTES / 2**20,
         "made_by": list(module.made_by),
-        "exports": [str(each) for each in module.exports],
-        "imports": [str(each) for each in module.imports],
+        "exports": [str(symbol) for symbol in module.exports],
+        "imports": [str(symbol) for symbol in module.imports],
     }

@@ -1,4 +1,4 @@
-"""Images for commands: bytes, digests and signatures, from a registry, the broker or a file."""
+"""Fetching an image's bytes, digests and signatures from a registry, the broker or a file."""
 
 import json
 import os
@@ -28,14 +28,14 @@ MAX_MB = 1024
 
 @dataclass(frozen=True)
 class Found:
-    """An image, with its bytes on this disk.
+    """An image that is available on the local disk.
 
     Attributes:
-        reference: How tasks name it; of a file, its path.
-        file: Its bytes; they go with the context that it came from.
-        size: Their number.
+        reference: The reference that tasks use, or the path of a local file.
+        file: The image file. A download is deleted when `ImageFinder.find` exits.
+        size: The size in bytes.
         content: The digests that a signature must cover.
-        signatures: Signatures that came with it, not verified yet.
+        signatures: The image's signatures, not yet verified.
     """
 
     reference: str
@@ -47,14 +47,14 @@ class Found:
 
 @dataclass(frozen=True)
 class Reach:
-    """What the options of a command say of registries.
+    """A command's registry options.
 
     Attributes:
-        timeout_s: What ``--timeout`` says.
-        plain_http: Whether the registry that the command is about speaks no TLS.
-        auth: File of logins; docker's own if not given.
-        ca: Certificates to trust beside the system's.
-        max_bytes: No larger program is fetched, from wherever.
+        timeout_s: The value of ``--timeout``.
+        plain_http: Whether to contact the command's registry without TLS.
+        auth: The credentials file, or None for Docker's.
+        ca: CA certificates to trust in addition to the system's.
+        max_bytes: The maximum size of an image to download, from any source.
     """
 
     timeout_s: float
@@ -64,10 +64,10 @@ class Reach:
     max_bytes: int
 
     def to(self, where: str) -> Access:
-        """Return how the registry of a reference is reached.
+        """Return the access settings for a reference's registry.
 
         Raises:
-            UsageProblem: it is no reference.
+            UsageProblem: If the reference is invalid.
         """
         access = Access(self.timeout_s, credentials=self.auth or default_logins(), ca_file=self.ca)
         if self.plain_http and where.startswith(SCHEME):
@@ -76,17 +76,17 @@ class Reach:
         return access
 
     def registry(self, where: str) -> Registry:
-        """Return the registry of a reference, to pull from."""
+        """Return a client for pulling from a reference's registry."""
         return Registry(self.to(where), self.max_bytes)
 
 
 @dataclass(frozen=True)
 class ImageFinder:
-    """Finds images for a command.
+    """An image resolver for a command.
 
     Attributes:
-        call: How the command was called.
-        reach: What its options say of registries.
+        call: The command's context.
+        reach: The command's registry options.
     """
 
     call: Call
@@ -94,22 +94,22 @@ class ImageFinder:
 
     @contextmanager
     def find(self, name: str, *, content: bool = True) -> Iterator[Found]:
-        """Find an image by reference or path, and fetch it for as long as the context lasts.
+        """Resolve an image by reference or path, and keep it on disk until the context exits.
 
         Args:
-            name: ``oci://…``, ``blob:…`` or a file's path.
-            content: Whether its bytes are wanted; else ``file`` is empty.
+            name: ``oci://…``, ``blob:…`` or a file path.
+            content: Whether to download the bytes. If false, a remote image's ``file`` is absent.
 
         Raises:
-            UsageProblem: it names no image.
-            CliError: it cannot be had.
+            UsageProblem: If the name is not a valid image.
+            CliError: If the image cannot be fetched.
         """
         with tempfile.TemporaryDirectory(prefix="roost-") as folder, spoken():
-            into = Path(folder, "image.wasm")
+            target = Path(folder, "image.wasm")
             if name.startswith(SCHEME):
-                yield self._of_registry(parse(name), into, content=content)
+                yield self._of_registry(parse(name), target, content=content)
             elif name.startswith(BLOB):
-                yield self._of_broker(name, into, content=content)
+                yield self._of_broker(name, target, content=content)
             else:
                 yield _of_disk(Path(name))
 
@@ -120,25 +120,25 @@ class ImageFinder:
             if content:
                 visit.pull(manifest.layer, into)
         layer = manifest.layer
-        named = Content(layer.sha256, manifest.sha256)
-        return Found(str(where.pinned(manifest.sha256)), into, layer.size, named, signatures)
+        digests = Content(layer.sha256, manifest.sha256)
+        return Found(str(where.pinned(manifest.sha256)), into, layer.size, digests, signatures)
 
     def _of_broker(self, name: str, into: Path, *, content: bool) -> Found:
         owner, sha256 = blob_of(name)
         with self.call.wire() as wire:
             try:
-                is_there = wire.retained(BLOB_MANIFEST.format(owner=owner, sha256=sha256))
-                within_s = self.call.timeout_s if is_there else self.call.known_within_s
+                is_retained = wire.retained(BLOB_MANIFEST.format(owner=owner, sha256=sha256))
+                within_s = self.call.timeout_s if is_retained else self.call.known_within_s
                 fetcher = Fetcher(wire.session)
                 manifest = fetcher.fetch_manifest(owner, sha256, within_s)
                 if content:
                     self._demand_room(name, manifest.size)
                     fetcher.fetch_blob(manifest, self.call.timeout_s, into)
-            except (ChassisError, Refused) as problem:
+            except (ChassisError, Refused) as error:
                 raise CliError(
                     f"{name} is not at the broker; `roost image list{self.call.at}` shows the "
-                    f"images that are ({problem})"
-                ) from problem
+                    f"images that are ({error})"
+                ) from error
             signatures = blob_signatures(wire, owner, sha256)
         return Found(name, into, manifest.size, Content(sha256), signatures)
 
@@ -151,39 +151,39 @@ class ImageFinder:
 
 @contextmanager
 def spoken() -> Iterator[None]:
-    """Turn errors about images into those of commands."""
+    """Convert image errors to command errors."""
     try:
         yield
-    except ImageRefused as problem:
-        raise UsageProblem(str(problem)) from problem
-    except ImageError as problem:
-        raise CliError(str(problem)) from problem
+    except ImageRefused as error:
+        raise UsageProblem(str(error)) from error
+    except ImageError as error:
+        raise CliError(str(error)) from error
 
 
 def _of_disk(path: Path) -> Found:
     try:
         sha256 = file_sha256(path)
-    except OSError as problem:
+    except OSError as error:
         raise UsageProblem(
-            f"{path}: {problem.strerror}; name an image as oci://…, blob:… or a file"
-        ) from problem
+            f"{path}: {error.strerror}; name an image as oci://…, blob:… or a file"
+        ) from error
     return Found(str(path), path, path.stat().st_size, Content(sha256), read_beside(path))
 
 
 def blob_signatures(wire: Wire, owner: str, sha256: str) -> tuple[Signature, ...]:
-    """Return the signatures beside a blob at the broker."""
+    """Return the signatures that the broker retains for a blob."""
     topic = BLOB_SIGNATURES.format(owner=owner, sha256=sha256)
     received = wire.retained(topic)
     return () if received is None else read_bundle(received.payload, topic)
 
 
 def default_logins() -> Path | None:
-    """Return docker's own file, if it is there and keeps logins itself."""
+    """Return Docker's `config.json`, unless it is unreadable or uses a credential helper."""
     folder = os.environ.get("DOCKER_CONFIG") or Path.home() / ".docker"
     file = Path(folder, "config.json")
     try:
-        found = json.loads(file.read_bytes())
+        config = json.loads(file.read_bytes())
     except (OSError, ValueError):
         return None
-    helped = isinstance(found, dict) and ("credsStore" in found or "credHelpers" in found)
-    return None if helped else file
+    uses_helper = isinstance(config, dict) and ("credsStore" in config or "credHelpers" in config)
+    return None if uses_helper else file

@@ -1,4 +1,4 @@
-"""A whole Roost on this machine: which processes, with which settings, and how it is run."""
+"""A complete Roost on this machine: its processes, their settings and their supervision."""
 
 from __future__ import annotations
 
@@ -46,24 +46,25 @@ _NO_SETTINGS: Mapping[str, Any] = MappingProxyType({})
 
 @dataclass(frozen=True)
 class LocalRoost:
-    """What to run.
+    """The configuration of a local Roost.
 
     Attributes:
-        state: the folder for everything that is written.
-        proplets: their ids.
-        port: loopback port of a broker of our own.
+        state: The state folder.
+        proplets: The ids of the local proplets.
+        port: The loopback port, if the broker is started locally.
         broker: `auto`, `embedded`, `mosquitto` or a URL.
-        workloads: folders of workload bindings.
-        listen: `ADDRESS[:PORT]` where devices of other machines reach the broker; None: nowhere.
-        hosts: what they call this machine.
-        phones: whether to run the bridge for phones, too.
-        dashboard_port: port of the dashboard, or `off`; None: the usual one, or one that is free.
-        upstream: another Roost in whose rounds this one takes part, by its broker's URL or an
-            invitation, or `off`; None: as before.
-        site: the name of this site there.
-        forked: whether services are copies of this process, which start sooner.
-        slow: how many times slower the last proplet plays to be; None: not at all.
-        alerts: the manager's settings about whom it tells of boards that are away.
+        workloads: The folders of workload bindings.
+        listen: The `ADDRESS[:PORT]` for remote devices, or None to accept none.
+        hosts: The names by which remote devices reach this machine.
+        phones: Whether to run the phone bridge.
+        dashboard_port: The dashboard's port, `off`, or None for the default or next free port.
+        upstream: The broker URL or invitation of another Roost whose rounds this one takes part
+            in, `off`, or None to keep the previous choice.
+        site: This site's name at the upstream Roost.
+        backups: The folder for daily backups, or None for no backups.
+        forked: Whether to fork services from this process, which starts them faster.
+        slow: The simulated slowdown factor of the last proplet, or None.
+        alerts: The manager's settings for alerts about offline devices.
     """
 
     state: StateDir
@@ -94,36 +95,36 @@ class LocalRoost:
         no_builtin_workloads: bool = False,
         **others: Any,
     ) -> LocalRoost:
-        """Fill in options that were not given from the state folder's last instance, else defaults.
+        """Build a configuration, taking omitted options from the last run or the defaults.
 
         Args:
-            state: the folder for everything that is written.
-            proplets: how many.
-            port: loopback port of a broker of our own.
+            state: The state folder.
+            proplets: The number of proplets.
+            port: The loopback port, if the broker is started locally.
             broker: `auto`, `embedded`, `mosquitto` or a URL.
-            workloads: folder of the user's workload bindings.
-            no_builtin_workloads: whether to leave out the built-in bindings.
-            **others: further attributes, as they are.
+            workloads: The folder of the user's workload bindings.
+            no_builtin_workloads: Whether to leave out the built-in bindings.
+            **others: Other attributes, passed through unchanged.
 
         Raises:
-            UsageProblem: there is no folder of workload bindings.
+            UsageProblem: If the folder of workload bindings does not exist.
         """
         last = state.read_instance()
-        number = proplets
-        if number is None:
-            number = last.proplets if last else state.proplet_count() or DEFAULT_PROPLETS
+        count = proplets
+        if count is None:
+            count = last.proplets if last else state.proplet_count() or DEFAULT_PROPLETS
         if port is None:
             port = last.port if last and last.kind != "external" else DEFAULT_PORT
-        names = tuple(f"proplet-{n}" for n in range(1, number + 1))
-        found = find_workloads(workloads, state, builtin=not no_builtin_workloads)
-        return cls(state, names, port, broker, found, **others)
+        names = tuple(f"proplet-{n}" for n in range(1, count + 1))
+        bindings = find_workloads(workloads, state, builtin=not no_builtin_workloads)
+        return cls(state, names, port, broker, bindings, **others)
 
     def run(self, out: Output) -> int:
-        """Run everything until a signal comes.
+        """Run all processes until a signal stops them, and return the exit code.
 
         Raises:
-            UsageProblem: another instance runs on this state folder.
-            NoBroker: there is no broker to be had.
+            UsageProblem: If another instance is running on this state folder.
+            NoBroker: If no broker is available.
         """
         with self.state.locked():
             if self.state.site is None:
@@ -160,29 +161,29 @@ class LocalRoost:
             out.result({"event": "workloads", "folders": paths}, describe(paths))
             for warning in startup_warnings(self.workloads):
                 out.note(warning)
-            beside = list(hosted.programs) if hosted is not None else []
-            if (found := upstream.program(plan.url)) is not None:
-                beside.append(found[0])
-                out.result({"event": "upstream"}, found[1])
+            extra_programs = list(hosted.programs) if hosted is not None else []
+            if (uplink := upstream.program(plan.url)) is not None:
+                extra_programs.append(uplink[0])
+                out.result({"event": "upstream"}, uplink[1])
             if self.backups is not None:
-                beside.append(_daily_backups(self.state, self.backups))
-            return self._supervise(out, plan, hosted, beside, bridge, door)
+                extra_programs.append(_daily_backups(self.state, self.backups))
+            return self._supervise(out, plan, hosted, extra_programs, bridge, door)
 
     def _bridge(self, ports: Mapping[str, int], *, secured: bool) -> dict[str, str] | None:
-        """Settings of the bridge for phones, if asked for; with HTTPS if there is a certificate."""
+        """Return the phone bridge's settings, with HTTPS if `secured`; None if it is disabled."""
         if not self.phones:
             return None
         folder = BrokerFolder(self.state.broker) if secured else None
         return bridge_settings(self.hosts, folder, datetime.now(UTC), ports)
 
     def _host(self, plan: BrokerPlan) -> Hosted | None:
-        """Open the broker to devices of other machines, if asked for."""
+        """Set up the broker for remote devices or a team, or return None for loopback only."""
         states = {name: self.state.proplet(name) / "state" for name in self.proplets}
         if self.state.site is not None:
             return host_team(self.state.broker, self.workloads, states)
         if self.listen is None:
-            for each in states.values():
-                SumKeys(each / "sums").drop()  # here nobody else has a card
+            for folder in states.values():
+                SumKeys(folder / "sums").drop()  # No other device has a key certificate here.
             return None
         wishes = Wishes(
             listen=self.listen,
@@ -203,19 +204,22 @@ class LocalRoost:
         bridge: Mapping[str, str] | None,
         door: Door | None,
     ) -> int:
-        shutil.rmtree(self.state.blobs, ignore_errors=True)  # what killed services left
+        shutil.rmtree(self.state.blobs, ignore_errors=True)  # Left over from killed services.
         broker = Program("broker", plan.argv) if plan.argv else None
         credentials = hosted.credentials if hosted is not None else {}
         services = programs(
             self.state, plan, self.proplets, self.workloads, credentials, bridge, door
         )
-        more = {MANAGER: self.alerts}
+        extra_env = {MANAGER: self.alerts}
         if self.slow is not None and self.proplets:
-            more[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
-        services = [replace(each, env={**each.env, **more.get(each.name, {})}) for each in services]
-        if self.forked and sys.platform == "linux":  # the libraries of macOS do not survive a fork
-            services = [replace(each, module=each.argv[-1]) for each in services]
-            load({each.argv[-1]: None for each in services})
+            extra_env[self.proplets[-1]] = {"ROOST_SLOWDOWN": str(self.slow)}
+        services = [
+            replace(service, env={**service.env, **extra_env.get(service.name, {})})
+            for service in services
+        ]
+        if self.forked and sys.platform == "linux":  # macOS system libraries are not fork-safe.
+            services = [replace(service, module=service.argv[-1]) for service in services]
+            load({service.argv[-1]: None for service in services})
         services += beside
         names = (["broker"] if broker else []) + [p.name for p in services]
         sink = LogSink(self.state.logs, None if out.as_json else sys.stdout, names)
@@ -236,16 +240,16 @@ class LocalRoost:
             lines += first_steps(plan, found, self.state)
             out.result({"event": "ready", "dashboard": url, **found}, "\n" + "\n".join(lines))
 
-        ended_by = Supervisor(
+        stop_signal = Supervisor(
             broker, services, (plan.host, plan.port), sink, on_event=on_event, on_report=on_report
         ).run()
-        return INTERRUPTED if ended_by == signal.SIGINT else OK
+        return INTERRUPTED if stop_signal == signal.SIGINT else OK
 
 
 def _daily_backups(state: StateDir, folder: Path) -> Program:
-    """What backs the state up once a day."""
-    how = ("--keep", "14", "--every", "24", "--state", str(state.root))
-    argv = (sys.executable, "-m", "roost.cli", "backup", str(folder.absolute()), *how)
+    """Return the program that backs up the state folder once a day."""
+    options = ("--keep", "14", "--every", "24", "--state", str(state.root))
+    argv = (sys.executable, "-m", "roost.cli", "backup", str(folder.absolute()), *options)
     return Program("backup", argv)
 
 
@@ -258,43 +262,45 @@ def programs(
     bridge: Mapping[str, str] | None = None,
     door: Door | None = None,
 ) -> list[Program]:
-    """The services of a local Roost, each with its settings.
+    """Return the programs that make up a local Roost, each with its settings.
 
     Args:
-        state: the folder for everything that is written.
-        plan: the broker.
-        proplets: ids of the proplets.
-        workloads: folders of workload bindings.
-        credentials: settings with user name and password, by service, where the broker wants them.
-        bridge: settings of the bridge for phones, if there shall be one.
-        door: where browsers reach the dashboard, if there shall be one.
+        state: The state folder.
+        plan: The broker.
+        proplets: The ids of the local proplets.
+        workloads: The folders of workload bindings.
+        credentials: User name and password settings by service, if the broker requires them.
+        bridge: The phone bridge's settings, or None for no bridge.
+        door: The dashboard's port, or None for no dashboard.
     """
-    services = [each.name for each in always_started()]
-    services.remove(SUM_SERVER)  # last, since what reads metrics knows the others' ports
+    services = [service.name for service in always_started()]
+    services.remove(SUM_SERVER)  # It goes last: metrics scrapers rely on the others' ports.
     health = _health_ports([*services, *proplets, BRIDGE, SUM_SERVER])
-    make = _Maker(_common(state, plan, workloads), credentials, health)
-    found = [
-        make.service(each.name, each.module, state.service(each.name))
-        for each in always_started()
-        if each.name != DASHBOARD
+    factory = _Maker(_common(state, plan, workloads), credentials, health)
+    result = [
+        factory.service(service.name, service.module, state.service(service.name))
+        for service in always_started()
+        if service.name != DASHBOARD
     ]
     if door is not None:
-        rights = {"ROOST_DASHBOARD_SITE": str(state.broker)} if credentials else {}
-        settings = {**door.settings, **folders(state, proplets), **rights}
-        one = make.service(DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings)
-        found.append(replace(one, inherits=(door.listening.fileno(),)))
+        site_env = {"ROOST_DASHBOARD_SITE": str(state.broker)} if credentials else {}
+        settings = {**door.settings, **folders(state, proplets), **site_env}
+        dashboard = factory.service(
+            DASHBOARD, "roost.dashboard", state.service(DASHBOARD), settings
+        )
+        result.append(replace(dashboard, inherits=(door.listening.fileno(),)))
     for number, name in enumerate(proplets, start=1):
-        mine = _proplet_settings(state, name, number, len(proplets))
-        found.append(make.service(name, "roost.proplet", state.proplet(name) / "state", mine))
+        env = _proplet_settings(state, name, number, len(proplets))
+        result.append(factory.service(name, "roost.proplet", state.proplet(name) / "state", env))
     if bridge is not None:
-        found.append(make.service(BRIDGE, "roost.ios_bridge", state.service(BRIDGE), bridge))
+        result.append(factory.service(BRIDGE, "roost.ios_bridge", state.service(BRIDGE), bridge))
     awaited = _awaited(state, proplets, phones=bridge is not None)
     argv = (sys.executable, "-m", "roost.cli.readiness")
-    return [*found, Program("readiness", argv, {**make.common, **awaited}, reports=True)]
+    return [*result, Program("readiness", argv, {**factory.common, **awaited}, reports=True)]
 
 
 def _common(state: StateDir, plan: BrokerPlan, workloads: BindingLayers) -> dict[str, str]:
-    """What is set for all."""
+    """Return the settings shared by all services."""
     common = {
         "ROOST_BROKER": plan.url,
         "ROOST_WORKLOADS": str(workloads.folder),
@@ -303,19 +309,19 @@ def _common(state: StateDir, plan: BrokerPlan, workloads: BindingLayers) -> dict
         "ROOST_BLOBS_DIR": os.environ.get("ROOST_BLOBS_DIR") or str(state.blobs),
     }
     if plan.kind == "external" and (user := os.environ.get("ROOST_USERNAME")):
-        # All connect as the one user that the person has there, the manager's forwarder as well.
+        # Every client, including the manager's forwarder, connects as the user's one account.
         common["ROOST_FORWARDER_USERNAME"] = os.environ.get("ROOST_FORWARDER_USERNAME") or user
     return common
 
 
 @dataclass(frozen=True)
 class _Maker:
-    """Makes programs of services.
+    """A factory for the `Program` of each service.
 
     Attributes:
-        common: settings of all.
-        credentials: those with user name and password, by service.
-        health: ports of /metrics, by service.
+        common: The settings shared by all services.
+        credentials: User name and password settings, by service.
+        health: The port of /metrics, by service.
     """
 
     common: Mapping[str, str]
@@ -325,37 +331,37 @@ class _Maker:
     def service(
         self, name: str, module: str, folder: Path, settings: Mapping[str, str] = _NO_SETTINGS
     ) -> Program:
-        """Return one, and make its folder."""
+        """Create a service's state folder and return its program."""
         folder.mkdir(parents=True, exist_ok=True)
-        mine = {**self.common, **self.credentials.get(name, {}), "ROOST_STATE_DIR": str(folder)}
-        mine |= {"ROOST_HTTP_PORT": str(self.health[name])} if name in self.health else {}
-        return Program(name, (sys.executable, "-m", module), {**mine, **settings})
+        env = {**self.common, **self.credentials.get(name, {}), "ROOST_STATE_DIR": str(folder)}
+        env |= {"ROOST_HTTP_PORT": str(self.health[name])} if name in self.health else {}
+        return Program(name, (sys.executable, "-m", module), {**env, **settings})
 
 
 def _proplet_settings(state: StateDir, name: str, number: int, of: int) -> dict[str, str]:
     data = state.proplet(name) / "data"
     data.mkdir(parents=True, exist_ok=True)
-    # Threads that wait for each other on a busy processor take ten times as long.
+    # Oversubscribed threads that wait for each other run about ten times slower.
     threads = max(1, processors() // of)
     return {
         "ROOST_PROPLET_ID": name,
         "ROOST_DATA_DIR": str(data),
         "ROOST_PROGRAMS": f"{state.programs_of(name)}:{state.programs}",
         "ROOST_THREADS": os.environ.get("ROOST_THREADS", str(threads)),
-        # They have one machine's data between them.
+        # The proplets share one machine's data, so each gets a shard.
         **({"ROOST_SHARD": f"{number}/{of}"} if of > 1 else {}),
     }
 
 
 def _health_ports(names: Sequence[str]) -> dict[str, int]:
-    """Ports of /metrics: ROOST_HTTP_PORT for the first of these services, then the next ones."""
-    said = os.environ.get("ROOST_HTTP_PORT", "")
-    first = int(said) if said.isdecimal() else 0  # a service says what is wrong with another text
+    """Assign consecutive /metrics ports from ROOST_HTTP_PORT, or none if it is not set."""
+    value = os.environ.get("ROOST_HTTP_PORT", "")
+    first = int(value) if value.isdecimal() else 0  # The services report an invalid value.
     return {name: first + n for n, name in enumerate(names)} if first else {}
 
 
 def _awaited(state: StateDir, proplets: Sequence[str], *, phones: bool) -> dict[str, str]:
-    """Settings of `roost.cli.readiness`."""
+    """Return the settings for `roost.cli.readiness`."""
     settings = {"ROOST_DESK_IMAGES": str(state.images), "ROOST_DESK_PROPLETS": ",".join(proplets)}
     phone = {"ROOST_DESK_PHONE": FIRST_PHONE, "ROOST_DESK_SITE": str(state.broker)}
     return {**settings, **phone} if phones else settings
@@ -364,12 +370,12 @@ def _awaited(state: StateDir, proplets: Sequence[str], *, phones: bool) -> dict[
 def _say(event: str, name: str, fields: dict[str, object]) -> str | None:
     if event == "ended":
         code = fields["code"]
-        how = (
+        cause = (
             f"was ended by signal {-code}"
             if isinstance(code, int) and code < 0
             else f"exited with {code}"
         )
-        return f"{name} {how}; restarting it in {fields['restart_in_s']} s"
+        return f"{name} {cause}; restarting it in {fields['restart_in_s']} s"
     return "\nstopping …" if event == "stopping" else None
 
 
@@ -379,7 +385,7 @@ def _count(proplets: object) -> str:
 
 
 def up_text(found: Mapping[str, object], url: str, state: StateDir) -> str:
-    """Say that everything runs, or what does not."""
+    """Return the startup message, listing any services that are not running yet."""
     missing, proplets = found.get("missing"), _count(found["proplets"])
     if isinstance(missing, list) and missing:
         return (

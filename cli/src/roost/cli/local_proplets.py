@@ -41,13 +41,13 @@ def find(state: StateDir, folder: Path | None = None) -> list[LocalProplet]:
         state: The state folder of `roost up`.
         folder: Another place to look: a device's folder, or any folder inside it.
     """
-    found = [_managed(state, name) for name in state.proplet_names()]
+    managed = [_managed(state, name) for name in state.proplet_names()]
     nearby = (folder.resolve(), *folder.resolve().parents) if folder else ()
     devices = [enrolled_in(root) for root in (state.board, Path.cwd(), *nearby)]
     if "ROOST_DATA_DIR" in os.environ and "ROOST_STATE_DIR" in os.environ:
         devices.insert(0, _configured(os.environ, Path.cwd()))
     by_state: dict[Path, LocalProplet] = {}
-    for proplet in (*found, *filter(None, devices)):
+    for proplet in (*managed, *filter(None, devices)):
         by_state.setdefault(proplet.state.resolve(), proplet)
     return list(by_state.values())
 

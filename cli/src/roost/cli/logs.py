@@ -1,4 +1,4 @@
-"""What supervised processes print: coloured on the console by service, and kept in files."""
+"""Output of supervised processes: coloured by service on the console, and written to files."""
 
 import json
 import re
@@ -15,15 +15,15 @@ _SERVICE = re.compile(r" service=[\w-]+$")
 _LEVEL = re.compile(r"\[(warning|error) *\]")
 _LEVEL_COLOURS = {"warning": "33", "error": "31"}
 
-#: What the supervisor adds to the log of a process that ended by itself.
 ENDED = "process.ended"
+"""The event that the supervisor logs when a process exits on its own."""
 
-#: A service's log is moved aside to NAME.log.1 beyond this size, so a folder holds twice that.
 _ROTATE_AT = 5_000_000
+"""The size in bytes at which a log is rotated to NAME.log.1; a service uses up to twice that."""
 
 
 def shorten(line: str) -> str:
-    """A service's line for the console: local time of day, without the service's own name."""
+    """Shorten a log line for the console: use the local time of day and drop the service name."""
     stamp = _STAMP.match(line)
     if stamp is None:
         return line
@@ -32,15 +32,15 @@ def shorten(line: str) -> str:
 
 
 class LogSink:
-    """Takes the lines of all services.
+    """The destination for the log lines of all services.
 
     Args:
-        folder: gets one NAME.log for each service.
-        console: where a person reads along; None for files only.
-        names: the services, to give each its colour and to align them.
+        folder: The folder that gets one NAME.log per service.
+        console: The stream for live output, or None to write only to files.
+        names: The service names, used to assign colours and align the prefixes.
 
     Attributes:
-        lost: why nobody can read along any more, if that is so; the files go on.
+        lost: The error that ended console output, if any. Logging to files continues.
     """
 
     def __init__(self, folder: Path, console: TextIO | None, names: list[str]) -> None:
@@ -54,7 +54,7 @@ class LogSink:
         self._files: dict[str, TextIO] = {}
 
     def write(self, name: str, line: str) -> None:
-        """A line that service `name` printed."""
+        """Record a line printed by the service `name`."""
         self._to_file(name, line)
         if self._console is None:
             return
@@ -62,20 +62,20 @@ class LogSink:
         line = harmless(shorten(line))
         if self._tint:
             prefix = paint(prefix, self._colours.get(name, "37"))
-            line = _LEVEL.sub(lambda found: paint(found[0], _LEVEL_COLOURS[found[1]]), line)
+            line = _LEVEL.sub(lambda match: paint(match[0], _LEVEL_COLOURS[match[1]]), line)
         try:
             print(f"{prefix} {line}", file=self._console, flush=True)
-        except OSError as problem:  # a closed terminal, or `head` that has enough
-            self.lost, self._console = problem, None
+        except OSError as error:  # The terminal closed, or a reader such as `head` exited.
+            self.lost, self._console = error, None
 
     def ended(self, name: str, code: int, in_a_row: int, again_s: float) -> None:
-        """Note in its file that a process ended.
+        """Record a process's exit in its log file.
 
         Args:
-            name: the service.
-            code: the exit code.
-            in_a_row: how often in a row it did so at once.
-            again_s: seconds until it is started again.
+            name: The service name.
+            code: The exit code.
+            in_a_row: The number of consecutive early exits.
+            again_s: The restart delay in seconds.
         """
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
         line = f"{now} [warning  ] {ENDED} code={code} in_a_row={in_a_row} again_s={again_s}"

@@ -1,4 +1,4 @@
-"""Moments as people write them: `yesterday`, `2h`, `2026-12-24 03:00`."""
+"""Parsing of human-readable times such as `yesterday`, `2h` and `2026-12-24 03:00`."""
 
 import re
 from datetime import datetime, timedelta
@@ -11,31 +11,31 @@ _AGO: Final = re.compile(r"([0-9]+) ?(s|m|h|d|w)[a-z]*( ago)?")
 
 
 def seconds_ago(text: str, now: datetime) -> float:
-    """How long ago a moment was.
+    """Return the number of seconds since the time that `text` describes.
 
     Args:
-        text: what somebody wrote.
-        now: with this machine's time zone.
+        text: The user's input.
+        now: The current time, in the local time zone.
 
     Raises:
-        UsageProblem: it is no moment, or is still to come.
+        UsageProblem: If the text is not a time, or is in the future.
     """
-    wanted = text.strip().lower()
+    normalized = text.strip().lower()
     midnight = now.replace(hour=0, minute=0, second=0, microsecond=0)
-    if (ago := _AGO.fullmatch(wanted)) is not None:
+    if (ago := _AGO.fullmatch(normalized)) is not None:
         return float(ago[1]) * _UNITS[ago[2]]
-    if wanted in ("today", "yesterday"):
-        began = midnight if wanted == "today" else midnight - timedelta(days=1)
-        return (now - began).total_seconds()
+    if normalized in ("today", "yesterday"):
+        start = midnight if normalized == "today" else midnight - timedelta(days=1)
+        return (now - start).total_seconds()
     try:
-        clock = re.fullmatch(r"[0-9]{1,2}:[0-9]{2}", wanted)
-        said = f"{now:%Y-%m-%d} {wanted:0>5}" if clock else wanted
-        moment = datetime.fromisoformat(said)
+        clock = re.fullmatch(r"[0-9]{1,2}:[0-9]{2}", normalized)
+        iso_text = f"{now:%Y-%m-%d} {normalized:0>5}" if clock else normalized
+        moment = datetime.fromisoformat(iso_text)
     except ValueError:
         raise UsageProblem(
             f"{text!r} is no moment: write yesterday, 2h, 03:00 or 2026-12-24 03:00"
         ) from None
-    passed = (now - moment.astimezone(moment.tzinfo or now.tzinfo)).total_seconds()
-    if passed < 0:
+    elapsed_s = (now - moment.astimezone(moment.tzinfo or now.tzinfo)).total_seconds()
+    if elapsed_s < 0:
         raise UsageProblem(f"{text!r} is still to come")
-    return passed
+    return elapsed_s

@@ -1,7 +1,7 @@
-"""Reads a proplet's `mounts.toml`, and adds entries to it (rules GUEST-040 and following).
+"""Reading and extending a proplet's `mounts.toml` (rules GUEST-040 and following).
 
-Existing lines stay as they are, but for the numbers of a budget: a new entry goes to the end, and
-the file is replaced as a whole, so that a proplet never reads a part of it.
+Existing lines are preserved, except for a budget's values. New entries are appended, and the file
+is replaced atomically so that a proplet never reads a partial one.
 """
 
 import json
@@ -24,18 +24,19 @@ _VALUE = re.compile(rb"=[ \t]*[^\s#]+")
 
 
 def digest_of(image: str) -> str:
-    """How the file names what a task runs: `sha256:…`, `program:NAME`, or `*` for any.
+    """Return an image's name in the rules file: `sha256:…`, `program:NAME`, or `*` for any.
 
     Raises:
-        UsageProblem: the reference does not fix the program's content, as a tag does not.
+        UsageProblem: If the reference does not pin the content (a tag, for example), or names an
+            unreadable file.
     """
     if image in (ANY, "any"):
         return ANY
     if image.startswith(PROGRAM_SCHEME):
         return image
-    found = _DIGEST.fullmatch(image)
-    if found is not None:
-        return f"sha256:{found[1]}"
+    match = _DIGEST.fullmatch(image)
+    if match is not None:
+        return f"sha256:{match[1]}"
     if image.startswith("oci://"):
         raise UsageProblem(
             f"{image} can change its content: name the digest of the Wasm file, sha256:…, which a "
@@ -43,41 +44,41 @@ def digest_of(image: str) -> str:
         )
     try:
         return f"sha256:{file_sha256(Path(image))}"
-    except OSError as problem:
+    except OSError as error:
         raise UsageProblem(
-            f"cannot read {image}: {problem.strerror}; name sha256:…, blob:…, program:…, a Wasm "
+            f"cannot read {image}: {error.strerror}; name sha256:…, blob:…, program:…, a Wasm "
             "file, or any"
-        ) from problem
+        ) from error
 
 
 def read(file: Path) -> tuple[Grant, ...]:
-    """Its entries; none if there is no such file.
+    """Return the file's entries, or none if it does not exist.
 
     Raises:
-        UsageProblem: it has errors, or cannot be read.
+        UsageProblem: If the file is invalid or unreadable.
     """
     try:
         return read_grants(str(file), file.read_bytes())
     except FileNotFoundError:
         return ()
-    except OSError as problem:
-        raise UsageProblem(f"cannot read {file}: {problem.strerror}") from problem
-    except RulesInvalid as problem:
+    except OSError as error:
+        raise UsageProblem(f"cannot read {file}: {error.strerror}") from error
+    except RulesInvalid as error:
         raise UsageProblem(
-            f"{problem}; correct the file by hand: no proplet starts with it as it is"
-        ) from problem
+            f"{error}; correct the file by hand: no proplet starts with it as it is"
+        ) from error
 
 
 def state_beside(file: Path) -> Path:
-    """The state folder of the proplet whose file this is, as `roost up` and boards lay it out."""
+    """Return the state folder of the proplet that owns a rules file, in the standard layout."""
     return file.absolute().parent.parent / "state"
 
 
 def left_behind(file: Path) -> Iterator[Grant]:
-    """Entries that let training guests of earlier releases read a mount that today's may not.
+    """Yield entries that open a mount to earlier training guests but not to the current one.
 
     Raises:
-        UsageProblem: the file has errors, or cannot be read.
+        UsageProblem: If the file is invalid or unreadable.
     """
     grants = read(file)
     released = {file_sha256(guest) for guest in released_guests()}
@@ -125,36 +126,36 @@ def add(
     numbers: int | None = None,
     budget: Limit | None = None,
 ) -> Grant | None:
-    """Add an entry to the file, and give its mount a budget or another one.
+    """Add an entry to the file, and set or replace its mount's privacy budget if one is given.
 
     Returns:
-        The entry, or None if the file had it already.
+        The new entry, or None if the file already had it.
 
     Raises:
-        UsageProblem: the file has errors, or the entry would have.
+        UsageProblem: If the file or the new entry is invalid, or the file cannot be written.
     """
     with editing(file) as target:
-        before = read(file)
-        old = file.read_bytes() if before or file.exists() else b""
+        grants = read(file)
+        old = file.read_bytes() if grants or file.exists() else b""
         try:
-            last = {"sum_of": sum_of, "numbers": numbers}
-            text = _entry(mount, images, topics, last, reports=reports).encode()
+            limits = {"sum_of": sum_of, "numbers": numbers}
+            text = _entry(mount, images, topics, limits, reports=reports).encode()
             (entry,) = read_grants("the new entry", text)
-            read_grants(str(file), old + b"\n" + text)  # as a whole it may contradict itself
-        except UnicodeEncodeError as problem:
-            raise UsageProblem(f"{problem.object!r:.200} is not valid UTF-8") from problem
-        except RulesInvalid as problem:
-            raise UsageProblem(str(problem)) from problem
-        had = limits_of(before).get(mount)
-        is_new = (entry if had is None else entry.within(had)) not in before
+            read_grants(str(file), old + b"\n" + text)  # It may conflict with other entries.
+        except UnicodeEncodeError as error:
+            raise UsageProblem(f"{error.object!r:.200} is not valid UTF-8") from error
+        except RulesInvalid as error:
+            raise UsageProblem(str(error)) from error
+        old_budget = limits_of(grants).get(mount)
+        is_new = (entry if old_budget is None else entry.within(old_budget)) not in grants
         new = _lengthened(old, text) if is_new else old
-        if budget is not None and budget != had:
+        if budget is not None and budget != old_budget:
             new = _with_budget(file, new, mount, budget)
         if new != old:
             try:
                 write_whole(target, new)
-            except OSError as problem:
-                raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
+            except OSError as error:
+                raise UsageProblem(f"cannot write {file}: {error.strerror}") from error
     return entry if is_new else None
 
 
@@ -164,23 +165,23 @@ def _lengthened(old: bytes, text: bytes) -> bytes:
 
 
 def _with_budget(file: Path, old: bytes, mount: str, budget: Limit) -> bytes:
-    """The content of a file in which a mount has this budget.
+    """Return the file's content with the mount's budget set to `budget`.
 
     Raises:
-        UsageProblem: its budgets are written in a way that only a person can change.
+        UsageProblem: If the budgets use a TOML layout that has to be edited by hand.
     """
-    numbers = {"epsilon": budget.epsilon, "delta": budget.delta}
-    document, places = read_toml(old)
+    values = {"epsilon": budget.epsilon, "delta": budget.delta}
+    document, line_numbers = read_toml(old)
     mounts = [table["mount"] for table in document.get("budget", [])]
     if mount in mounts:
         lines = old.split(b"\n")
-        for name, number in numbers.items():
-            if (line := places.get(("budget", mounts.index(mount), name))) is not None:
-                lines[line - 1] = _VALUE.sub(b"= %r" % number, lines[line - 1], count=1)
+        for name, value in values.items():
+            if (line := line_numbers.get(("budget", mounts.index(mount), name))) is not None:
+                lines[line - 1] = _VALUE.sub(b"= %r" % value, lines[line - 1], count=1)
         new = b"\n".join(lines)
     else:
-        said = "".join(f"{name} = {number!r}\n" for name, number in numbers.items())
-        new = _lengthened(old, f"[[budget]]\nmount = {_quoted(mount)}\n{said}".encode())
+        assignments = "".join(f"{name} = {value!r}\n" for name, value in values.items())
+        new = _lengthened(old, f"[[budget]]\nmount = {_quoted(mount)}\n{assignments}".encode())
     with suppress(RulesInvalid):
         if limits_of(read_grants(str(file), new)).get(mount) == budget:
             return new
@@ -207,5 +208,5 @@ def _entry(
 
 
 def _quoted(text: str) -> str:
-    """A text as a TOML string; JSON's escapes are among TOML's."""
+    """Quote text as a TOML string. JSON's escapes are valid in TOML."""
     return json.dumps(text, ensure_ascii=False)

@@ -1,6 +1,7 @@
-"""Commands that not every system has.
+"""Guards for commands that are not available on every operating system.
 
-macOS and Windows have all that talk to a Roost, or make them its device. macOS also runs one.
+macOS and Windows support every command that talks to a Roost or makes the machine a device.
+macOS can also run a Roost.
 """
 
 import functools
@@ -16,12 +17,12 @@ _ANY_PLACE = "in a container or on another machine"
 
 
 def here() -> bool:
-    """Whether this machine runs Linux."""
+    """Return whether this machine runs Linux."""
     return sys.platform == "linux"
 
 
 def on_linux(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Let a command end at once where there is no Linux, with the way on."""
+    """Decorate a command to fail immediately, suggesting alternatives, except on Linux."""
 
     @functools.wraps(command)
     def called(*args: Any, **options: Any) -> Any:
@@ -33,7 +34,7 @@ def on_linux(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def not_on_windows(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Let a command end at once on Windows, with the way on."""
+    """Decorate a command to fail immediately on Windows, suggesting alternatives."""
 
     @functools.wraps(command)
     def called(*args: Any, **options: Any) -> Any:
@@ -45,14 +46,16 @@ def not_on_windows(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def stand_in(name: str) -> click.Command:
-    """What a command is where its module cannot even be imported."""
+    """Return a placeholder for a command whose module cannot be imported on this system."""
 
     @click.pass_context
     def called(_context: click.Context) -> None:
         raise _refused()
 
-    unread = {"ignore_unknown_options": True, "allow_extra_args": True}
-    return click.Command(name, callback=called, context_settings=unread, add_help_option=False)
+    accept_anything = {"ignore_unknown_options": True, "allow_extra_args": True}
+    return click.Command(
+        name, callback=called, context_settings=accept_anything, add_help_option=False
+    )
 
 
 def _refused() -> UsageProblem:

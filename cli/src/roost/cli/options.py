@@ -1,4 +1,4 @@
-"""What all commands share: `--json`, `--state`, `--team`, `--broker`, `--timeout`."""
+"""Options shared by commands: `--json`, `--state`, `--team`, `--broker` and `--timeout`."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 @dataclass(frozen=True)
 class Call:
-    """How a command was called.
+    """A command's context, built from the shared options.
 
     Attributes:
-        out: where to write.
-        state: the state folder named by `--state`.
-        broker: what `--broker` said, if anything.
-        timeout_s: how long to wait for an answer.
-        timeout_said: whether `--timeout` was given.
+        out: The command's output.
+        state: The state folder named by `--state`.
+        broker: The value of `--broker`, if given.
+        timeout_s: The response timeout in seconds.
+        timeout_said: Whether `--timeout` was given explicitly.
     """
 
     out: Output
@@ -45,69 +45,69 @@ class Call:
 
     @property
     def at(self) -> str:
-        """The options that lead another command to the same Roost, with a blank before each."""
+        """The options that point another command at the same Roost, each with a leading space."""
         broker = f" --broker {shlex.quote(self.broker)}" if self.broker else ""
         return self.state.option + broker
 
     @property
     def known_within_s(self) -> float:
-        """How long to wait for the state of something that exists; `--timeout` if given."""
+        """The timeout for reading existing state: `--timeout` if given, otherwise at most 5 s."""
         return self.timeout_s if self.timeout_said else min(self.timeout_s, _KNOWN_WITHIN_S)
 
     @contextmanager
     def goes_on(self, watch: str, stop: str | None) -> Iterator[None]:
-        """On Ctrl-C, say that the round, task or drain goes on, and how to stop it.
+        """On Ctrl-C, explain that the round, task or drain continues, and how to stop it.
 
         Args:
-            watch: the command that watches it, without `roost`.
-            stop: the command that ends it; None if it only ends by itself.
+            watch: The command that watches it, without `roost`.
+            stop: The command that stops it, or None if it cannot be stopped.
         """
         try:
             yield
         except KeyboardInterrupt:
-            how = (
+            stop_hint = (
                 f"stop: roost {stop}{self.at}" if stop else "it ends by itself when its time is up"
             )
-            self.out.note(f"still running; watch: roost {watch}{self.at} ; {how}")
+            self.out.note(f"still running; watch: roost {watch}{self.at} ; {stop_hint}")
             raise
 
     @contextmanager
     def known(self, wire: Wire, kind: str, name: str) -> Iterator[None]:
-        """Turn a timeout into "nothing is known of it": what exists shows its state at once.
+        """Report a timeout as "not found", since the state of anything that exists is retained.
 
         Args:
-            wire: subscribed to it.
-            kind: what it is.
-            name: its id.
+            wire: A connection that is subscribed to the object's state.
+            kind: The kind of object, such as `task`.
+            name: The object's id.
 
         Raises:
-            CliError: instead of WaitedTooLong, unless `--timeout` asked for patience.
+            CliError: Instead of `WaitedTooLong`, unless `--timeout` was given.
         """
-        wire.catch_up()  # however far away the broker is
+        wire.catch_up()  # Wait for retained messages, however high the latency.
         try:
             yield
-        except WaitedTooLong as problem:
+        except WaitedTooLong as error:
             if self.timeout_said:
                 raise
             raise CliError(
                 f"nothing is known of {kind} {name!r}; `roost {kind} list{self.at}` shows the "
                 "others. To wait for one that starts later, use --timeout"
-            ) from problem
+            ) from error
 
     @property
     def broker_url(self) -> str:
-        """The broker to talk to.
+        """The URL of the broker to connect to.
 
-        `--broker`, else ROOST_BROKER, else the instance of the state folder, else the usual port.
+        In order of precedence: `--broker`, ROOST_BROKER, the state folder's instance, the default.
         """
         return broker_url(self.broker, self.state.root)
 
     @contextmanager
     def wire(self) -> Iterator[Wire]:
-        """A connection to the broker, for as long as the command lasts.
+        """Connect to the broker for the duration of the `with` block.
 
         Raises:
-            NoBroker: it cannot be reached.
+            NoBroker: If the broker is unreachable.
         """
         from roost.client.connection import Wire, quiet  # noqa: PLC0415 - only where one is needed
 
@@ -141,7 +141,7 @@ _TIMEOUT = click.option(
     metavar="S",
     help="Wait at most this many seconds for an answer. A task or round may take longer.",
 )
-#: For commands on the broker's machine.
+# Options for commands that run on the broker's machine.
 broker_folder = click.option(
     "--folder",
     type=click.Path(path_type=Path),
@@ -160,7 +160,7 @@ broker_hosts = click.option(
 
 
 def output_option(otherwise: str | None = None) -> Callable[[Command], Command]:
-    """Make `-o`, without which a command writes a file that `otherwise` describes, or prints."""
+    """Create the `-o` option; `otherwise` describes the default file, or is None for stdout."""
     return click.option(
         "-o",
         "--output",
@@ -172,7 +172,7 @@ def output_option(otherwise: str | None = None) -> Callable[[Command], Command]:
 
 
 def together(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
-    """Make one decorator of several options, which `--help` shows in this order."""
+    """Combine options into one decorator, preserving their order in `--help`."""
 
     def add(command: Command) -> Command:
         for option in reversed(options):
@@ -183,21 +183,21 @@ def together(*options: Callable[[Any], Any]) -> Callable[[Command], Command]:
 
 
 def local(command: Command) -> Callable[..., Any]:
-    """For commands without a broker: adds `--json` and `--state`, passes a `Call` first."""
+    """Decorate a brokerless command: add `--json`, `--state` and `--team`, and pass a `Call`."""
 
     @_JSON
     @_STATE
     @_TEAM
     @functools.wraps(command)
     def called(as_json: bool, state: str, team: str | None, **options: Any) -> Any:
-        with acting(StateDir.at(state), team) as meant:
-            return command(Call(Output(as_json=as_json), meant), **options)
+        with acting(StateDir.at(state), team) as folder:
+            return command(Call(Output(as_json=as_json), folder), **options)
 
     return called
 
 
 def remote(command: Command) -> Callable[..., Any]:
-    """For commands that talk to a Roost: adds `--broker` and `--timeout` as well."""
+    """Decorate a command that talks to a Roost: like `local`, plus `--broker` and `--timeout`."""
 
     @_JSON
     @_STATE
@@ -214,28 +214,30 @@ def remote(command: Command) -> Callable[..., Any]:
         **options: Any,
     ) -> Any:
         source = click.get_current_context().get_parameter_source("wait_s")
-        said = source is not click.core.ParameterSource.DEFAULT
-        with acting(StateDir.at(state), team) as meant:
-            return command(Call(Output(as_json=as_json), meant, broker, wait_s, said), **options)
+        is_explicit = source is not click.core.ParameterSource.DEFAULT
+        with acting(StateDir.at(state), team) as folder:
+            return command(
+                Call(Output(as_json=as_json), folder, broker, wait_s, is_explicit), **options
+            )
 
     return called
 
 
 def pairs(option: str, given: tuple[str, ...]) -> dict[str, str]:
-    """NAME=VALUE options as a dict.
+    """Parse NAME=VALUE option values into a dict.
 
     Raises:
-        UsageProblem: one has no `=` or no name, or a name comes twice.
+        UsageProblem: If a value lacks the `=` or the name, or a name is repeated.
     """
-    found: dict[str, str] = {}
+    values: dict[str, str] = {}
     for text in given:
         name, equals, value = text.partition("=")
         if not equals or not name:
             raise UsageProblem(f"{option} {text!r}: write NAME=VALUE")
-        if name in found:
+        if name in values:
             raise UsageProblem(f"{option}: {name!r} is given twice")
-        found[name] = value
-    return found
+        values[name] = value
+    return values
 
 
 slow_option = click.option(

@@ -1,4 +1,4 @@
-"""Reads an order from options and a file."""
+"""Building a request's fields from command-line options and a JSON file."""
 
 import json
 from pathlib import Path
@@ -13,75 +13,76 @@ from roost.wire.json import read_json as read_strictly
 
 
 def read_json(file: Path) -> Fields:
-    """A JSON object from a file.
+    """Read a JSON object from a file.
 
     Raises:
-        UsageProblem: there is none.
+        UsageProblem: If the file is unreadable or does not contain a JSON object.
     """
     try:
         text = file.read_text(encoding="utf-8")
-    except (OSError, UnicodeDecodeError) as problem:
-        raise UsageProblem(f"cannot read {file}: {problem}") from problem
+    except (OSError, UnicodeDecodeError) as error:
+        raise UsageProblem(f"cannot read {file}: {error}") from error
     return parse_json(str(file), text)
 
 
 def parse_json(where: str, text: str) -> Fields:
-    """A JSON object.
+    """Parse a JSON object; `where` names its source in error messages.
 
     Raises:
-        UsageProblem: the text is none.
+        UsageProblem: If the text is not a JSON object.
     """
     try:
-        found = read_strictly(text)
-    except NotJson as problem:
-        raise UsageProblem(f"{where}: {problem}") from problem
-    if not isinstance(found, dict):
+        value = read_strictly(text)
+    except NotJson as error:
+        raise UsageProblem(f"{where}: {error}") from error
+    if not isinstance(value, dict):
         raise UsageProblem(f'{where} must be a JSON object, such as {{"lr":0.05}}')
-    return found
+    return value
 
 
 def strategy_fields(text: str) -> Fields:
-    """The fields of an order for a strategy, written as `NAME` or `NAME:SETTING=NUMBER,…`.
+    """Parse `NAME` or `NAME:SETTING=NUMBER,…` into a request's strategy fields.
 
     Raises:
-        UsageProblem: it is written otherwise.
+        UsageProblem: If a setting is malformed.
     """
     name, colon, rest = text.partition(":")
     settings: dict[str, object] = {}
-    for each in rest.split(",") if colon else ():
-        setting, _, number = (part.strip() for part in each.partition("="))
+    for item in rest.split(",") if colon else ():
+        setting, _, number = (part.strip() for part in item.partition("="))
         try:
             settings[setting] = json.loads(number)
         except ValueError:
             raise UsageProblem(
-                f"--strategy {text}: {each!r} is no setting; write it as NAME:SETTING=NUMBER,…, "
+                f"--strategy {text}: {item!r} is no setting; write it as NAME:SETTING=NUMBER,…, "
                 "such as fedadam:lr=0.02,tau=0.01"
             ) from None
     return {"strategy": name, "strategy_settings": settings or None}
 
 
 def merge(file: Path | None, options: Fields) -> Fields:
-    """The fields that `--file` and the options give; an option overrides the file.
+    """Merge `--file` and the options into request fields. Options take precedence.
 
-    Names become lists, `hyperparams` an object, `program` an image and a model's name.
+    Comma-separated names become lists, `hyperparams` becomes an object, and `program` becomes an
+    image and a model name.
 
     Raises:
-        UsageProblem: the file, the JSON or an id cannot be used.
+        UsageProblem: If the file, the JSON or an id is invalid.
     """
-    said = {name: value for name, value in options.items() if value not in (None, ())}
-    if "labels" in said:
-        said["labels"] = pairs("--label", said["labels"])
-    if "hyperparams" in said:
-        said["hyperparams"] = parse_json("--hyperparams", said["hyperparams"])
-    for field in said.keys() & {"participants", "reserve"}:
-        names = [name.strip() for name in said[field].split(",")]
-        said[field] = [require_id("proplet", name) for name in names if name]
-    if "strategy" in said:
-        said.update(strategy_fields(said["strategy"]))
-    found = read_json(file) if file is not None else {}
-    if "program" in said and "task_wasm_image" not in said:
-        found.pop("task_wasm_image", None)  # an option overrides the file
-    whole = {**found, **said}
-    if whole.get("cron") is not None and whole.get("zone") is None:
-        whole["zone"] = zone_here()
-    return naming_program(whole)
+    given = {name: value for name, value in options.items() if value not in (None, ())}
+    if "labels" in given:
+        given["labels"] = pairs("--label", given["labels"])
+    if "hyperparams" in given:
+        given["hyperparams"] = parse_json("--hyperparams", given["hyperparams"])
+    for field in given.keys() & {"participants", "reserve"}:
+        names = [name.strip() for name in given[field].split(",")]
+        given[field] = [require_id("proplet", name) for name in names if name]
+    if "strategy" in given:
+        given.update(strategy_fields(given["strategy"]))
+    from_file = read_json(file) if file is not None else {}
+    if "program" in given and "task_wasm_image" not in given:
+        from_file.pop("task_wasm_image", None)  # `--program` overrides the file's image.
+    merged = {**from_file, **given}
+    if merged.get("cron") is not None and merged.get("zone") is None:
+        merged["zone"] = zone_here()
+    return naming_program(merged)

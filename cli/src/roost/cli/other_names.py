@@ -1,11 +1,11 @@
-"""Commands by the names that other tools give them, for whoever types those first."""
+"""Suggestions for command names that users know from other tools."""
 
 import re
 
 import click
 
 _MISSING = re.compile(r"No such command '(\S+)'")
-#: As docker, systemctl, kubectl and shells say it.
+# Names from docker, systemctl, kubectl and shells, and their Roost equivalents.
 _SAME = {
     "add": ("allow", "invite"),
     "delete": ("remove", "revoke", "forbid"),
@@ -21,7 +21,7 @@ _SAME = {
     "stop": ("cancel",),
     "tail": ("follow", "logs"),
 }
-#: What `roost WORD` may mean when WORD is a command of a group.
+# The groups to search when `roost WORD` is not a top-level command.
 _GROUPS = ("task", "schedule", "proplet", "program")
 _OF_ALL = {
     "cron": "`roost schedule add`",
@@ -35,28 +35,28 @@ _OF_ALL = {
 
 
 def meant(problem: click.ClickException) -> str | None:
-    """Name the commands that do what a missing one would; None: it is another problem."""
+    """Suggest equivalents for an unknown command; None for other errors or if there are none."""
     context = getattr(problem, "ctx", None)
     missing = _MISSING.search(problem.message)
     if missing is None or context is None or not isinstance(context.command, click.Group):
         return None
-    word, here = missing[1], context.command
+    word, current = missing[1], context.command
     if context.parent is not None:
-        found = [f"`{context.command_path} {name}`" for name in _in(here, context, word)]
+        suggestions = [f"`{context.command_path} {name}`" for name in _in(current, context, word)]
     elif word in _OF_ALL:
-        found = [_OF_ALL[word]]
+        suggestions = [_OF_ALL[word]]
     else:
-        groups = {name: here.get_command(context, name) for name in _GROUPS}
-        found = [
+        groups = {name: current.get_command(context, name) for name in _GROUPS}
+        suggestions = [
             f"`roost {group} {name}`"
             for group, command in groups.items()
             if isinstance(command, click.Group)
             for name in _in(command, context, word)
         ]
-    return f"Use {' or '.join(found)}." if found else None
+    return f"Use {' or '.join(suggestions)}." if suggestions else None
 
 
 def _in(group: click.Group, context: click.Context, word: str) -> list[str]:
-    """Return the command of a group that has this name, here or elsewhere."""
+    """Return the group's command named `word`, or its equivalent, in a list of at most one."""
     names = group.list_commands(context)
-    return [each for each in (word, *_SAME.get(word, ())) if each in names][:1]
+    return [name for name in (word, *_SAME.get(word, ())) if name in names][:1]

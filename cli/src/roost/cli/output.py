@@ -1,8 +1,8 @@
-"""How a command speaks: to a person in text, to a program in JSON.
+"""Command output, as text for people or JSON for programs.
 
-A command gets one `Output`. Results go to stdout; notes, progress and errors go to stderr, so that
-a pipe carries results only. With `--json` every result, note and error is one line of JSON, errors
-go to stdout, and there is no progress.
+Each command gets one `Output`. Results go to stdout; notes, progress and errors go to stderr, so
+that a pipe carries only results. With `--json`, every result, note and error is one line of JSON,
+errors go to stdout, and progress is not shown.
 """
 
 import os
@@ -20,31 +20,31 @@ from roost.client.table import dump, harmless, table
 if TYPE_CHECKING:
     from roost.wire.message import Message
 
-#: ANSI codes that stay readable on dark and on light backgrounds.
 PALETTE = ("36", "33", "35", "32", "34", "96", "93", "95", "92", "94")
+"""ANSI colour codes that are readable on both dark and light backgrounds."""
 _CLEAR_LINE = "\r\x1b[2K"
 
 
 def wants_colour(stream: TextIO) -> bool:
-    """Colour only where a person looks: a terminal, and NO_COLOR not set (no-color.org)."""
+    """Return whether the stream is a terminal and NO_COLOR is unset (see no-color.org)."""
     return not os.environ.get("NO_COLOR") and stream.isatty()
 
 
 def paint(text: str, code: str) -> str:
-    """`text` in the ANSI colour `code`."""
+    """Return `text` in the ANSI colour `code`."""
     return f"\x1b[{code}m{text}\x1b[0m"
 
 
 @contextmanager
 def saving(target: Path, *, mode: int | None = None) -> Iterator[BinaryIO]:
-    """Open the file that a user named for output.
+    """Open a user-specified output file for writing.
 
     Args:
-        target: a file, which is replaced as a whole; a pipe or a device; or `-`, standard output.
-        mode: access rights of the file; None: those it has, or the usual ones.
+        target: A regular file (replaced atomically), a pipe, a device, or `-` for stdout.
+        mode: The file's permissions, or None to keep the existing or default ones.
 
     Raises:
-        UsageProblem: it cannot be written.
+        UsageProblem: If the target cannot be written.
     """
     try:
         if str(target) == "-":
@@ -54,21 +54,21 @@ def saving(target: Path, *, mode: int | None = None) -> Iterator[BinaryIO]:
             with target.open("wb") as out:
                 yield out
         else:
-            with replacing(target.resolve(), mode=mode) as out:  # a link stays one
+            with replacing(target.resolve(), mode=mode) as out:  # Preserve symbolic links.
                 yield out
     except BrokenPipeError:  # the reader has closed the pipe
         raise
-    except OSError as problem:
-        raise UsageProblem(f"cannot write {target}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot write {target}: {error.strerror}") from error
 
 
 class Output:
-    """Where a command writes.
+    """A command's output streams.
 
     Args:
-        as_json: one JSON object per result instead of text.
-        out: results.
-        err: progress and errors.
+        as_json: Whether to print one JSON object per result instead of text.
+        out: The stream for results.
+        err: The stream for progress, notes and errors.
     """
 
     def __init__(
@@ -80,13 +80,13 @@ class Output:
         self._status_shown = False
 
     def line(self, text: str = "") -> None:
-        """A line of the answer; not printed with `--json`."""
+        """Print a line of the result, unless `--json` is set."""
         if not self.as_json:
             self._drop_status()
             print(harmless(text), file=self._out, flush=True)
 
     def text(self, text: str) -> None:
-        """A piece of what a program prints, without a line feed of our own."""
+        """Print a chunk of a program's output without adding a newline."""
         self._drop_status()
         if self.as_json:
             print(dump({"printed": text}), file=self._out, flush=True)
@@ -94,7 +94,7 @@ class Output:
             print(harmless(text), end="", file=self._out, flush=True)
 
     def result(self, value: "Mapping[str, object] | Message", text: str | None = None) -> None:
-        """The answer: `value` with `--json`, of a message what it says, else `text` if any."""
+        """Print a result: `value` as JSON with `--json`, otherwise `text` if given."""
         self._drop_status()
         if self.as_json:
             if not isinstance(value, Mapping):
@@ -106,32 +106,32 @@ class Output:
     def table(
         self, columns: Sequence[str], rows: Iterable[Mapping[str, object]], *, empty: str
     ) -> None:
-        """Rows as an aligned table, or as one JSON object a line.
+        """Print rows as an aligned table, or as one JSON object per line.
 
         Args:
-            columns: keys of the rows to show to people, in order; JSON gets every key. Long texts
-                of the column `message` are cut for people.
-            rows: what to show.
-            empty: said to people when there is no row.
+            columns: The keys to show in the table, in order; JSON includes every key. Long values
+                in the `message` column are truncated in the table.
+            rows: The rows to print.
+            empty: The text to print instead of an empty table.
         """
-        found = list(rows)
+        all_rows = list(rows)
         if self.as_json:
-            for row in found:
+            for row in all_rows:
                 self.result(row)
             return
-        if not found:
+        if not all_rows:
             self.line(empty)
             return
-        for line in table(columns, found):
+        for line in table(columns, all_rows):
             self.line(line)
 
     @property
     def shows_status(self) -> bool:
-        """Whether anybody sees what `status` gets."""
+        """Whether the progress passed to `status` is displayed."""
         return not self.as_json and self._err.isatty()
 
     def status(self, text: str) -> None:
-        """Progress: a line on the terminal that each call rewrites."""
+        """Show progress on a terminal line that each call overwrites."""
         if not self.shows_status:
             return
         width = shutil.get_terminal_size().columns - 1
@@ -140,19 +140,19 @@ class Output:
         self._status_shown = True
 
     def step(self, text: str) -> None:
-        """Progress of a few steps that take long: a log has a line for each, too."""
+        """Show a slow step as progress, or as its own line if stderr is not a terminal."""
         if not self.as_json and not self._err.isatty():
             print(harmless(text), file=self._err, flush=True)
         self.status(text)
 
     def note(self, text: str) -> None:
-        """Tell something beside the answer, on stderr; with `--json` as `{"note": …}`."""
+        """Print a note to stderr, as `{"note": …}` with `--json`."""
         self._drop_status()
-        said = dump({"note": text}) if self.as_json else harmless(text)
-        print(said, file=self._err, flush=True)
+        line = dump({"note": text}) if self.as_json else harmless(text)
+        print(line, file=self._err, flush=True)
 
     def error(self, message: str, **details: object) -> None:
-        """Why the command ends unsuccessfully."""
+        """Print the error that made the command fail."""
         self._drop_status()
         if self.as_json:
             print(dump({"error": message, **details}), file=self._out, flush=True)

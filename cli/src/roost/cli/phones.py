@@ -1,4 +1,4 @@
-"""What `roost phone` needs of a machine: guests in Wasmtime, phones' credentials on disk."""
+"""Host support for `roost phone`: running guests in Wasmtime and storing phone credentials."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ _SIMULATOR = "roost simulator 0.1"
 
 
 class WasmtimeRunner:
-    """Runs the guests of simulated phones as a proplet does."""
+    """A runner that executes a simulated phone's guests the way a proplet does."""
 
     def __init__(self, cache: Path) -> None:
-        """Keep compiled modules in a folder."""
+        """Cache compiled modules in the folder `cache`."""
         self._modules = ModuleCache(cache, _CACHE_BYTES)
 
     def run(self, run: Run, stop: Stop, on_progress: OnProgress) -> RunEnd:
-        """Run a guest to its end."""
+        """Run a guest to completion."""
         task, stopper = run.task, Stopper()
         stop.when(stopper.stop)
         limits = task.limits
-        wanted = GuestRun(
+        guest_run = GuestRun(
             image=run.image,
             digest=task.image.sha256,
             program=task.image.name,
@@ -60,8 +60,8 @@ class WasmtimeRunner:
             out_mb=limits.out_mb,
             stdout_mb=limits.stdout_mb,
         )
-        end = run_guest(wanted, self._modules, stopper=stopper, on_progress=on_progress)
-        outputs = {name: place for name in task.outputs if (place := _output(wanted, name))}
+        end = run_guest(guest_run, self._modules, stopper=stopper, on_progress=on_progress)
+        outputs = {name: path for name in task.outputs if (path := _output(guest_run, name))}
         reason, message = end.reason, end.message
         if reason is None and len(outputs) < len(task.outputs):
             missing = ", ".join(name for name in task.outputs if name not in outputs)
@@ -72,10 +72,10 @@ class WasmtimeRunner:
 
 
 def _output(run: GuestRun, name: str) -> Path | None:
-    """Where an output lies: below /out, or standard output if there is no such file."""
-    place = run.out / name
-    if place.is_file() and not place.is_symlink():
-        return place
+    """Return an output's file under /out, else the captured stdout if not empty, else None."""
+    path = run.out / name
+    if path.is_file() and not path.is_symlink():
+        return path
     printed = run.stdout.is_file() and run.stdout.stat().st_size > 0
     return run.stdout if printed else None
 
@@ -90,38 +90,39 @@ def simulated_phone(
     ca_file: Path | None = None,
     on_taken: Callable[[], None] = lambda: None,
 ) -> Life:
-    """Make a simulated phone, paired before or now.
+    """Create a simulated phone, pairing it first if necessary.
 
     Args:
-        call: Where its state lies.
-        wire: To invite it.
-        device: Its name.
-        habits: What it goes through.
-        mounts: Its data, by name.
-        rng: Decides when it sleeps and loses the network.
-        ca_file: The authority of the bridge's certificate; default: the site's, if there is one.
-        on_taken: Called when another program has become this phone, which then stays away.
+        call: The command's context, whose state folder stores the phone's state.
+        wire: The connection used to invite the phone.
+        device: The phone's name.
+        habits: The conditions to simulate.
+        mounts: A function that returns the phone's data folders by name.
+        rng: The source of randomness for sleep and network loss.
+        ca_file: The CA of the bridge's certificate. Defaults to the site's CA, if any.
+        on_taken: Called when another program takes over this phone's identity. The simulated
+            phone then stays offline.
 
     Raises:
-        CliError: it cannot be paired.
+        CliError: If pairing fails.
     """
     folder = call.state.root / "phones" / device
     folder.mkdir(parents=True, exist_ok=True)
-    who = _credentials(call, wire, device, folder, ca_file or _site_authority(call))
+    credentials = _credentials(call, wire, device, folder, ca_file or _site_authority(call))
     runner = WasmtimeRunner(call.state.root / "phones" / "cache")
     resources = Resources(cpus=1, memory_mb=1024, arch=platform.machine())
     model = Model(_SIMULATOR, f"{rng.getrandbits(64):016x}", resources, tuple(mounts()))
-    return Life(who, model, habits, folder, mounts, runner, rng, on_taken)
+    return Life(credentials, model, habits, folder, mounts, runner, rng, on_taken)
 
 
 def _hint(problem: Exception) -> str:
-    """What to do where the bridge's certificate is not trusted."""
+    """Return a hint if the error is an untrusted bridge certificate, else an empty string."""
     distrusted = "CERTIFICATE_VERIFY_FAILED" in str(problem)
     return "; name the authority of its certificate with --ca" if distrusted else ""
 
 
 def _site_authority(call: Call) -> Path | None:
-    """The authority that `roost up --listen --phones` has its certificate from."""
+    """Return the site's CA certificate, as used by `roost up --listen --phones`, if it exists."""
     authority = SitePaths(call.state.broker).authority
     return authority if authority.is_file() else None
 
@@ -129,14 +130,14 @@ def _site_authority(call: Call) -> Path | None:
 def _credentials(
     call: Call, wire: Wire, device: str, folder: Path, ca_file: Path | None
 ) -> Credentials:
-    """What the phone was given, now or when it was simulated before."""
+    """Load the phone's stored credentials, or pair it and store the new ones."""
     url = bridge_card(wire, call.known_within_s).url or ""
-    kept = folder / "credentials.json"
-    known = any(line.device == device for line in phones_state(wire).phones)
-    if known and kept.is_file():
-        found = json.loads(kept.read_text(encoding="utf-8"))
-        return Credentials(url, found["device"], found["secret"], found["prefix"], ca_file)
-    if known:
+    path = folder / "credentials.json"
+    is_paired = any(line.device == device for line in phones_state(wire).phones)
+    if is_paired and path.is_file():
+        stored = json.loads(path.read_text(encoding="utf-8"))
+        return Credentials(url, stored["device"], stored["secret"], stored["prefix"], ca_file)
+    if is_paired:
         raise CliError(
             f"{device} is paired, and its password is not in {folder}: revoke it with "
             f"`roost phone revoke {device}{call.at}`"
@@ -150,31 +151,31 @@ def _credentials(
             within_s=call.known_within_s,
             timeout_s=call.timeout_s,
         )
-        who = pair(url, invited.token, ca_file)
-    except (BridgeAway, NotWanted) as problem:
-        raise CliError(f"{device} could not be paired: {problem}{_hint(problem)}") from problem
-    handle = os.open(kept, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+        credentials = pair(url, invited.token, ca_file)
+    except (BridgeAway, NotWanted) as error:
+        raise CliError(f"{device} could not be paired: {error}{_hint(error)}") from error
+    handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(handle, "w", encoding="utf-8") as file:
-        kept_fields = ("url", "device", "secret", "prefix")
-        json.dump({name: getattr(who, name) for name in kept_fields}, file)
-    return who
+        stored_fields = ("url", "device", "secret", "prefix")
+        json.dump({name: getattr(credentials, name) for name in stored_fields}, file)
+    return credentials
 
 
 def await_awake(wire: Wire, devices: set[str], timeout_s: float) -> None:
-    """Wait until phones are awake.
+    """Wait until all the given phones are awake.
 
     Raises:
-        WaitedTooLong: one of them is not.
+        WaitedTooLong: If a phone does not wake in time.
     """
-    ends = time.monotonic() + timeout_s
+    deadline = time.monotonic() + timeout_s
     wire.subscribe(PHONES.template)
     try:
         while True:
-            received = wire.next(ends - time.monotonic())
+            received = wire.next(deadline - time.monotonic())
             if received is None:
                 raise WaitedTooLong("the phones did not wake", timeout_s=timeout_s)
             state = PhonesState.decode(received.payload)
-            if devices <= {each.device for each in state.phones if each.presence == "awake"}:
+            if devices <= {phone.device for phone in state.phones if phone.presence == "awake"}:
                 return
     finally:
         wire.unsubscribe(PHONES.template)

@@ -1,4 +1,4 @@
-"""From the words of a command line to a `Site`."""
+"""Building a `Site` from command-line options."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,16 +22,16 @@ _LOOPBACK_PORT = 1883
 
 @dataclass(frozen=True)
 class Wishes:
-    """What was said about a broker; None: as before, else the usual.
+    """Requested broker settings. None means the previous value, or else the default.
 
     Attributes:
         listen: `ADDRESS[:PORT]`.
-        hosts: Names and addresses that devices call this machine.
-        loopback_port: For this machine, without passwords; 0: no such listener.
-        prefix: Topic prefix.
-        workloads: Folder of workload bindings; a folder that is new needs it.
-        builtin_workloads: Folder of the bindings that `workloads` is added to; empty for none.
-        run_as: The user that mosquitto becomes when root starts it.
+        hosts: The names and addresses by which devices reach this machine.
+        loopback_port: The port for local clients, without passwords, or 0 for none.
+        prefix: The topic prefix.
+        workloads: The folder of workload bindings. Required for a new broker folder.
+        builtin_workloads: The folder of the bindings that `workloads` extends; empty for none.
+        run_as: The user that mosquitto switches to when started as root.
     """
 
     listen: str | None = None
@@ -44,10 +44,10 @@ class Wishes:
 
 
 def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
-    """Fill in what was not said from the folder's present state, else with defaults.
+    """Complete the requested settings from the folder's existing site, or with defaults.
 
     Raises:
-        UsageProblem: the address is none, or only this machine reaches it.
+        UsageProblem: If the listen address is missing, invalid or a loopback address.
     """
     before = folder.site() if folder.exists else None
     if wishes.listen is None and before is None:
@@ -60,7 +60,7 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
             f"only this machine reaches {listen}, and needs neither passwords nor certificates: "
             "`roost up` serves it as it is. Name an address that devices reach"
         )
-    kept = before if before is not None and before.listen == listen else None
+    same_address = before if before is not None and before.listen == listen else None
     loopback = wishes.loopback_port
     if loopback is None:
         loopback = before.loopback_port or 0 if before else _LOOPBACK_PORT
@@ -70,8 +70,8 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
     if builtin is None:
         builtin = before.builtin_workloads if before else ""
     chosen = tuple(map(parse_host, wishes.hosts))
-    hosts = chosen or (kept and present_hosts(kept)) or own_addresses(listen)
-    given = before.given_certificate if before else False
+    hosts = chosen or (same_address and present_hosts(same_address)) or own_addresses(listen)
+    is_external = before.given_certificate if before else False
     prefix = wishes.prefix if wishes.prefix is not None else before.prefix if before else ""
     return Site(
         listen=listen,
@@ -84,7 +84,9 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
         workloads=str(workloads),
         builtin_workloads=builtin,
         run_as=wishes.run_as or default_user(folder.paths.root),
-        given_certificate=given,
-        chosen_hosts=bool(wishes.hosts) or (kept is not None and kept.chosen_hosts),
-        name=name_by_host(hosts[0]) if given else (before.name if before else "") or default_name(),
+        given_certificate=is_external,
+        chosen_hosts=bool(wishes.hosts) or (same_address is not None and same_address.chosen_hosts),
+        name=name_by_host(hosts[0])
+        if is_external
+        else (before.name if before else "") or default_name(),
     )

@@ -1,8 +1,8 @@
-"""TCP ports of this machine: a free one, and who holds a taken one.
+"""Local TCP ports: finding a free one, and identifying the process that listens on one.
 
-Linux keeps the listeners in /proc/net/tcp and tcp6 (proc(5)): the local address in hex, the state
-(0A is LISTEN), the owner's uid and the socket's inode. The process is the one with that inode
-among its open files.
+Linux lists listeners in /proc/net/tcp and tcp6 (see proc(5)) with the local address in hex, the
+state (0A is LISTEN), the owner's uid and the socket's inode. The listening process is the one that
+has that inode open.
 """
 
 import socket
@@ -17,12 +17,12 @@ _LOOPBACK = "127.0.0.1"
 
 @dataclass(frozen=True)
 class Holder:
-    """Who listens on a port.
+    """The process that listens on a port.
 
     Attributes:
-        pid: the process, or None where this user may not look.
-        command: its command line, or an empty string.
-        user: the login name of its owner.
+        pid: The process id, or None if this user is not permitted to see it.
+        command: The command line, or an empty string if unknown.
+        user: The owner's login name.
     """
 
     pid: int | None
@@ -36,14 +36,14 @@ class Holder:
 
 
 def free_port() -> int:
-    """A loopback port nobody listens on now."""
+    """Return a loopback port that is currently free."""
     with socket.socket() as probe:
         probe.bind((_LOOPBACK, 0))
         return int(probe.getsockname()[1])
 
 
 def holder_of(port: int, proc: Path = Path("/proc")) -> Holder | None:
-    """Who listens on `port` on any local address; None if nobody, or nobody tells."""
+    """Return the listener on `port` at any local address, or None if none can be found."""
     if sys.platform != "linux":
         return _own_holder_of(port)
     for table in ("tcp", "tcp6"):
@@ -55,38 +55,40 @@ def holder_of(port: int, proc: Path = Path("/proc")) -> Holder | None:
 
 
 def _own_holder_of(port: int) -> Holder | None:
-    """The same without /proc: macOS tells of this user's processes alone."""
+    """Find the listener without /proc. macOS only reveals the current user's processes."""
     import psutil  # noqa: PLC0415 - not installed on Linux
 
     for process in psutil.process_iter():
         with suppress(psutil.Error):
-            listens = (e for e in process.net_connections("tcp") if e.status == psutil.CONN_LISTEN)
-            if any(each.laddr.port == port for each in listens):
+            listeners = (
+                e for e in process.net_connections("tcp") if e.status == psutil.CONN_LISTEN
+            )
+            if any(conn.laddr.port == port for conn in listeners):
                 return Holder(process.pid, " ".join(process.cmdline()), process.username())
     return None
 
 
 def _listeners(table: Path, port: int) -> list[tuple[str, int]]:
-    """(socket inode, uid) of each listener on `port`."""
+    """Return the (socket inode, uid) of each listener on `port`."""
     try:
         lines = table.read_text().splitlines()[1:]
     except OSError:
         return []
-    found = []
+    listeners = []
     for line in lines:
         fields = line.split()
         if fields[3] == _LISTEN and int(fields[1].rpartition(":")[2], 16) == port:
-            found.append((fields[9], int(fields[7])))
-    return found
+            listeners.append((fields[9], int(fields[7])))
+    return listeners
 
 
 def _pid_of(inode: str, proc: Path) -> int | None:
-    wanted = f"socket:[{inode}]"
+    link_target = f"socket:[{inode}]"
     for process in proc.iterdir():
         if not process.name.isdigit():
             continue
         try:
-            if any(str(fd.readlink()) == wanted for fd in (process / "fd").iterdir()):
+            if any(str(fd.readlink()) == link_target for fd in (process / "fd").iterdir()):
                 return int(process.name)
         except OSError:  # another user's process, or one that has just ended
             continue

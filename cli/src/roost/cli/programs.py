@@ -1,7 +1,7 @@
-"""The file in which a device's owner allows programs, as the owner reads and changes it.
+"""Reading and editing the file in which a device's owner allows programs.
 
-What a person wrote there stays as it is, but for the program that is changed; the file is replaced
-as a whole, so that a proplet never reads a part of it.
+Hand-written content is preserved, except for the program being changed. The file is replaced
+atomically, so that a proplet never reads a partial one.
 """
 
 import json
@@ -30,7 +30,7 @@ from roost.wire.message import describe
 
 _PROBE_S = 60.0
 _ON_ONE_LINE = 8
-#: What a Python needs beside its own files: where it finds packages.
+# Prints the paths in which a Python interpreter looks for packages.
 _PROBE = """
 import json, site, sys
 users = site.getuserbase() if site.ENABLE_USER_SITE else None
@@ -38,7 +38,7 @@ print(json.dumps([sys.path, [sys.prefix, sys.base_prefix], users]))
 """
 _FIRST_LINES = 1024
 _TRAIN = "roost.train"
-#: Also as pip begins scripts in folders whose path is too long for a first line.
+# Matches a Python shebang, including the /bin/sh form that pip writes for long paths.
 _INTERPRETER = re.compile(rb"#!(/bin/sh\n'''exec' )?\"?(?P<python>/[^\n\"]*/python[0-9.]*)[ \"\n]")
 _HEADER = re.compile(
     r"""\s*\[\s*program\s*\.\s*(?P<quote>["']?)(?P<name>[^"'\]]*?)(?P=quote)\s*[.\]]"""
@@ -54,52 +54,52 @@ no_sandbox_option = click.option(
 
 
 def demand_consent(out: Output, *, is_given: bool) -> None:
-    """Say what cannot be guarded here, before a program is allowed.
+    """Require the owner's consent before allowing a program on a machine without a sandbox.
 
     Raises:
-        UsageProblem: something cannot, and the owner has not agreed.
+        UsageProblem: If there is no sandbox and `--no-sandbox` was not given.
     """
-    if (why := missing()) is None:
+    if (cause := missing()) is None:
         return
-    open_to = (
-        f"{why}, so the program runs with your own rights: it reaches the network and all your "
+    warning = (
+        f"{cause}, so the program runs with your own rights: it reaches the network and all your "
         "files, also this device's password, its keys, and data that `roost data allow` guards. "
         "Those rules hold for what it hands to Roost, not for what it sends by itself"
     )
     if not is_given:
-        raise UsageProblem(f"{open_to}. If you trust it, say --no-sandbox")
-    out.note(open_to)
+        raise UsageProblem(f"{warning}. If you trust it, say --no-sandbox")
+    out.note(warning)
 
 
 def common_files(state: StateDir) -> dict[Path, str]:
-    """The files that allow programs to this whole machine, and whose proplets read them.
+    """Return the machine-wide program files, each with a label for the proplets that read it.
 
-    That is the one for `roost up`, that of a board that joined, and that of a device whose
-    settings are in the environment or the working directory.
+    These are the files of `roost up`, of an enrolled device, and of a device that is configured in
+    the environment or the working directory.
     """
-    joined = {state.board / "data" / NAME: "board"} if state.has_joined else {}
+    enrolled = {state.board / "data" / NAME: "board"} if state.has_joined else {}
     managed = {state.programs_of(name) for name in state.proplet_names()}
     for device in local_proplets.find(state):
         file = device.programs[0]
-        if file not in managed and file.resolve() not in map(Path.resolve, joined):
-            joined[file] = device.name
-    ours = {state.programs: "all"} if state.proplet_names() or not joined else {}
-    return {**ours, **joined}
+        if file not in managed and file.resolve() not in map(Path.resolve, enrolled):
+            enrolled[file] = device.name
+    shared = {state.programs: "all"} if state.proplet_names() or not enrolled else {}
+    return {**shared, **enrolled}
 
 
 def is_read(state: StateDir) -> bool:
-    """Whether a proplet of this machine reads any of these files, as far as this user can see."""
+    """Return whether any local proplet that this user can see reads a program file."""
     return bool(state.proplet_names()) or list(common_files(state)) != [state.programs]
 
 
 def files(state: StateDir) -> dict[Path, str]:
-    """The same, and the files of single proplets of `roost up`."""
+    """Return `common_files` plus the existing files of individual `roost up` proplets."""
     single = {state.programs_of(name): name for name in state.proplet_names()}
     return {**common_files(state), **{file: name for file, name in single.items() if file.exists()}}
 
 
 def that_can_send(state: StateDir, images: Collection[str]) -> list[str]:
-    """Those of these images that are programs of this machine with a way to the network."""
+    """Return the names of the local programs among `images` that have network access."""
     allowed = [entries for file in files(state) for entries in read(file).items()]
     return sorted(
         {
@@ -111,59 +111,59 @@ def that_can_send(state: StateDir, images: Collection[str]) -> list[str]:
 
 
 def read(file: Path) -> dict[str, Entry]:
-    """What it allows; nothing if there is no such file.
+    """Return the programs that the file allows, or none if it does not exist.
 
     Raises:
-        UsageProblem: it has errors, or cannot be read.
+        UsageProblem: If the file is invalid or unreadable.
     """
     try:
         return read_entries(str(file), file.read_bytes())
     except FileNotFoundError:
         return {}
-    except OSError as problem:
-        raise UsageProblem(f"cannot read {file}: {problem.strerror}") from problem
-    except EntriesInvalid as problem:
-        raise UsageProblem(f"{problem}; correct it by hand: nothing in it counts now") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot read {file}: {error.strerror}") from error
+    except EntriesInvalid as error:
+        raise UsageProblem(f"{error}; correct it by hand: nothing in it counts now") from error
 
 
 def entry_of(command: Sequence[str], folder: Path, **more: Any) -> Entry:
-    """An entry for a command as it would run in `folder` now.
+    """Build the entry for a command as it would currently run in `folder`.
 
     Args:
-        command: its words; the first one is looked for as a shell does.
-        folder: the folder that it runs in.
-        more: other fields of the entry.
+        command: The command line. The executable is looked up as a shell would.
+        folder: The working directory.
+        more: Other fields of the entry.
 
     Raises:
-        UsageProblem: there is no such command or folder, or a field cannot be used.
+        UsageProblem: If the command or folder does not exist, or a field is invalid.
     """
     folder = folder.expanduser().absolute()
     if not folder.is_dir():
         raise UsageProblem(f"there is no folder {folder}")
     path = _find(command[0], folder)
     env = dict(more.pop("env", {}))
-    read, found = _needed_by(path, env)
-    # Such as a script that lies elsewhere: the program would say that there is no such file.
+    read, python_env = _needed_by(path, env)
+    # Expose files named by absolute path, such as a script, which the sandbox would otherwise hide.
     read += [word for word in (path, *command[1:]) if word[:1] == "/" and os.path.isfile(word)]  # noqa: PTH113 - a word of any length
-    wanted = {
+    fields = {
         "command": [path, *command[1:]],
         "folder": str(folder),
-        "env": {**found, **env},
+        "env": {**python_env, **env},
         "read": [*more.pop("read", ()), *_outside(read, folder)],
         **more,
     }
     try:
-        return Entry.model_validate_json(json.dumps(wanted))
-    except (ValidationError, UnicodeError) as problem:
-        said = describe(problem) if isinstance(problem, ValidationError) else str(problem)
-        raise UsageProblem(said) from problem
+        return Entry.model_validate_json(json.dumps(fields))
+    except (ValidationError, UnicodeError) as error:
+        message = describe(error) if isinstance(error, ValidationError) else str(error)
+        raise UsageProblem(message) from error
 
 
 def apart(entry: Entry) -> Entry:
-    """The entry for several devices of one machine: a script that trains does not mix their files.
+    """Adapt an entry so that simulated devices running a training script do not share files.
 
-    Each one would save its `best.pt` in the same place, and load another's. Other programs change
-    the folders themselves, as their owner said.
+    Otherwise each device would save its `best.pt` to the same path and load another's. Other
+    programs write to the folders directly, as their owner specified.
     """
     folders = tuple(path for path in entry.write if Path(path).is_dir())
     if not folders or not _trains(entry):
@@ -173,18 +173,18 @@ def apart(entry: Entry) -> Entry:
 
 
 def _trains(entry: Entry) -> bool:
-    """Whether a command is a script with the lines of `roost.train`."""
+    """Return whether the command runs a script that uses `roost.train`."""
     if _TRAIN in entry.command:
         return True
     scripts = [Path(entry.folder, word) for word in entry.command[1:] if word.endswith(".py")]
-    return any(each.is_file() and _TRAIN.encode() in each.read_bytes() for each in scripts)
+    return any(script.is_file() and _TRAIN.encode() in script.read_bytes() for script in scripts)
 
 
 def allow(file: Path, name: str, entry: Entry) -> None:
-    """Allow a program, durably, in the place of what its name stood for.
+    """Allow a program by writing it to the file, replacing any entry with the same name.
 
     Raises:
-        UsageProblem: the file has errors, or cannot be written.
+        UsageProblem: If the file is invalid or cannot be written.
     """
     with editing(file) as target:
         before = read(target)
@@ -194,10 +194,10 @@ def allow(file: Path, name: str, entry: Entry) -> None:
 
 
 def forbid(file: Path, name: str) -> bool:
-    """Forbid a program; whether it was allowed.
+    """Remove a program from the file, and return whether it was there.
 
     Raises:
-        UsageProblem: the file has errors, or cannot be written.
+        UsageProblem: If the file is invalid or cannot be written.
     """
     if name not in read(file):
         return False
@@ -208,21 +208,21 @@ def forbid(file: Path, name: str) -> bool:
 
 
 def _write(file: Path, text: str, wanted: Mapping[str, Entry]) -> None:
-    """Replace the file, if that gives what is wanted."""
+    """Replace the file with `text`, after checking that it parses to the `wanted` entries."""
     try:
-        found = read_entries(str(file), text.encode())
+        parsed = read_entries(str(file), text.encode())
     except (EntriesInvalid, UnicodeError):
-        found = {}
-    if found != wanted:
+        parsed = {}
+    if parsed != wanted:
         raise UsageProblem(f"{file} says this in a way that only you can change: do it by hand")
     try:
         write_whole(file, text.encode())
-    except OSError as problem:
-        raise UsageProblem(f"cannot write {file}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot write {file}: {error.strerror}") from error
 
 
 def _without(file: Path, name: str) -> str:
-    """The file's text without a program."""
+    """Return the file's text without the named program's tables."""
     if not file.exists():
         return ""
     kept, inside = [], False
@@ -237,47 +237,47 @@ def _without(file: Path, name: str) -> str:
 
 def _section(name: str, entry: Entry) -> str:
     key = name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else _quoted(name)
-    said = entry.model_dump(mode="json", exclude_defaults=True)
-    lines = [f"{field} = {_value(value)}\n" for field, value in said.items()]
+    fields = entry.model_dump(mode="json", exclude_defaults=True)
+    lines = [f"{field} = {_value(value)}\n" for field, value in fields.items()]
     return f"[program.{key}]\n{''.join(lines)}"
 
 
 def _value(value: object) -> str:
     if isinstance(value, Mapping):
-        return "{ " + ", ".join(f"{name} = {_value(each)}" for name, each in value.items()) + " }"
+        return "{ " + ", ".join(f"{name} = {_value(item)}" for name, item in value.items()) + " }"
     if isinstance(value, list):
         if len(value) > _ON_ONE_LINE:
-            return "[\n" + "".join(f"    {_value(each)},\n" for each in value) + "]"
+            return "[\n" + "".join(f"    {_value(item)},\n" for item in value) + "]"
         return f"[{', '.join(map(_value, value))}]"
     return _quoted(value)
 
 
 def _quoted(value: object) -> str:
-    """A value as TOML has it; JSON's escapes and numbers are among TOML's."""
+    """Format a scalar as TOML. JSON's escapes and numbers are valid in TOML."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
 
 
 def _find(command: str, folder: Path) -> str:
     is_path = "/" in command or os.sep in command
-    found = shutil.which(str(folder / command) if is_path else command)
-    if found is None:
-        what = "no program that may be run" if is_path else "no such command here"
-        raise UsageProblem(f"{command}: {what}; give it as you would in a shell, in {folder}")
-    return str(Path(found).absolute())
+    executable = shutil.which(str(folder / command) if is_path else command)
+    if executable is None:
+        reason = "no program that may be run" if is_path else "no such command here"
+        raise UsageProblem(f"{command}: {reason}; give it as you would in a shell, in {folder}")
+    return str(Path(executable).absolute())
 
 
 def _needed_by(path: str, env: Mapping[str, str]) -> tuple[list[str], dict[str, str]]:
-    """The folders that a command lies in, links followed, and where a Python has its packages."""
-    folders = [each.parent for each in _links(Path(path))]
-    # What lies in /bin is the system's, and does not need all of /.
-    places = [each.parent for each in folders if each.name == "bin" and each != Path("/bin")]
-    needed = [str(each) for each in places]
+    """Return the folders and variables that a command needs, including a Python's package paths."""
+    folders = [p.parent for p in _links(Path(path))]
+    # Use the prefix above each bin/, except for /bin, which would expose all of /.
+    install_roots = [p.parent for p in folders if p.name == "bin" and p != Path("/bin")]
+    needed = [str(p) for p in install_roots]
     python = _python_of(Path(path))
     if python is None:
         return needed, {}
-    system = os.environ if sys.platform == "win32" else {}  # no Python starts there without
+    system = os.environ if sys.platform == "win32" else {}  # Python needs these on Windows.
     try:
-        done = subprocess.run(  # noqa: S603 - the owner's own interpreter
+        result = subprocess.run(  # noqa: S603 - the owner's own interpreter
             [python, "-c", _PROBE],
             env={**system, "PATH": os.defpath, "HOME": str(Path.home()), **env},
             cwd="/",
@@ -285,25 +285,25 @@ def _needed_by(path: str, env: Mapping[str, str]) -> tuple[list[str], dict[str, 
             timeout=_PROBE_S,
             check=True,
         )
-        packages, prefixes, user_base = json.loads(done.stdout)
-    except (OSError, subprocess.SubprocessError, ValueError) as problem:
-        raise UsageProblem(f"{python} does not run: {problem}") from problem
-    # The program has a home of its own, and would look for the user's packages there.
-    more = {"PYTHONUSERBASE": user_base} if user_base and Path(user_base).is_dir() else {}
-    return [*needed, *packages, *prefixes], more
+        packages, prefixes, user_base = json.loads(result.stdout)
+    except (OSError, subprocess.SubprocessError, ValueError) as error:
+        raise UsageProblem(f"{python} does not run: {error}") from error
+    # The sandbox has a separate home, where Python would look for the user's packages.
+    extra_env = {"PYTHONUSERBASE": user_base} if user_base and Path(user_base).is_dir() else {}
+    return [*needed, *packages, *prefixes], extra_env
 
 
 def _python_of(path: Path) -> str | None:
-    """The interpreter that a command is, or that a script such as `torchrun` names; None: none."""
+    """Return the command if it is Python, else the Python in its shebang, else None."""
     if path.name.startswith("python"):
         return str(path)
     with path.open("rb") as file:
-        found = _INTERPRETER.match(file.read(_FIRST_LINES))
-    return None if found is None else os.fsdecode(found["python"])
+        shebang = _INTERPRETER.match(file.read(_FIRST_LINES))
+    return None if shebang is None else os.fsdecode(shebang["python"])
 
 
 def _links(path: Path) -> Iterator[Path]:
-    """The file and, if it is a link, all that it leads to."""
+    """Yield the path and each target in its chain of symbolic links."""
     yield path
     while path.is_symlink():
         path = Path(os.path.normpath(path.parent / path.readlink()))
@@ -311,13 +311,13 @@ def _links(path: Path) -> Iterator[Path]:
 
 
 def _outside(paths: Sequence[str], folder: Path) -> list[str]:
-    """Those that a program would not see anyway, the outermost ones."""
-    seen = [folder, *(Path("/", name) for name in SYSTEM)]
-    for path in sorted({Path(each) for each in paths}):
+    """Return the outermost existing paths that the sandbox does not already expose."""
+    visible = [folder, *(Path("/", name) for name in SYSTEM)]
+    for path in sorted({Path(other) for other in paths}):
         if (
             path.is_absolute()
             and path.exists()
-            and not any(path.is_relative_to(each) for each in seen)
+            and not any(path.is_relative_to(other) for other in visible)
         ):
-            seen.append(path)
-    return [str(path) for path in seen[1 + len(SYSTEM) :]]
+            visible.append(path)
+    return [str(path) for path in visible[1 + len(SYSTEM) :]]

@@ -1,4 +1,4 @@
-"""Progress and outcome of rounds, in words for people."""
+"""Human-readable progress and outcomes of rounds and experiments."""
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,7 +13,7 @@ from roost.client.faults import kind, some
 from roost.client.reserve import reserve_lines
 from roost.client.table import rounded
 from roost.client.time_left import time_left, with_time_left
-from roost.client.words import percent as percent  # noqa: PLC0414 - programs have it from here
+from roost.client.words import percent as percent  # noqa: PLC0414 - re-exported for programs
 from roost.protocol.round.baseline import BASELINE, MEAN_PROBABILITY, POSITIVE_SHARE
 from roost.protocol.round.label import is_of_rollback
 from roost.protocol.round.means import SPREAD, WORST_TENTH
@@ -35,7 +35,7 @@ from roost.protocol.task.state import TaskState
 
 _SHOWN: Final = 3
 _DEVICES_SHOWN: Final = 10
-#: For a metric, the one that is shown beside it for comparison, and its label.
+# Maps a metric to the reference metric shown next to it, and that metric's label.
 _REFERENCES: Final = {
     "accuracy": (BASELINE, "majority class"),
     MEAN_PROBABILITY: (POSITIVE_SHARE, "observed"),
@@ -43,7 +43,7 @@ _REFERENCES: Final = {
 
 
 class RoundTeller:
-    """Shows a round's progress, and notes once that a participant failed or is needed and away."""
+    """A reporter of a round's progress, its first failure and any required offline participants."""
 
     def __init__(self, out: Output) -> None:
         self._out = out
@@ -52,11 +52,11 @@ class RoundTeller:
         self._tasks: dict[str, TaskState] = {}
 
     def hear(self, task: TaskState) -> None:
-        """Show the progress anew: how far its tasks are tells how long the round goes on."""
+        """Refresh the progress line, using a task's progress to estimate the time remaining."""
         self._tasks[task.task_id] = task
         if self._last is not None:
-            state, came_at = self._last
-            age_s = time.monotonic() - came_at
+            state, received_at = self._last
+            age_s = time.monotonic() - received_at
             self._out.status(state_text(state, tasks=self._tasks.values(), age_s=age_s))
 
     def tell(self, state: RoundState) -> None:
@@ -68,8 +68,8 @@ class RoundTeller:
         if state.failed and not self._told_failure:
             # The outcome lists all failures; the first one explains now why the round takes long.
             self._told_failure = True
-            who, why = next(iter(state.failed.items()))
-            self._out.note(f"{who} failed: {why}")
+            device, reason = next(iter(state.failed.items()))
+            self._out.note(f"{device} failed: {reason}")
         if not self._told_absence and _needs_absent(state):
             self._told_absence = True
             self._out.note(
@@ -79,15 +79,15 @@ class RoundTeller:
 
 
 def _needs_absent(state: RoundState) -> bool:
-    """Whether the quorum cannot be reached without a participant that is offline."""
-    there = state.participants - len(state.offline) - state.failures
-    return bool(state.offline) and there < state.must_answer
+    """Return whether the quorum cannot be reached without an offline participant."""
+    available = state.participants - len(state.offline) - state.failures
+    return bool(state.offline) and available < state.must_answer
 
 
 def state_text(
     state: RoundState, *, message: bool = True, tasks: Iterable[TaskState] = (), age_s: float = 0.0
 ) -> str:
-    """A round's progress in one line, with its `message` or without; the rest is `time_left`'s."""
+    """Format a round's progress on one line. `tasks` and `age_s` are passed to `time_left`."""
     parts = [
         f"round {state.round_id}: {state.state}",
         f"{state.updates} of {state.participants} updates"
@@ -96,8 +96,8 @@ def state_text(
     if (left := time_left(state, tasks, age_s)) is not None:
         parts.append(str(left))
     if state.missing and not state.state.final:
-        away = set(state.offline)
-        names = [f"{who} (offline)" if who in away else who for who in state.missing]
+        offline = set(state.offline)
+        names = [f"{name} (offline)" if name in offline else name for name in state.missing]
         parts.append("waiting for " + some(names, _SHOWN, state.participants - state.updates))
     if state.failed:
         parts.append("failed: " + some(list(state.failed), _SHOWN, state.failures))
@@ -107,18 +107,18 @@ def state_text(
 
 
 def staleness_text(staleness: Mapping[str, int], updates: int) -> str:
-    """How late some of the updates were, such as ` (2 of them 1 to 3 rounds late)`; or nothing."""
+    """Format the updates' staleness, as in ` (2 of them 1 to 3 rounds late)`; empty if none."""
     if not staleness:
         return ""
     least, most = min(staleness.values()), max(staleness.values())
     rounds = "1 round" if most == 1 else f"{most} rounds"
     late = f"{least} to {rounds}" if least < most else rounds
-    some_ = f"{len(staleness)} of them " if len(staleness) < updates else ""
-    return f" ({some_}{late} late)"
+    subset = f"{len(staleness)} of them " if len(staleness) < updates else ""
+    return f" ({subset}{late} late)"
 
 
 def metrics_text(metrics: Mapping[str, float]) -> str:
-    """Numbers by name in one line."""
+    """Format metrics as names and values on one line."""
     return ", ".join(
         f"{name} {rounded(value)}{_reference(metrics, name, rounded)}"
         for name, value in _without_references(metrics)
@@ -140,7 +140,7 @@ def _without_references(metrics: Mapping[str, float]) -> list[tuple[str, float]]
 
 
 def evaluation_text(evaluation: Evaluation) -> str:
-    """How good a model is, such as `accuracy 0.9712, loss 0.103 on 150 samples`; or nothing."""
+    """Format an evaluation, as in `accuracy 0.9712, loss 0.103 on 150 samples`; empty if none."""
     if not evaluation:
         return ""
     parts = [
@@ -152,7 +152,7 @@ def evaluation_text(evaluation: Evaluation) -> str:
 
 
 def _measures(evaluation: Mapping[str, float]) -> list[tuple[str, float]]:
-    """What was measured, without how many samples it was and how unlike devices are."""
+    """Return the evaluation's metrics, without the sample count and the spread across devices."""
     return [
         (name, value)
         for name, value in _without_references(evaluation)
@@ -161,7 +161,7 @@ def _measures(evaluation: Mapping[str, float]) -> list[tuple[str, float]]:
 
 
 def share_text(measured: Mapping[str, float]) -> str:
-    """How good a model is, such as `accuracy 97.1%   loss 0.103`."""
+    """Format metrics with accuracies as percentages, as in `accuracy 97.1%   loss 0.103`."""
 
     def said(name: str, value: float) -> str:
         return percent(value) if "accuracy" in name and value <= 1 else f"{value:.4g}"
@@ -177,12 +177,12 @@ def share_text(measured: Mapping[str, float]) -> str:
 
 
 def spent_text(spent: Spent | None) -> str:
-    """What rounds with noise have spent so far, such as `, epsilon 2.41`; or nothing."""
+    """Format the privacy budget spent so far, as in `, epsilon 2.41`; empty without noise."""
     return "" if spent is None else f", epsilon {shown(spent.epsilon)}"
 
 
 def experiment_text(state: ExperimentState) -> str:
-    """How far an experiment is, or how it ended."""
+    """Format an experiment's progress or outcome."""
     done = {"name": state.experiment_id, "done": state.rounds_completed, "rounds": state.rounds}
     if state.state is ExperimentStatus.COMPLETED:
         until = (state.order or {}).get("until") or {}
@@ -200,32 +200,37 @@ def experiment_text(state: ExperimentState) -> str:
 def best_text(best: ModelVersion, line: ModelLine, end: ExperimentState) -> str:
     """Describe an experiment's best version.
 
-    Where rounds do not wait for slow devices, few devices begin with a version and measure it.
+    With asynchronous aggregation, few devices start from any one version and evaluate it, so the
+    text warns if many versions were not evaluated.
     """
-    on = "of the test set" if best.test else "held out"
-    found = f"{best.topic}, {evaluation_text(best.test or best.evaluation)} {on}"
-    made = [each for each in line.versions if each.publish_id.startswith(f"{end.experiment_id}:")]
-    measured = sum(bool(each.test or each.evaluation) for each in made)
-    is_late = bool((end.order or {}).get("max_staleness"))
-    is_known = 2 * measured >= len(made) - 1 if is_late else measured > 0
+    dataset = "of the test set" if best.test else "held out"
+    summary = f"{best.topic}, {evaluation_text(best.test or best.evaluation)} {dataset}"
+    made = [
+        version
+        for version in line.versions
+        if version.publish_id.startswith(f"{end.experiment_id}:")
+    ]
+    measured = sum(bool(version.test or version.evaluation) for version in made)
+    is_async = bool((end.order or {}).get("max_staleness"))
+    is_known = 2 * measured >= len(made) - 1 if is_async else measured > 0
     if is_known or is_of_rollback(best.publish_id):
-        return f"best version: {found}"
+        return f"best version: {summary}"
     return (
-        f"best of the versions that were measured: {found}. Not measured: {len(made) - measured} "
+        f"best of the versions that were measured: {summary}. Not measured: {len(made) - measured} "
         f"of {len(made)} new ones; with `--evaluate-every` more are"
     )
 
 
 def _unequal(evaluation: Evaluation, name: str) -> str:
-    """How unlike a number is for several participants, where that is known."""
-    worst, spread = (evaluation.get(f"{name}_{each}") for each in (WORST_TENTH, SPREAD))
+    """Format a metric's worst tenth and spread across participants; empty if unknown."""
+    worst, spread = (evaluation.get(f"{name}_{suffix}") for suffix in (WORST_TENTH, SPREAD))
     if worst is None or spread is None:
         return ""
     return f" (worst tenth {rounded(worst)}, spread {rounded(spread)})"
 
 
 def device_lines(complete: RoundComplete, numbers: Mapping[str, Numbers]) -> list[str]:
-    """What devices measured, a line for each; those for whom the model is worst come first."""
+    """Return a line of metrics for each of the ten worst devices, worst first."""
     if not numbers:
         return []
 
@@ -234,7 +239,7 @@ def device_lines(complete: RoundComplete, numbers: Mapping[str, Numbers]) -> lis
         return own.get("accuracy", 0.0), -own.get("loss", 0.0)
 
     worst = sorted(numbers, key=rank)
-    lines = [f"    {who}: {_device_text(numbers[who])}" for who in worst[:_DEVICES_SHOWN]]
+    lines = [f"    {name}: {_device_text(numbers[name])}" for name in worst[:_DEVICES_SHOWN]]
     more = len(worst) - len(lines)
     when = "on each device" if complete.measure_on else "on each device while training"
     rest = [f"    and {more} more, which `--json` shows"] if more else []
@@ -243,36 +248,36 @@ def device_lines(complete: RoundComplete, numbers: Mapping[str, Numbers]) -> lis
 
 def _device_text(numbers: Numbers) -> str:
     samples = numbers.get(NUM_SAMPLES)
-    said = metrics_text({name: n for name, n in numbers.items() if name != NUM_SAMPLES})
-    return said if samples is None else f"{said} on {samples} samples".lstrip()
+    text = metrics_text({name: n for name, n in numbers.items() if name != NUM_SAMPLES})
+    return text if samples is None else f"{text} on {samples} samples".lstrip()
 
 
 def strategy_text(complete: RoundComplete) -> str:
-    """How a round's updates were averaged, such as `fedavgm (lr 1, momentum 0.9)`."""
+    """Format a round's aggregation strategy, as in `fedavgm (lr 1, momentum 0.9)`."""
     settings = ", ".join(f"{k} {v:g}" for k, v in (complete.strategy_settings or {}).items())
-    anew = ", which began anew" if complete.strategy_resumed is False else ""
-    return f"{complete.strategy}{settings and f' ({settings})'}{anew}"
+    restarted = ", which began anew" if complete.strategy_resumed is False else ""
+    return f"{complete.strategy}{settings and f' ({settings})'}{restarted}"
 
 
 def measured_text(complete: RoundComplete) -> str:
-    """How good a round found the model that it measured."""
-    found = evaluation_text(complete.base_evaluation)
-    who = [name for name, said in complete.verdicts.items() if said == "accepted"]
-    where = f"of {some(who, _SHOWN)}" if complete.measure_on is MeasureOn.ALL else "held out"
-    return f"  {complete.base_model}: {found} {where}{spent_text(complete.privacy)}"
+    """Format the result of an evaluation round."""
+    metrics = evaluation_text(complete.base_evaluation)
+    names = [name for name, verdict in complete.verdicts.items() if verdict == "accepted"]
+    where = f"of {some(names, _SHOWN)}" if complete.measure_on is MeasureOn.ALL else "held out"
+    return f"  {complete.base_model}: {metrics} {where}{spent_text(complete.privacy)}"
 
 
 def _traffic_text(complete: RoundComplete) -> str:
-    """How much a round sent over the devices' lines, where that is known."""
+    """Format a round's network traffic to and from devices; empty if unknown."""
     return f", {max(0.01, round(complete.traffic / 1e6, 2)):.10g} MB" if complete.traffic else ""
 
 
 def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
-    """A round's outcome for people; several lines if something was odd.
+    """Format a round's outcome, with additional lines for warnings and details.
 
     Args:
-        complete: the outcome.
-        faults: lines on the participants that failed, as `fault_lines` makes them.
+        complete: The round's outcome.
+        faults: Lines about failed participants, from `fault_lines`.
     """
     if complete.measure_on is not None and complete.outcome is RoundStatus.COMPLETED:
         warning = f"\n  warning: {complete.message}" if complete.message else ""
@@ -294,19 +299,19 @@ def complete_text(complete: RoundComplete, faults: Sequence[str] = ()) -> str:
         head = (
             f"round {complete.round_id} {complete.outcome}: {complete.message or complete.reason}"
         )
-    # Where a sum stays closed, its message says who was missing; the others handed in.
+    # If a sum cannot be unmasked, the message already names the missing devices.
     verdicts = {} if complete.reason == NO_SUM.name else complete.verdicts
-    silent = sorted(name for name, said in verdicts.items() if kind(said) == "missing")
-    # Of a round that completed more than that is said only if their updates may still count.
+    silent = sorted(name for name, verdict in verdicts.items() if kind(verdict) == "missing")
+    # In a completed round, missing devices are "still training" if their updates may yet count.
     may_count = {complete.verdicts[name] for name in silent} - {"missing"}
     awaited = complete.model_topic is not None and may_count
     warned = complete.model_topic is not None and complete.message is not None
     lines = [f"  warning: {complete.message}"] if warned else []
     if complete.strategy is not None and complete.model_topic is not None:
         lines.append(f"  averaged by {strategy_text(complete)}")
-    lines += [f"  {each}" for each in reserve_lines(complete)]
-    said = "still training: " if awaited else "no update from "
-    lines += [f"  {said}{some(silent, _SHOWN)}"] if silent else []
+    lines += [f"  {line}" for line in reserve_lines(complete)]
+    prefix = "still training: " if awaited else "no update from "
+    lines += [f"  {prefix}{some(silent, _SHOWN)}"] if silent else []
     if complete.model_topic is None and complete.privacy is not None:
         lines.append(f"  it counts all the same{spent_text(complete.privacy)}")
     lines += work_lines(complete.work)

@@ -1,9 +1,9 @@
-"""Tells when a Roost is ready: `python -m roost.cli.readiness`, run by `roost up`.
+"""The readiness reporter that `roost up` runs as `python -m roost.cli.readiness`.
 
-Offers the training guest, those of earlier releases, and everything in the state folder's images/
-as blobs, again after every reconnect, because a broker may have forgotten them. Once the proplets
-are there it tells the supervisor what a user can do next; and whenever the coordinator finds models
-on which it starts no round, which on a busy machine may be later.
+It offers the training guest, the guests of earlier releases and the state folder's images/ as
+blobs, and does so again after each reconnect because the broker may have lost them. Once the
+services and proplets are online, it reports to the supervisor. It also reports whenever the
+coordinator finds models that it will not train, which can happen later on a busy machine.
 """
 
 import os
@@ -33,86 +33,87 @@ with quick_imports():
     from roost.site.services import always_started
     from roost.wire.backoff import backoff
 
-#: Environment: the folder of images, and the proplets to wait for, separated by commas.
 IMAGES = "ROOST_DESK_IMAGES"
+"""The environment variable that names the image folder."""
 PROPLETS = "ROOST_DESK_PROPLETS"
-#: Environment: the phone to invite once the bridge is there, if none was ever paired.
+"""The environment variable that lists the proplets to wait for, separated by commas."""
 PHONE = "ROOST_DESK_PHONE"
-#: Environment: the broker's folder, where the site vouches for that phone.
+"""The environment variable that names the phone to invite if none is paired yet."""
 SITE = "ROOST_DESK_SITE"
+"""The environment variable that names the broker's folder, used to certify that phone."""
 _READY_WAIT_S = 60.0
 _INVITED_MINUTES = 60.0
-#: The first and the longest pause between attempts to connect.
 _RETRY_S = (0.2, 5.0)
+"""The initial and maximum delay between connection attempts."""
 _SETTLE_S = 2.0
 _LOOK_EVERY_S = 0.2
 _SERVICES = {each.state.template: each.name for each in always_started() if each.state is not None}
 
 
 def main() -> None:
-    """Offer the images for as long as the process lives; wait for the broker if it is away."""
+    """Offer the images for the life of the process, retrying while the broker is unreachable."""
     configure("readiness", "info", format_in_environment())
     for tries in count(1):
         try:
             _serve()
-        except NoBroker as problem:
-            get_logger().warning("broker.unreachable", why=str(problem))
+        except NoBroker as error:
+            get_logger().warning("broker.unreachable", why=str(error))
             time.sleep(backoff(tries, *_RETRY_S))
-        except UsageProblem as problem:
-            print(f"error: {problem}", file=sys.stderr)
-            sys.exit(problem.exit_code)
+        except UsageProblem as error:
+            print(f"error: {error}", file=sys.stderr)
+            sys.exit(error.exit_code)
 
 
 def _serve() -> None:
     folder = Path(os.environ[IMAGES])
     expected = [name for name in os.environ[PROPLETS].split(",") if name]
-    news: queue.SimpleQueue[Received | None] = queue.SimpleQueue()
+    events: queue.SimpleQueue[Received | None] = queue.SimpleQueue()
     with Wire.connect(os.environ["ROOST_BROKER"]) as wire:
-        wire.session.on_connected = lambda _generation: news.put(None)
+        wire.session.on_connected = lambda _generation: events.put(None)
         _offer_all(wire, folder)
-        found = _ready(wire, expected)
-        report(found)
+        status = _ready(wire, expected)
+        report(status)
         if phone := os.environ.get(PHONE):
             report({"event": "phones", **_invite(wire, phone)})
-        told = found["unadopted"]
-        assert isinstance(told, list)
-        _watch(wire, news)
+        reported = status["unadopted"]
+        assert isinstance(reported, list)
+        _watch(wire, events)
         while True:
-            if (received := news.get()) is None:  # connected again
+            if (received := events.get()) is None:  # reconnected
                 _offer_all(wire, folder)
             else:
-                told = _tell_unadopted(received, told)
+                reported = _tell_unadopted(received, reported)
 
 
 def _offer_all(wire: Wire, folder: Path) -> None:
     log = get_logger()
-    # `roost image push` may have put a copy of a released one into the folder, by the same name.
+    # Deduplicate by name: `roost image push` may have copied a released guest into the folder.
     files = {file.name: file for file in (*released_guests(), *sorted(folder.glob("*.wasm")))}
     for file in (guest_path(), *files.values()):
         try:
             manifest = offer_image(wire, file)
-        except (CliError, OSError) as problem:  # the next reconnect tries again
-            log.warning("image.not_offered", file=file.name, problem=str(problem))
+        except (CliError, OSError) as error:  # Retried at the next reconnect.
+            log.warning("image.not_offered", file=file.name, problem=str(error))
         else:
             log.info("image.offered", file=file.name, image=image_reference(manifest.sha256))
     for package in sorted(folder.with_name(RELEASES).glob("[0-9a-f]*")):
         try:
             wire.offer(package)
-        except (CliError, OSError) as problem:
-            log.warning("package.not_offered", file=package.name, problem=str(problem))
+        except (CliError, OSError) as error:
+            log.warning("package.not_offered", file=package.name, problem=str(error))
 
 
 def _ready(wire: Wire, expected: list[str]) -> dict[str, object]:
-    """What there is, once every service has told its state, or none is loading any more."""
-    start, patience = time.monotonic(), Patience(os.getppid(), _READY_WAIT_S)
+    """Wait until all services and proplets are online or startup stalls; return the status."""
+    start, timeout = time.monotonic(), Patience(os.getppid(), _READY_WAIT_S)
     wire.subscribe(*_SERVICES)
-    told: set[str] = set()
+    seen: set[str] = set()
     while True:
-        told |= _heard(wire, anyway=time.monotonic() - start > _SETTLE_S)
+        seen |= _heard(wire, anyway=time.monotonic() - start > _SETTLE_S)
         online = online_proplets(wire)
-        missing = [service for topic, service in _SERVICES.items() if topic not in told]
+        missing = [service for topic, service in _SERVICES.items() if topic not in seen]
         missing += [name for name in expected if name not in online]
-        if not missing or patience.is_over():
+        if not missing or timeout.is_over():
             break
     wire.unsubscribe(*_SERVICES)
     index = model_index(wire)
@@ -124,13 +125,13 @@ def _ready(wire: Wire, expected: list[str]) -> dict[str, object]:
         "missing": missing,
         "model": newest.topic if newest else None,
         "architecture": newest.architecture if newest else None,
-        "round_id": _unused({each.round_id for each in all_rounds(wire)}),
+        "round_id": _unused({state.round_id for state in all_rounds(wire)}),
         "unadopted": _unadopted(wire),
     }
 
 
 def _unadopted(wire: Wire) -> list[str]:
-    """The models on which the coordinator starts no round, because it did not make them."""
+    """Return the models that the coordinator will not train because it did not create them."""
     return _unadopted_in(wire.retained(COORDINATOR_STATE.template))
 
 
@@ -140,7 +141,7 @@ def _unadopted_in(received: Received | None) -> list[str]:
 
 
 def _watch(wire: Wire, news: queue.SimpleQueue[Received | None]) -> None:
-    """Let what the coordinator says of itself be news, from now on."""
+    """Forward the coordinator's state messages to the queue from now on."""
 
     def take(received: Received, token: Token) -> None:
         wire.session.ack(token)
@@ -150,7 +151,7 @@ def _watch(wire: Wire, news: queue.SimpleQueue[Received | None]) -> None:
 
 
 def _tell_unadopted(received: Received, told: list[str]) -> list[str]:
-    """Report models that were not told of; returns all that there are now."""
+    """Report the unadopted models if any are new, and return the current list."""
     names = _unadopted_in(received)
     if not set(names) <= set(told):
         report({"event": "unadopted", "models": names})
@@ -158,7 +159,7 @@ def _tell_unadopted(received: Received, told: list[str]) -> list[str]:
 
 
 def _invite(wire: Wire, phone: str) -> dict[str, object]:
-    """An invitation for the first phone; where there are some already, how many."""
+    """Invite the first phone, or return the number of phones if some are already paired."""
     try:
         card = bridge_card(wire, _READY_WAIT_S)
         known = len(phones_state(wire).phones)
@@ -172,17 +173,17 @@ def _invite(wire: Wire, phone: str) -> dict[str, object]:
             within_s=_READY_WAIT_S,
             timeout_s=_READY_WAIT_S,
         )
-    except CliError as problem:
-        return {"problem": str(problem)}
+    except CliError as error:
+        return {"problem": str(error)}
     return invited.as_json()
 
 
 def _heard(wire: Wire, *, anyway: bool) -> set[str]:
-    """The services' topics on which something came within a moment.
+    """Return the service topics that receive a live message within a short interval.
 
-    What is retained may be from an earlier run: it counts if nothing newer came for a while, since
-    such a service has a session in which the broker keeps orders for it. A coordinator that never
-    had anything to tell may be silent.
+    A retained state may be from an earlier run, so it only counts with `anyway`, after a settling
+    time. That is safe because the broker queues requests in such a service's session. The
+    coordinator then counts regardless, since it may never have had a state to publish.
     """
     topics = set()
     deadline = time.monotonic() + _LOOK_EVERY_S
@@ -196,7 +197,7 @@ def _heard(wire: Wire, *, anyway: bool) -> set[str]:
 
 
 def _unused(taken: set[object]) -> str:
-    """The first of r-0001, r-0002 … that no known round has."""
+    """Return the first of r-0001, r-0002, … that is not taken."""
     return next(name for n in count(1) if (name := f"r-{n:04d}") not in taken)
 
 

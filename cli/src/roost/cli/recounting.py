@@ -1,4 +1,4 @@
-"""Averages a round's kept updates again, and compares the result with the round's model."""
+"""Verification of a round's model by aggregating its stored updates again."""
 
 import os
 from collections.abc import Iterator
@@ -31,11 +31,11 @@ from roost.wire.refusal import Refused
 
 
 def kept_updates(state: StateDir, round_id: str) -> list[CountedUpdate]:
-    """The updates of a round that the coordinator of this state folder keeps.
+    """Return the updates of a round that the state folder's coordinator has stored.
 
     Raises:
-        UsageProblem: the state folder has no coordinator.
-        CliError: the updates of this round are no longer kept.
+        UsageProblem: If the state folder has no coordinator.
+        CliError: If the round's updates are no longer stored.
     """
     folder = state.service("coordinator")
     if not (folder / DATABASE).exists():
@@ -45,7 +45,7 @@ def kept_updates(state: StateDir, round_id: str) -> list[CountedUpdate]:
         )
     with _opened_copy(folder / DATABASE) as store:
         updates = counted_updates(store, folder / "spool", round_id)
-    if not all(each.path.exists() for each in updates) or not updates:
+    if not all(update.path.exists() for update in updates) or not updates:
         raise _gone(round_id)
     return updates
 
@@ -59,8 +59,8 @@ def _opened_copy(database: Path) -> Iterator[Store]:
             store = Store(
                 copy, CoordinatorCore.kinds, CoordinatorCore.effects, migrations_of(CoordinatorCore)
             )
-        except (StateDamaged, StateNewer) as problem:
-            raise CliError(str(problem).replace(str(copy), str(database))) from problem
+        except (StateDamaged, StateNewer) as error:
+            raise CliError(str(error).replace(str(copy), str(database))) from error
         with closing(store):
             yield store
 
@@ -72,64 +72,66 @@ def recount(
     timeout_s: float,
     state: StateDir,
 ) -> tuple[int, int] | None:
-    """Average the updates again, and compare the result with the model on its topic.
+    """Aggregate the updates again, and compare the result with the published model.
 
     Returns:
-        Of a round whose updates came as one sum, which is added again: how many devices are in it,
-        and how many agreed to that. Else None.
+        With secure aggregation, whose sum is also recomputed: the number of devices in the sum and
+        of committee members who signed that set. Otherwise None.
 
     Raises:
-        CliError: the models differ, or what they are made of is no longer kept.
-        WaitedTooLong: a model did not arrive.
+        CliError: If the models differ, or their inputs are no longer stored.
+        WaitedTooLong: If a model does not arrive in time.
     """
     assert outcome.base_model is not None
     assert outcome.model_topic is not None
     base = find_version(wire, DEFAULT_MODEL_NAME, outcome.base_model)
-    kept = state.service("coordinator") / "models" if outcome.strategy_resumed else None
-    by = _strategy(outcome) if outcome.strategy is not None else None
-    late = {each.late.digest: each.late.model_uri for each in updates if each.late}
+    models_dir = state.service("coordinator") / "models" if outcome.strategy_resumed else None
+    strategy = _strategy(outcome) if outcome.strategy is not None else None
+    late = {update.late.digest: update.late.model_uri for update in updates if update.late}
     try:
         older = {digest: wire.fetch(topic, timeout_s) for digest, topic in late.items()}
         content = wire.fetch(base.topic, timeout_s)
-        before = outcome.non_trainable is None  # the coordinator was of an earlier version
-        made = average_again(content, base.digest, updates, by, kept, older, learns_all=before)
-        found = digest(parse_model(wire.fetch(outcome.model_topic, timeout_s)).tensors)
+        is_legacy = outcome.non_trainable is None  # An earlier release ran this round.
+        made = average_again(
+            content, base.digest, updates, strategy, models_dir, older, learns_all=is_legacy
+        )
+        actual = digest(parse_model(wire.fetch(outcome.model_topic, timeout_s)).tensors)
     except FileNotFoundError:
         raise _gone(outcome.round_id) from None
-    except (Refused, StrategyFailed) as problem:
-        raise CliError(f"round {outcome.round_id} cannot be averaged again: {problem}") from problem
-    if not made == found == outcome.model_digest:
-        file = f", or the file of strategy '{by.name}'," if by is not None else ""
-        why = f". An update{file} was changed since" if found == outcome.model_digest else ""
+    except (Refused, StrategyFailed) as error:
+        raise CliError(f"round {outcome.round_id} cannot be averaged again: {error}") from error
+    if not made == actual == outcome.model_digest:
+        file = f", or the file of strategy '{strategy.name}'," if strategy is not None else ""
+        hint = f". An update{file} was changed since" if actual == outcome.model_digest else ""
         raise CliError(
             f"{outcome.model_topic} is not the average of the updates that the coordinator keeps. "
-            f"The average has the digest {made}, the model on the topic {found}, and the round's "
-            f"outcome names {outcome.model_digest}{why}",
+            f"The average has the digest {made}, the model on the topic {actual}, and the round's "
+            f"outcome names {outcome.model_digest}{hint}",
             expected=made,
-            found=found,
+            found=actual,
         )
     if updates[0].participant != SUM_OF_ALL:
         return None
-    from roost.cli.adding_again import add_parts_again  # noqa: PLC0415 - not for other rounds
+    from roost.cli.adding_again import add_parts_again  # noqa: PLC0415 - only for secure sums
 
     return add_parts_again(state, outcome.round_id, updates[0].path, content)
 
 
 def _strategy(outcome: RoundComplete) -> Strategy:
-    """The strategy by which a round was averaged; it may be one of the user's own.
+    """Load the round's aggregation strategy, which may be a custom one.
 
     Raises:
-        CliError: it is not here.
+        CliError: If the strategy is not available on this machine.
     """
     if (folder := os.environ.get("ROOST_STRATEGIES")) is not None:
         add_folder(folder)
     try:
         return load(outcome.strategy, outcome.strategy_settings)
-    except Refused as problem:
+    except Refused as error:
         raise CliError(
-            f"round {outcome.round_id} cannot be averaged again: {problem.detail}. If the strategy "
+            f"round {outcome.round_id} cannot be averaged again: {error.detail}. If the strategy "
             "is one of your own, name its folder in ROOST_STRATEGIES, as for the coordinator"
-        ) from problem
+        ) from error
 
 
 def _gone(round_id: str) -> CliError:

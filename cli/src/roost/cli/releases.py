@@ -1,7 +1,6 @@
-"""Makes of the Roost that runs here a version for boards, whatever their Python and processor.
+"""Packaging of the running Roost as a release for devices with any Python version and CPU.
 
-Each package becomes a zip file that is the same whenever it is made, so a board fetches only those
-that changed.
+Each package is a reproducible zip file, so a device downloads only the packages that changed.
 """
 
 import hashlib
@@ -34,7 +33,7 @@ NEEDED: Final = (
     "wasmtime",
     "zeroconf",
 )
-"""What a board needs beside Roost: as in `deploy/board/pyproject.toml`, which a test compares."""
+"""A device's third-party dependencies. A test compares them with `deploy/board/pyproject.toml`."""
 _ROOST: Final = "roost-board"
 _GLIBC: Final = "manylinux_2_28"
 _BEGIN: Final = (1980, 1, 1, 0, 0, 0)
@@ -42,33 +41,35 @@ _SAID_LINES: Final = 5
 
 
 def build_release(folder: Path, kinds: Collection[str]) -> Release:
-    """Make this Roost a version for boards.
+    """Build a release of this Roost for devices.
 
     Args:
-        folder: Gets the packages, each named by its SHA-256.
-        kinds: Pythons and processors of the boards, as `python-3.11 aarch64`.
+        folder: The output folder. Each package is named by its SHA-256.
+        kinds: The devices' Python versions and architectures, such as `python-3.11 aarch64`.
 
     Raises:
-        CliError: a package is not to be had for one of them.
+        CliError: If a package is not available for one of the platforms.
     """
     folder.mkdir(parents=True, exist_ok=True)
     builds = {kind: tuple(_others(folder, kind)) for kind in sorted(kinds)}
     code: dict[str, bytes] = {}
     for path, content in _own_files():
-        code.setdefault(path, content)  # as Python finds them
-    told = [code[name] for name in sorted(code)] + [
+        code.setdefault(path, content)  # The first match wins, as on import.
+    parts = [code[name] for name in sorted(code)] + [
         package.sha256.encode() for build in builds.values() for package in build
     ]
-    digest = hashlib.sha256(b"".join(hashlib.sha256(each).digest() for each in told)).hexdigest()
+    digest = hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts)).hexdigest()
     name = f"{roost_version().partition('+')[0]}+{digest[:8]}"
-    about = f"{_ROOST.replace('-', '_')}-{name}.dist-info"
-    code[f"{about}/METADATA"] = f"Metadata-Version: 2.1\nName: {_ROOST}\nVersion: {name}\n".encode()
-    mine = _pack(folder, _ROOST, code.items())
-    return Release(release=name, builds={kind: (*build, mine) for kind, build in builds.items()})
+    info = f"{_ROOST.replace('-', '_')}-{name}.dist-info"
+    code[f"{info}/METADATA"] = f"Metadata-Version: 2.1\nName: {_ROOST}\nVersion: {name}\n".encode()
+    roost_package = _pack(folder, _ROOST, code.items())
+    return Release(
+        release=name, builds={kind: (*build, roost_package) for kind, build in builds.items()}
+    )
 
 
 def _own_files() -> Iterator[tuple[str, bytes]]:
-    """Yield all files of Roost, wherever its parts are installed."""
+    """Yield the path and content of every file in the `roost` namespace package."""
     for part in roost.__path__:
         for file in Path(part).rglob("*"):
             if file.is_file() and "__pycache__" not in file.parts:
@@ -76,12 +77,12 @@ def _own_files() -> Iterator[tuple[str, bytes]]:
 
 
 def _others(folder: Path, kind: str) -> Iterator[Package]:
-    """Yield what a kind of board needs beside Roost, in the versions that are installed here."""
+    """Yield the third-party packages for a platform, pinned to the locally installed versions."""
     python, _, machine = kind.partition(" ")
-    with tempfile.TemporaryDirectory(prefix="roost-") as place:
-        target, constraints = Path(place, "target"), Path(place, "constraints")
-        found = {each.name: each.version for each in distributions()}
-        constraints.write_text("".join(f"{name}=={found[name]}\n" for name in sorted(found)
+    with tempfile.TemporaryDirectory(prefix="roost-") as temp_dir:
+        target, constraints = Path(temp_dir, "target"), Path(temp_dir, "constraints")
+        versions = {dist.name: dist.version for dist in distributions()}
+        constraints.write_text("".join(f"{name}=={versions[name]}\n" for name in sorted(versions)
                                        if not name.startswith("roost")))  # fmt: skip
         _install(
             "--python-version", python.removeprefix(PYTHON),
@@ -89,28 +90,28 @@ def _others(folder: Path, kind: str) -> Iterator[Package]:
             "--target", target, "--constraints", constraints,
             kind=kind,
         )  # fmt: skip
-        for about in sorted(target.glob("*.dist-info")):
-            yield _pack(folder, *_distribution(target, about))
+        for dist_info in sorted(target.glob("*.dist-info")):
+            yield _pack(folder, *_distribution(target, dist_info))
 
 
 def _install(*options: object, kind: str) -> None:
     uv = shutil.which("uv", path=str(Path(sys.executable).parent)) or shutil.which("uv")
     if uv is None:
         raise CliError("packages for boards are fetched with uv, which is not here: pip install uv")
-    how = ("pip", "install", "--quiet", "--python", sys.executable, "--only-binary", ":all:")
-    ended = subprocess.run(  # noqa: S603 - the words are this module's
-        [uv, *how, *map(str, options), *NEEDED], capture_output=True, text=True, check=False
+    arguments = ("pip", "install", "--quiet", "--python", sys.executable, "--only-binary", ":all:")
+    result = subprocess.run(  # noqa: S603 - the words are this module's
+        [uv, *arguments, *map(str, options), *NEEDED], capture_output=True, text=True, check=False
     )
-    if ended.returncode:
-        said = "\n".join(ended.stderr.strip().splitlines()[-_SAID_LINES:])
-        raise CliError(f"what boards with {kind} need beside Roost is not to be had:\n{said}")
+    if result.returncode:
+        tail = "\n".join(result.stderr.strip().splitlines()[-_SAID_LINES:])
+        raise CliError(f"what boards with {kind} need beside Roost is not to be had:\n{tail}")
 
 
 def _distribution(target: Path, about: Path) -> tuple[str, Iterable[tuple[str, bytes]]]:
-    """Return a package's name and its files, without what only this installation says."""
-    found = PathDistribution(about)
-    files = (str(each) for each in found.files or ())
-    kept = (
+    """Return a package's name and files, without installation-specific metadata."""
+    dist = PathDistribution(about)
+    files = (str(path) for path in dist.files or ())
+    included = (
         name
         for name in files
         if not name.startswith("..")
@@ -120,7 +121,7 @@ def _distribution(target: Path, about: Path) -> tuple[str, Iterable[tuple[str, b
         )
         and (target / name).is_file()
     )
-    return found.name, ((name, (target / name).read_bytes()) for name in kept)
+    return dist.name, ((name, (target / name).read_bytes()) for name in included)
 
 
 def _pack(folder: Path, name: str, files: Iterable[tuple[str, bytes]]) -> Package:

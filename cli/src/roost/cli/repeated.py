@@ -1,7 +1,7 @@
-"""Starts with an id that was used before: the same order again, or another one.
+"""Idempotent starts: checking that a request with a reused id matches the original one.
 
-`--id` makes a start safe to repeat: the second one shows the outcome of the first. That must not
-happen to an order with other content, whose user would take the old outcome for the new one.
+`--id` makes a start safe to repeat: the second call shows the outcome of the first. A different
+request must be rejected, or its user would mistake the old outcome for the new one.
 """
 
 import math
@@ -24,7 +24,7 @@ _LONGEST = 200
 
 
 def order_of(earlier: RoundComplete | ExperimentState) -> Mapping[str, object]:
-    """The fields of the order that started it, as far as its retained state names them."""
+    """Return the fields of the original request, as far as the retained state records them."""
     if earlier.order is not None:
         kind = RoundStart if isinstance(earlier, RoundComplete) else ExperimentStart
         return {**_defaults(kind), **earlier.order, "epsilon": _epsilon(earlier.order)}
@@ -36,13 +36,13 @@ def order_of(earlier: RoundComplete | ExperimentState) -> Mapping[str, object]:
 
 
 def _epsilon(order: Mapping[str, Any]) -> object:
-    """What its noise was chosen for."""
+    """Return the target epsilon for which the request's noise was calibrated, or None."""
     dp_sgd = order.get("hyperparams", {}).get(DP_SGD)
     return dp_sgd.get("epsilon") if isinstance(dp_sgd, Mapping) else None
 
 
 def _defaults(order: type[RoundStart | ExperimentStart]) -> Mapping[str, object]:
-    """What an order means by fields that it leaves out."""
+    """Return the default values of a request type's optional fields."""
     fields = order.model_fields.items()
     return {
         name: f.get_default(call_default_factory=True) for name, f in fields if not f.is_required()
@@ -52,10 +52,10 @@ def _defaults(order: type[RoundStart | ExperimentStart]) -> Mapping[str, object]
 def as_ordered(
     mount: str | None, given: Mapping[str, object], first: Mapping[str, object]
 ) -> Mapping[str, object]:
-    """The fields of an order with `--fresh` and `--data`, to be compared with those of the first.
+    """Normalize a request that uses `--fresh` or `--data` for comparison with the original.
 
-    There these are a model's first version and a hyperparameter. If the user gave no other
-    hyperparameters, they count as equal.
+    The original records them as the model's first version and the `dataset` hyperparameter. If the
+    user gave no other hyperparameters, the original's are assumed.
     """
     known = MODEL.match(copied_from(str(first.get("model_uri")))) or {}
     name = str(given.get("model_uri") or known.get("name"))
@@ -65,23 +65,23 @@ def as_ordered(
         return given
     others = given.get("hyperparams", first.get("hyperparams"))
     known = others if isinstance(others, Mapping) else {}
-    said = known if "hyperparams" in given else {**known, "dataset": mount}
-    return {**given, "hyperparams": {"dataset": mount, **said}}
+    hyperparams = known if "hyperparams" in given else {**known, "dataset": mount}
+    return {**given, "hyperparams": {"dataset": mount, **hyperparams}}
 
 
 def refuse_other_order(
     kind: str, name: str, given: Mapping[str, object], first: Mapping[str, object]
 ) -> None:
-    """Refuse to start something under an id that another order has used.
+    """Reject a request whose id was already used by a different request.
 
     Args:
         kind: `round` or `experiment`.
-        name: its id.
-        given: the fields that the user gave; the others were filled in then, and count as equal.
-        first: the fields of the first order with this id.
+        name: The id.
+        given: The fields that the user specified. All other fields count as equal.
+        first: The fields of the original request.
 
     Raises:
-        CliError: a given field differs; the message names each one with both values.
+        CliError: If a given field differs. The message lists both values of each such field.
     """
     differs = {
         field: {"first": first[field], "now": value}
@@ -90,12 +90,12 @@ def refuse_other_order(
     }
     if not differs:
         return
-    told = ", ".join(
-        f"{field} was {_shown(both['first'])} and is now {_shown(both['now'])}"
-        for field, both in differs.items()
+    changes = ", ".join(
+        f"{field} was {_shown(values['first'])} and is now {_shown(values['now'])}"
+        for field, values in differs.items()
     )
     raise CliError(
-        f"{kind} {name} was started before by another order: {told}. Choose another --id; "
+        f"{kind} {name} was started before by another order: {changes}. Choose another --id; "
         f"`roost {kind} watch {name}` shows the outcome of the first one",
         differs=differs,
     )
@@ -103,11 +103,11 @@ def refuse_other_order(
 
 def _is_same(field: str, first: object, now: object, order: Mapping[str, object]) -> bool:
     if field == "model_uri" and isinstance(now, str):
-        base = copied_from(str(first))  # `--model-type` says whether it is a short copy
+        base = copied_from(str(first))  # Quantization is compared separately, as `--model-type`.
         if "/" in now:
             return base == copied_from(now)
         return base.rpartition("_v")[0] == MODEL.format(name=now, version=0).rpartition("_v")[0]
-    if field == "participants_per_round" and isinstance(now, float):  # a share of them
+    if field == "participants_per_round" and isinstance(now, float):  # a fraction
         invited = order.get("participants")
         return not (isinstance(invited, list | tuple) and invited) or first == math.ceil(
             now * len(invited)
@@ -115,7 +115,7 @@ def _is_same(field: str, first: object, now: object, order: Mapping[str, object]
     if field == "participants" and isinstance(first, list | tuple) and isinstance(now, list):
         return sorted(map(str, first)) == sorted(map(str, now))
     if field == "hyperparams" and order.get("epsilon") and isinstance(now, Mapping):
-        return _is_part(now, first)  # its epsilon chose more
+        return _is_part(now, first)  # Calibrating for epsilon added hyperparameters.
     return first == now
 
 

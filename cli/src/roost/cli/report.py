@@ -1,4 +1,4 @@
-"""The pipe by which a supervised program tells its supervisor something."""
+"""The pipe on which a supervised process reports to its supervisor."""
 
 import os
 
@@ -7,7 +7,7 @@ from roost.client.table import dump
 
 
 def report(value: dict[str, object]) -> None:
-    """Tell the supervisor; does nothing where there is none."""
+    """Send a report to the supervisor, if there is one."""
     fd = os.environ.get(REPORT_FD)
     if fd is not None:
         os.write(int(fd), dump(value).encode() + b"\n")

@@ -1,4 +1,4 @@
-"""How much memory the versions of a model will take at the broker."""
+"""A warning about the broker memory that a model's versions will use."""
 
 from typing import Final
 
@@ -6,18 +6,18 @@ from roost.cli.output import Output
 from roost.protocol.round.messages import ExperimentStart, ModelIndex
 
 KEPT_VERSIONS: Final = 50
-"""What the model server keeps of each model where ``ROOST_KEEP_VERSIONS`` says nothing else."""
+"""The number of versions per model that the model server retains (``ROOST_KEEP_VERSIONS``)."""
 _MUCH_BYTES: Final = 2e9
 
 
 def tell_room(out: Output, order: ExperimentStart, index: ModelIndex | None) -> None:
-    """Say so before an experiment fills the broker with versions of a large model."""
+    """Warn if an experiment's model versions will take 2 GB or more of the broker's memory."""
     version = index.find(order.model_uri) if index else None
-    kept = min(order.rounds, KEPT_VERSIONS)
-    if version is None or version.size * kept < _MUCH_BYTES:
+    retained = min(order.rounds, KEPT_VERSIONS)
+    if version is None or version.size * retained < _MUCH_BYTES:
         return
     out.note(
         f"Each round makes a version of {version.size / 1e6:.0f} MB, which stays in the broker's "
-        f"memory: {version.size * kept / 1e9:.1f} GB in the end. To keep only the newest five, "
+        f"memory: {version.size * retained / 1e9:.1f} GB in the end. To keep only the newest five, "
         "start the model server, or `roost up`, with ROOST_KEEP_VERSIONS=5"
     )

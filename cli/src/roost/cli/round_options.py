@@ -1,4 +1,4 @@
-"""Options of orders for rounds and experiments."""
+"""Command-line options for round and experiment requests."""
 
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,7 @@ from roost.protocol.round.messages import (
 )
 
 ROUNDS = 10
-#: Fields of a round's policy that have no option, and why.
+# Round policy fields that have no option, with the reason.
 WITHOUT = {
     "strategy_settings": "--strategy says them",
     "max_samples": "guards a model from wrong numbers of samples, which is not for each round",
@@ -32,44 +32,44 @@ def _update_type(_context: click.Context, _option: click.Parameter, given: str |
     try:
         return TypeAdapter(UpdateType | TopShare | None).validate_python(given)
     except ValidationError:
-        problem = f"{given!r} is none of F32, F16, I8, sum, and topk: with a share below 1"
-        raise click.BadParameter(problem) from None
+        message = f"{given!r} is none of F32, F16, I8, sum, and topk: with a share below 1"
+        raise click.BadParameter(message) from None
 
 
 def _count(_context: click.Context, _option: click.Parameter, said: str | None) -> Any:
-    """Read a number of participants, or a share of them.
+    """Parse `--per-round` as a count or a fraction of the participants; None means all.
 
     Raises:
-        UsageProblem: it is neither.
+        UsageProblem: If the value is neither a valid count nor a percentage.
     """
     if said is None:
         return None
     number = said.removesuffix("%")
-    most = 100 if number != said else MAX_PARTICIPANTS
-    if not (number.isascii() and number.isdecimal() and 0 < int(number) <= most):
+    maximum = 100 if number != said else MAX_PARTICIPANTS
+    if not (number.isascii() and number.isdecimal() and 0 < int(number) <= maximum):
         raise UsageProblem(f"--per-round {said}: give a number such as 5, or a share such as 20%")
     if number == said:
         return int(number)
-    return int(number) / 100 if int(number) < most else None
+    return int(number) / 100 if int(number) < maximum else None
 
 
 def _goals(_context: click.Context, _option: click.Parameter, said: tuple[str, ...]) -> Any:
-    """Read what ends an experiment, by name.
+    """Parse the `--until` stopping criteria into a dict, or None if there are none.
 
     Raises:
-        UsageProblem: there is no such goal, or it is no number.
+        UsageProblem: If a criterion is unknown or its value is not a number.
     """
-    found: dict[str, float] = {}
+    criteria: dict[str, float] = {}
     for name, text in pairs("--until", said).items():
         share = text.removesuffix("%") if name == "accuracy" else text
         try:
             number = int(text) if name == "patience" else float(share)
-            found[name] = number if share == text else number / 100
+            criteria[name] = number if share == text else number / 100
         except ValueError:
             raise UsageProblem(f"--until {name}={text}: {text!r} is no number") from None
         if name not in Until.model_fields:
             raise UsageProblem(f"--until {name}: there are {', '.join(Until.model_fields)}")
-    return found or None
+    return criteria or None
 
 
 strategy_option = click.option(
@@ -258,7 +258,7 @@ _EXPERIMENT: dict[str, Row | Option] = {
         help="Begin anew with the first version of the model, so that curves can be compared.",
     ),
 }
-#: For commands that start rounds: an option for each field of their policy, and `--file`.
+# Options for commands that start rounds: one per policy field, plus `--file`.
 round_options = together(
     *field_options(RoundPolicy, _ROUND),
     *other_options(RoundPolicy, {*_ROUND, *WITHOUT}),
@@ -268,5 +268,5 @@ round_options = together(
         help="Read the order from this JSON file. Options override its fields.",
     ),
 )
-#: Those that only an experiment has.
+# Options that only apply to experiments.
 experiment_options = together(*field_options(ExperimentStart, _EXPERIMENT))

@@ -1,4 +1,4 @@
-"""The Python that a person's training script runs in: theirs, not the one that runs Roost."""
+"""Finding the user's Python interpreter for a training script, which may differ from Roost's."""
 
 import os
 import shutil
@@ -11,17 +11,17 @@ from types import MappingProxyType
 import roost.train
 from roost.cli.errors import UsageProblem
 
-#: What `roost.train` needs; imported where the script will run.
+# Run in the script's interpreter to check that `roost.train` and its dependencies import.
 _PROBE = "import msgpack, numpy, safetensors, roost.train"
 _PROBE_S = 60.0
 
 
 class ScriptPython:
-    """An interpreter that finds `roost.train`.
+    """A Python interpreter that can import `roost.train`.
 
     Attributes:
-        path: the interpreter.
-        env: variables without which it would not.
+        path: The interpreter's path.
+        env: The environment variables that it needs for the import.
     """
 
     def __init__(self, path: str, env: Mapping[str, str] = MappingProxyType({})) -> None:
@@ -30,33 +30,33 @@ class ScriptPython:
 
 
 def find_python(said: str | None) -> ScriptPython:
-    """The interpreter named by `--python`, else the shell's `python`, else the one that runs this.
+    """Return the `--python` interpreter, else the `python` on PATH, else the current one.
 
-    In a clone, `roost.train` need not be installed there.
+    In a source checkout, `roost.train` need not be installed in that interpreter.
 
     Raises:
-        UsageProblem: there is none, or it lacks what `roost.train` needs.
+        UsageProblem: If the interpreter does not exist or cannot import `roost.train`.
     """
     path = shutil.which(said or "python")
     if path is None and said:
         raise UsageProblem(f"there is no Python {said!r}: name the one that runs your script")
-    places = [path, None if said else sys.executable]
+    candidates = [path, None if said else sys.executable]
     problems = []
-    for place in dict.fromkeys(each for each in places if each):
+    for python in dict.fromkeys(option for option in candidates if option):
         for env in _environments():
-            problem = _problem(place, env)
+            problem = _problem(python, env)
             if problem is None:
-                return ScriptPython(place, env)
-            problems.append((place, problem))
-    place, problem = problems[0]
+                return ScriptPython(python, env)
+            problems.append((python, problem))
+    python, problem = problems[0]
     raise UsageProblem(
-        f"{place} cannot run a script for Roost: {problem}. Install what is missing with "
-        f"`{place} -m pip install msgpack numpy safetensors`, or name another Python with --python"
+        f"{python} cannot run a script for Roost: {problem}. Install what is missing with "
+        f"`{python} -m pip install msgpack numpy safetensors`, or name another Python with --python"
     )
 
 
 def _environments() -> list[dict[str, str]]:
-    """Variables to try an interpreter with: none, and in a clone those that lead to its files."""
+    """Return the environments to try: an empty one and, in a checkout, one with PYTHONPATH set."""
     source = Path(roost.train.__file__).parents[2]
     if not (source.parent / "pyproject.toml").is_file():
         return [{}]
@@ -65,9 +65,9 @@ def _environments() -> list[dict[str, str]]:
 
 
 def _problem(path: str, env: Mapping[str, str]) -> str | None:
-    """The last line of what an interpreter says to `import roost.train`; None if it can."""
+    """Try to import `roost.train`; return the last line of the error, or None on success."""
     try:
-        done = subprocess.run(  # noqa: S603 - the person's own interpreter
+        result = subprocess.run(  # noqa: S603 - the user's own interpreter
             [path, "-c", _PROBE],
             env={**os.environ, **env},
             capture_output=True,
@@ -75,7 +75,7 @@ def _problem(path: str, env: Mapping[str, str]) -> str | None:
             timeout=_PROBE_S,
             check=False,
         )
-    except (OSError, subprocess.TimeoutExpired) as problem:
-        return str(problem)
-    said = done.stderr.strip().splitlines() or [f"exit code {done.returncode}"]
-    return None if done.returncode == 0 else said[-1]
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return str(error)
+    lines = result.stderr.strip().splitlines() or [f"exit code {result.returncode}"]
+    return None if result.returncode == 0 else lines[-1]

@@ -1,7 +1,7 @@
-"""Private keys that sign images: PEM files, and the encrypted ones that cosign makes.
+"""Private keys for signing images: plain PEM files and cosign's encrypted format.
 
-cosign writes a JSON of scrypt's parameters and a box sealed with NaCl's secretbox (sigstore,
-"Signature Specification"); inside is PKCS #8.
+cosign stores a JSON document with scrypt parameters and a NaCl secretbox that contains the
+PKCS #8 key (sigstore, "Signature Specification").
 """
 
 import base64
@@ -30,18 +30,18 @@ _MAX_PASSES: Final = 16
 _KEY_BYTES: Final = 32
 
 Password = Callable[[], str]
-"""Asks for a key's password, if it has one."""
+"""A function that prompts for the password of an encrypted key."""
 
 
 def load_private_key(file: Path, password: Password) -> ec.EllipticCurvePrivateKey:
     """Read a private key.
 
     Args:
-        file: PEM, as ``cosign generate-key-pair``, ``openssl`` or ``roost image keygen`` write it.
-        password: Asked only if the key is encrypted.
+        file: A PEM file from ``cosign generate-key-pair``, ``openssl`` or ``roost image keygen``.
+        password: Called only if the key is encrypted.
 
     Raises:
-        KeyUnusable: the file is none, is for another scheme, or the password is wrong.
+        KeyUnusable: If the file is not an ECDSA P-256 private key, or the password is wrong.
     """
     try:
         pem = file.read_bytes()
@@ -76,7 +76,7 @@ def _cosign_key(pem: bytes, file: Path, password: Password) -> object:
         sealed = base64.b64decode(box.get("ciphertext", ""))
         _demand_known(file, names, cost)
         kdf = Scrypt(salt, _KEY_BYTES, *cost)
-    except KeyUnusable:  # which says why itself
+    except KeyUnusable:  # It already has a specific message.
         raise
     except (ValueError, KeyError, TypeError, OverflowError, RecursionError) as error:
         raise KeyUnusable(f"{file} is not a key that cosign made ({error!r:.200})") from None
@@ -84,28 +84,28 @@ def _cosign_key(pem: bytes, file: Path, password: Password) -> object:
 
 
 def _demand_known(file: Path, names: tuple[str, str], cost: tuple[int, ...]) -> None:
-    """Refuse another scheme, and what would take all memory, or for ever.
+    """Reject unknown encryption schemes, and scrypt parameters that cost too much memory or time.
 
-    scrypt takes 128 N r bytes, p times (RFC 7914).
+    scrypt uses 128 * N * r bytes in each of p passes (RFC 7914).
     """
     rounds, blocks, passes = cost
     if names != ("scrypt", "nacl/secretbox"):
-        why = f"is encrypted with {' and '.join(names)}, which Roost does not know"
+        reason = f"is encrypted with {' and '.join(names)}, which Roost does not know"
     elif 128 * rounds * blocks > _MAX_MEMORY or passes > _MAX_PASSES:
-        why = (
+        reason = (
             f"asks for scrypt with N={rounds:.3g}, r={blocks:.3g}, p={passes:.3g}: more than 1 GiB "
             f"of memory, or {_MAX_PASSES} passes, which no key needs"
         )
     else:
         return
     raise KeyUnusable(
-        f"{file} {why}: make another pair with `roost image keygen`, and give its public key to "
+        f"{file} {reason}: make another pair with `roost image keygen`, and give its public key to "
         "the proplets (ROOST_IMAGE_KEYS)"
     )
 
 
 def _unseal(file: Path, key: bytes, sealed: bytes, nonce: bytes) -> object:
-    from nacl.exceptions import CryptoError  # noqa: PLC0415 - for keys of cosign alone
+    from nacl.exceptions import CryptoError  # noqa: PLC0415 - only for cosign keys
     from nacl.secret import SecretBox  # noqa: PLC0415
 
     try:
@@ -117,9 +117,9 @@ def _unseal(file: Path, key: bytes, sealed: bytes, nonce: bytes) -> object:
 
 
 def make_key_pair(password: str) -> tuple[bytes, bytes]:
-    """Return a new private and public key in PEM; without a password it is not encrypted."""
+    """Return a new private and public key in PEM. An empty password leaves it unencrypted."""
     key = ec.generate_private_key(ec.SECP256R1())
-    sealed = BestAvailableEncryption(password.encode()) if password else NoEncryption()
-    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, sealed)
+    encryption = BestAvailableEncryption(password.encode()) if password else NoEncryption()
+    private = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, encryption)
     public = key.public_key().public_bytes(Encoding.PEM, PublicFormat.SubjectPublicKeyInfo)
     return private, public

@@ -1,4 +1,4 @@
-"""Signs what boards take from their site alone: versions of Roost, and scripts."""
+"""Signing of what devices accept only from their own site: Roost releases and scripts."""
 
 from __future__ import annotations
 
@@ -19,41 +19,41 @@ _WASM = b"\0asm"
 
 
 def authority_key(broker: Path) -> Path:
-    """Where the key of the site's authority is, if this is the broker's machine."""
+    """Return the path of the site's CA key, which exists only on the broker's machine."""
     from roost.site.folder import BrokerFolder  # noqa: PLC0415 - not for other commands
 
     return BrokerFolder(broker).paths.authority_key
 
 
 def load_key(file: Path) -> EllipticCurvePrivateKey:
-    """A private key.
+    """Load a private key, prompting for its password if it is encrypted.
 
     Raises:
-        UsageProblem: it cannot be used.
+        UsageProblem: If the key is unusable.
     """
     from roost.cli.signing_keys import load_private_key  # noqa: PLC0415 - 20 MB
 
     try:
         return load_private_key(file, lambda: click.prompt("Password of the key", hide_input=True))
-    except KeyUnusable as problem:
-        raise UsageProblem(str(problem)) from problem
+    except KeyUnusable as error:
+        raise UsageProblem(str(error)) from error
 
 
 def signature(key: EllipticCurvePrivateKey, content: bytes) -> str:
-    """The signature over some bytes, as boards read it."""
-    made = sign(key, Content(hashlib.sha256(content).hexdigest()), None)
-    return base64.b64encode(made.signature).decode()
+    """Sign the content and return the signature in base64, as devices expect it."""
+    signed = sign(key, Content(hashlib.sha256(content).hexdigest()), None)
+    return base64.b64encode(signed.signature).decode()
 
 
 def script_inputs(image: str, broker: Path) -> list[dict[str, str]]:
-    """The files with which boards run a script of this machine; none if `image` is no script.
+    """Return the task inputs that run a local script on devices; empty if `image` is not one.
 
-    It is signed by the site's authority where that is at hand, or by the signature beside it that
-    `roost image sign` wrote.
+    The signature is the one that `roost image sign` wrote next to the script or, failing that, is
+    made with the site's CA key if available.
 
     Args:
-        image: what the user wrote in the place of an image.
-        broker: the folder of the site's broker.
+        image: The user's image argument, which may be the path of a script.
+        broker: The folder of the site's broker.
     """
     file = Path(image)
     if not file.is_file() or (content := file.read_bytes()).startswith(_WASM):
@@ -61,7 +61,7 @@ def script_inputs(image: str, broker: Path) -> list[dict[str, str]]:
     if beside(file).exists():
         signed = beside(file).read_bytes().strip()
         return [_given(SCRIPT_FILE, content), _given(SIGNATURE_FILE, signed)]
-    if content.partition(b"\n")[0].endswith(b"\r"):  # shells cannot read what Windows writes
+    if content.partition(b"\n")[0].endswith(b"\r"):  # Shells cannot read Windows line endings.
         content = content.replace(b"\r\n", b"\n")
     inputs, key = [_given(SCRIPT_FILE, content)], authority_key(broker)
     if key.exists():

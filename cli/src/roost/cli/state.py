@@ -1,19 +1,19 @@
-"""The folder where a local Roost keeps everything it writes (`.roost` unless `--state` says else).
+"""The state folder, which holds everything a local Roost writes (`--state`, default `.roost`).
 
-    broker/           the broker's configuration and its own store
-    manager/ …          one folder a service, named as it is
+    broker/           the broker's configuration and store
+    manager/ …        one folder per service, named after it
     proplets/NAME/    state/ and data/MOUNT/, the device's private data
-    data/             what belongs to no proplet, such as the test split of the demo
+    data/             data that belongs to no proplet, such as the demo's test split
     images/           Wasm files that `roost up` offers as blobs
-    releases/         packages of the Roost that boards run, offered as well
-    workloads/        workload bindings, where Roost was installed as a package
+    releases/         Roost packages for devices, also offered as blobs
+    workloads/        workload bindings, if Roost was installed as a package
     programs.toml     commands that tasks may run on this machine's proplets
     teams/NAME/       the state folder of each team that shares the broker
-    logs/             one file a service
+    logs/             one file per service
     roost.json        the running instance: pid, broker, port
     lock              held while an instance runs
 
-Deleting the folder forgets that Roost; nothing is written anywhere else.
+Deleting the folder removes that Roost completely; nothing is written elsewhere.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ from roost.client.finding import DEFAULT_STATE, INSTANCE_FILE, Instance
 from roost.site.services import always_started, names
 from roost.updater import SETTINGS
 
-#: What `roost up` always runs beside proplets, each in a folder of its name.
 SERVICES = names(always_started())
+"""The services that `roost up` always runs, each in a folder named after it."""
 
 RELEASES = "releases"
 _TEAMS = "teams"
 BOARD = Path("/var/lib/roost")
 
-#: 100 is as many as `roost up` runs.
+# `roost up` runs at most 100 proplets.
 _NUMBERED = re.compile(r"proplet-([1-9][0-9]?|100)")
 
 
@@ -56,17 +56,17 @@ class StateDir:
 
     @classmethod
     def at(cls, path: str | Path) -> StateDir:
-        """The state folder at `path`, relative to the working directory."""
+        """Return the state folder at `path`, resolved against the working directory."""
         return cls(Path(path).expanduser().absolute())
 
     @property
     def option(self) -> str:
-        """` --state …`, as following commands need it; empty for the folder they take anyway."""
-        here = Path.cwd()
-        if self.root == here / DEFAULT_STATE:
+        """The ` --state …` option for follow-up commands; empty for the default folder."""
+        cwd = Path.cwd()
+        if self.root == cwd / DEFAULT_STATE:
             return ""
-        near = self.root.relative_to(here) if self.root.is_relative_to(here) else self.root
-        return f" --state {shlex.quote(str(near))}"
+        path = self.root.relative_to(cwd) if self.root.is_relative_to(cwd) else self.root
+        return f" --state {shlex.quote(str(path))}"
 
     @property
     def broker(self) -> Path:
@@ -79,45 +79,45 @@ class StateDir:
 
     @property
     def site(self) -> StateDir | None:
-        """If this is the folder of a team: that of the site whose broker it uses."""
+        """The site's state folder if this is a team's folder, otherwise None."""
         is_team = (
             self.root.parent.name == _TEAMS and (self.root.parents[1] / "broker" / _TEAMS).is_dir()
         )
         return StateDir(self.root.parents[1]) if is_team else None
 
     def team(self, name: str) -> StateDir:
-        """The state folder of one of this site's teams."""
+        """Return the state folder of one of this site's teams."""
         return StateDir(self.root / _TEAMS / name)
 
     @property
     def images(self) -> Path:
-        """Wasm files on offer."""
+        """The folder of Wasm files that are offered as blobs."""
         return self.root / "images"
 
     @property
     def releases(self) -> Path:
-        """Packages of Roost for boards, on offer."""
+        """The folder of Roost packages that are offered to devices."""
         return self.root / RELEASES
 
     @property
     def board(self) -> Path:
-        """Where this machine keeps what it needs if it joined a site as a board."""
+        """The folder that this machine uses when it is enrolled in a site as a device."""
         is_root = sys.platform != "win32" and os.geteuid() == 0
         return BOARD if is_root else self.root / "board"
 
     @property
     def has_joined(self) -> bool:
-        """Whether it did, as far as this user can see."""
+        """Whether this machine is enrolled as a device, as far as this user can see."""
         return (self.board / SETTINGS).exists()
 
     @property
     def blobs(self) -> Path:
-        """Large files on their way from one service to another."""
+        """The folder for large files in transit between services."""
         return self.root / "blobs"
 
     @property
     def workloads(self) -> Path:
-        """Workload bindings, where there is no clone of Roost that has them."""
+        """The folder of workload bindings that is used outside a source checkout."""
         return self.root / "workloads"
 
     @property
@@ -126,79 +126,80 @@ class StateDir:
         return self.root / "programs.toml"
 
     def programs_of(self, proplet: str) -> Path:
-        """The file with the programs that one proplet may run; it counts before the common one."""
+        """Return a proplet's own program file, which takes precedence over the shared one."""
         return self.proplet(proplet) / "data" / "programs.toml"
 
     @property
     def logs(self) -> Path:
-        """One log file a service."""
+        """The folder with one log file per service."""
         return self.root / "logs"
 
     @property
     def instance_file(self) -> Path:
-        """Where the running instance says how to reach it."""
+        """The file in which the running instance records how to reach it."""
         return self.root / INSTANCE_FILE
 
     def service(self, name: str) -> Path:
-        """The state folder of a service."""
+        """Return the state folder of a service."""
         return self.root / name
 
     def proplet(self, name: str) -> Path:
-        """Everything of one proplet."""
+        """Return the folder with a proplet's state and data."""
         return self.root / "proplets" / name
 
     def mount(self, proplet: str, mount: str) -> Path:
-        """A data folder that guests on `proplet` see as /data/`mount`."""
+        """Return the data folder that guests on `proplet` see as /data/`mount`."""
         return self.proplet(proplet) / "data" / mount
 
     def mount_rules(self, proplet: str) -> Path:
-        """The file in which a proplet's owner says who reads its mounts."""
+        """Return the file that defines which programs may read a proplet's mounts."""
         return self.proplet(proplet) / "data" / "mounts.toml"
 
     def held_back(self, name: str) -> Path:
-        """Data that no proplet may see."""
+        """Return the folder of a held-out dataset, which no proplet may see."""
         return self.root / "data" / name
 
     def proplet_names(self) -> list[str]:
-        """The proplets that have a folder, in numeric order where names end in numbers."""
+        """Return the names of the proplets that have a folder, sorted by numeric suffix."""
         folder = self.root / "proplets"
         if not folder.is_dir():
             return []
         return sorted((p.name for p in folder.iterdir() if p.is_dir()), key=_numeric)
 
     def proplet_count(self) -> int:
-        """How many proplets `roost up` runs here: the number of the last proplet-N; 0 for none.
+        """Return the number of proplets that `roost up` runs here.
 
-        Folders of other names are not counted: somebody else's proplets, or slips of the pen.
+        This is the last instance's count or, without one, the highest N of the proplet-N folders.
+        Folders with other names belong to other proplets or are typos, and are ignored.
         """
         instance = self.read_instance()
         numbers = [int(m[1]) for name in self.proplet_names() if (m := _NUMBERED.fullmatch(name))]
         return max(numbers, default=0) if instance is None else instance.proplets
 
     def known_proplets(self) -> list[str]:
-        """The proplets that have run here, or that `roost up` would run."""
+        """Return the proplets that have run here or that `roost up` would run."""
         numbered = [f"proplet-{n}" for n in range(1, self.proplet_count() + 1)]
         others = [name for name in self.proplet_names() if (self.proplet(name) / "state").is_dir()]
         return sorted({*numbered, *others}, key=_numeric)
 
     def may_come(self, proplet: str) -> bool:
-        """Whether the first `roost up` of this folder will run `proplet` once it has data."""
+        """Return whether this folder's first `roost up` will run `proplet` once it has data."""
         return self.read_instance() is None and _NUMBERED.fullmatch(proplet) is not None
 
     def read_instance(self) -> Instance | None:
-        """The last instance of this folder, running or not; None if there was none."""
+        """Return this folder's last instance, running or not, or None if there was none."""
         return Instance.read(self.root)
 
     def write_instance(self, instance: Instance) -> None:
-        """Say how to reach the running instance; readers see the old or the new text, whole."""
+        """Atomically record how to reach the running instance."""
         write_whole(self.instance_file, f"{json.dumps(asdict(instance), indent=1)}\n".encode())
 
     def running_pid(self) -> int | None:
-        """The supervisor that runs on this folder now, or None."""
+        """Return the pid of the supervisor running on this folder, or None."""
         return holder(self.root)
 
     def services_at_rest(self) -> list[str]:
-        """Those of the services of `roost up` that do not run now, or have not come so far."""
+        """Return the services and proplets of `roost up` that are stopped or still starting."""
         folders = {name: self.service(name) for name in SERVICES}
         instance = self.read_instance()
         if instance is None or instance.dashboard is None:
@@ -209,19 +210,19 @@ class StateDir:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Hold the folder: one supervisor at a time.
+        """Lock the folder, so that only one supervisor uses it at a time.
 
         Raises:
-            UsageProblem: another one runs on it, or the folder cannot be written.
+            UsageProblem: If another supervisor holds the lock, or the folder is not writable.
         """
         try:
             self.root.mkdir(parents=True, exist_ok=True)
             lock = (self.root / "lock").open("a+b")
-        except OSError as problem:
+        except OSError as error:
             raise UsageProblem(
-                f"cannot write the state folder {self.root}: {problem.strerror}; "
+                f"cannot write the state folder {self.root}: {error.strerror}; "
                 "choose another with --state"
-            ) from problem
+            ) from error
         with lock:
             holder = _take(lock.fileno())
             if holder is not None:
@@ -236,21 +237,21 @@ class StateDir:
 
 
 def holder(folder: Path) -> int | None:
-    """The process that has locked a folder, or None."""
-    for mode in ("r+b", "rb"):  # on some network disks only who may write can lock
+    """Return the pid of the process that has locked a folder, or None."""
+    for mode in ("r+b", "rb"):  # Some network file systems require write access for locking.
         try:
             with (folder / "lock").open(mode) as lock:
                 return _lock_or_holder(lock.fileno())
         except FileNotFoundError:
             return None
-        except OSError as problem:
-            if problem.errno != errno.EROFS:
+        except OSError as error:
+            if error.errno != errno.EROFS:
                 raise
     return None
 
 
 def _lock_or_holder(fd: int) -> int | None:
-    """Take the lock (None), or tell the pid of who has it."""
+    """Take the lock and return None, or return its holder's pid (0 if unknown)."""
     if try_lock(fd):
         return None
     os.lseek(fd, 0, os.SEEK_SET)
@@ -259,7 +260,7 @@ def _lock_or_holder(fd: int) -> int | None:
 
 
 def _take(fd: int) -> int | None:
-    """As `_lock_or_holder`, but patient with a `running_pid` that is just looking."""
+    """Call `_lock_or_holder` with retries, since `running_pid` holds the lock briefly."""
     for _ in range(5):
         holder = _lock_or_holder(fd)
         if holder is None:

@@ -1,6 +1,6 @@
-"""Whether devices with rights at the broker may read what a task is to work on.
+"""Checking that the broker's ACL lets devices read a task's input topics.
 
-A broker takes a subscription without the right to it, and delivers nothing.
+A broker accepts a subscription that the ACL denies, and silently delivers nothing.
 """
 
 from roost.cli.errors import UsageProblem
@@ -12,11 +12,11 @@ from roost.site.workloads import WorkloadTopics
 from roost.wire.topic import matches, overlaps
 
 _SOME_DEVICE = ""
-"""No device is called so: it may read what each one may, and nothing of its own."""
+"""A name that no device has, which stands for the permissions common to all devices."""
 
 
 def unread_note(request: TaskRequest, state: StateDir) -> str | None:
-    """Say which topics devices may not read, and the cure; None: none that we know of."""
+    """Return a note on the topics that devices may not read and the fix, or None."""
     broker = BrokerFolder(state.broker)
     if not broker.exists:
         return None
@@ -24,7 +24,7 @@ def unread_note(request: TaskRequest, state: StateDir) -> str | None:
     try:
         workloads = workload_topics(site)
     except UsageProblem:
-        return None  # as long as a file is broken, the rights of before hold
+        return None  # While a binding file is invalid, the previous ACL stays in force.
     notes = []
     if silent := _silent(request, workloads):
         notes.append(
@@ -44,18 +44,18 @@ def unread_note(request: TaskRequest, state: StateDir) -> str | None:
 
 
 def _silent(request: TaskRequest, workloads: WorkloadTopics) -> list[str]:
-    """The topics of a stream of which workloads name no part."""
+    """Return the stream's topics that overlap with no workload's inputs."""
     topics = () if request.stream is None else request.stream.topics
-    return [each for each in topics if not any(overlaps(each, n) for n in workloads.inputs)]
+    return [topic for topic in topics if not any(overlaps(topic, n) for n in workloads.inputs)]
 
 
 def _unread(request: TaskRequest, workloads: WorkloadTopics) -> dict[str, str]:
-    """The topics, by input, that one of the devices which may get the task cannot read."""
+    """Return the topics, by input name, that at least one candidate device may not read."""
     named = request.proplets if isinstance(request.proplets, tuple) else (request.proplet,)
-    rights = [topics_it_reads(each or _SOME_DEVICE, workloads) for each in named]
+    rights = [topics_it_reads(device or _SOME_DEVICE, workloads) for device in named]
     return {
-        each.name: each.topic
-        for each in request.inputs
-        if each.topic is not None
-        and not all(any(matches(right, each.topic) for right in reads) for reads in rights)
+        item.name: item.topic
+        for item in request.inputs
+        if item.topic is not None
+        and not all(any(matches(right, item.topic) for right in reads) for reads in rights)
     }

@@ -1,7 +1,8 @@
-"""What commands say when something is well or was done.
+"""The messages with which commands report success.
 
-Who reads such a sentence looks no further, so it says what was confirmed and no more. All of them
-stand here. For each a test in `tests/cli/test_success.py` breaks the thing, and sees another one.
+Users stop investigating when they read one, so each states only what was actually confirmed. They
+are all defined here. For each, a test in `tests/cli/test_success.py` breaks the condition and
+checks that a different message appears.
 """
 
 from dataclasses import dataclass
@@ -10,23 +11,23 @@ from typing import Final
 
 @dataclass(frozen=True)
 class Success:
-    """A sentence with places for facts.
+    """A success message template.
 
     Attributes:
-        text: a format string.
+        text: The format string.
     """
 
     text: str
 
     def __call__(self, **facts: object) -> str:
-        """The sentence with its facts."""
+        """Return the message with its placeholders filled in."""
         return self.text.format(**facts)
 
 
 OK: Final = "ok"
-"""The level of what `roost doctor` found to be well; with it goes one of the next sentences."""
+"""The level of a `roost doctor` check that passed."""
 
-# `roost doctor` says "ok", what it looked at, and one of these.
+# `roost doctor` prints "ok", the name of the check, and one of these.
 PYTHON = Success("{version} at {program}")
 PLATFORM = Success("{system}")
 WHEEL = Success("{version}")
@@ -66,7 +67,7 @@ UPDATED = Success("updated: {devices} of {devices} devices have the new version"
 GUEST_RUN = Success("succeeded")
 KAFKA_TASK = Success("{task}: done")
 
-# What was started, checked or brought back.
+# Starting, verifying and restoring.
 UP = Success("Roost is up: {proplets} on {url}, state in {folder}")
 AVERAGED_AGAIN = Success("{model} is the average of these updates on {base}, bit for bit: {digest}")
 SIGNED = Success("{image} is signed by {key}")

@@ -1,14 +1,15 @@
-"""One process that runs others: starts them in order, restarts them, ends them all.
+"""The supervisor, which starts processes in order, restarts them and shuts them down.
 
-It has a single thread on purpose: children are forked with a small function between fork and exec
-(see `roost.cli.children`), which is only safe while no other thread can hold a lock.
+It is deliberately single-threaded: children run a hook between fork and exec (see
+`roost.cli.children`), which is only safe if no other thread can hold a lock.
 
-A child that ends is started again after 0.5 s, then 1, 2, 4 … 30 s; one that has lived for 20 s is
-after 0.1 s, and then from the beginning. SIGINT, SIGTERM or SIGHUP (but under nohup) ends
-everything: the services first, the broker last, so that their last words still get out; a second
-signal does not wait.
-Should the supervisor itself be killed, its children get SIGTERM: on Linux from the kernel
-(PR_SET_PDEATHSIG), on macOS from a shell that waits for it.
+A child that exits is restarted after 0.5 s, then 1, 2, 4 … 30 s. One that ran for 20 s is
+restarted after 0.1 s, and its backoff is reset. SIGINT, SIGTERM or SIGHUP (except under nohup)
+stops the services first and the broker last, so that their final messages are delivered. A second
+signal skips the grace period.
+
+If the supervisor itself is killed, its children get SIGTERM: on Linux from the kernel
+(PR_SET_PDEATHSIG), and on macOS from a shell that watches the supervisor.
 """
 
 import json
@@ -29,23 +30,23 @@ from roost.client.finding import is_open
 
 _LAST_READS = 8
 _TICK_S = 0.02
-#: It reads its whole store before it listens.
 _BROKER_WAIT_S = 60.0
+"""The broker's startup timeout. It loads its entire store before it listens."""
 _GRACE_S = 6.0
-#: It writes its whole store when it ends; what is not written then was never saved.
 _BROKER_GRACE_S = 60.0
+"""The broker's shutdown timeout. It saves its entire store on exit, and unsaved data is lost."""
 
 
 class Supervisor:
-    """Runs a broker and, once it accepts connections, everything else.
+    """A supervisor that starts the broker and, once it accepts connections, the services.
 
     Args:
-        broker: the broker's process, or None if it runs elsewhere.
-        programs: the services.
-        address: (host, port) of the broker.
-        sink: where their lines go.
-        on_event: told `started`, `ended` (with `code` and `restart_in_s`) and `stopping`.
-        on_report: told each JSON object that a program wrote to its report pipe.
+        broker: The broker's program, or None if it runs elsewhere.
+        programs: The services.
+        address: The broker's (host, port).
+        sink: The destination for the children's output.
+        on_event: Called with `started`, `ended` (with `code` and `restart_in_s`) and `stopping`.
+        on_report: Called with each JSON object that a program writes to its report pipe.
     """
 
     def __init__(
@@ -69,14 +70,14 @@ class Supervisor:
         self._reports: dict[int, bytes] = {}
 
     def run(self) -> int:
-        """Supervise until a signal comes, then end everything.
+        """Supervise the children until a signal arrives, then stop them all.
 
         Returns:
-            The number of the signal.
+            The signal number.
 
         Raises:
-            NoBroker: the broker ended, or did not listen, before anything else was started.
-            OSError: nobody reads along any more.
+            NoBroker: If the broker exits or fails to listen during startup.
+            OSError: If the console was closed.
         """
         with self._listening_to_signals():
             try:
@@ -90,13 +91,13 @@ class Supervisor:
                         raise self._sink.lost
                 return self._last_signal
             finally:
-                with suppress(OSError):  # as above
+                with suppress(OSError):  # The console may be closed.
                     self._on_event("stopping", "", {})
                 self._end_all()
                 self._sink.close()
 
     def stop(self) -> None:
-        """Ask it to end, from a callback."""
+        """Request a shutdown; safe to call from a callback."""
         self._stop_signals = max(1, self._stop_signals)
 
     # --- starting -------------------------------------------------------------------------------
@@ -105,14 +106,14 @@ class Supervisor:
         if self._broker is None:
             return
         self._start(self._broker)
-        patience = Patience(os.getpid(), _BROKER_WAIT_S)
+        timeout = Patience(os.getpid(), _BROKER_WAIT_S)
         while not is_open(*self._address) and not self._stop_signals:
             self._wait(_TICK_S)
-            if not self._broker.alive or patience.is_over():
-                said = "\n  ".join(self._broker.tail) or "nothing"
+            if not self._broker.alive or timeout.is_over():
+                output = "\n  ".join(self._broker.tail) or "nothing"
                 raise NoBroker(
                     f"the broker did not start (`{' '.join(self._broker.program.argv)}`); "
-                    f"it said:\n  {said}"
+                    f"it said:\n  {output}"
                 )
 
     def _start_due(self) -> None:
@@ -137,7 +138,7 @@ class Supervisor:
     # --- listening ------------------------------------------------------------------------------
 
     def _wait(self, timeout_s: float | None) -> None:
-        """Take what the children print, notice those that ended."""
+        """Wait for the children's output and reports, and reap those that exited."""
         for key, _ in self._selector.select(timeout_s):
             if key.data is None:
                 os.read(key.fd, 64)  # the signals' wake-up pipe
@@ -161,8 +162,8 @@ class Supervisor:
         if not chunk:
             self._close_report(child)
             return
-        *whole, self._reports[pipe] = (self._reports[pipe] + chunk).split(b"\n")
-        for line in whole:
+        *lines, self._reports[pipe] = (self._reports[pipe] + chunk).split(b"\n")
+        for line in lines:
             self._on_report(child.program.name, json.loads(line))
 
     def _reap(self, child: Child) -> None:
@@ -170,8 +171,8 @@ class Supervisor:
         code = child.reap_code()
         if code is None:
             return
-        # What it printed last: a full pipe takes several reads. A grandchild may hold the pipe
-        # open, so do not wait for its end.
+        # Drain the remaining output; a full pipe takes several reads. Do not wait for end of
+        # file, because a grandchild may hold the pipe open.
         for _ in range(_LAST_READS):
             if stdout.fileno() in self._selector.get_map():
                 self._read_output(child)
@@ -207,18 +208,18 @@ class Supervisor:
             child.signal(signal.SIGTERM)
         deadline = time.monotonic() + grace_s
         while any(child.alive for child in children):
-            left = deadline - time.monotonic()
-            if left <= 0 or self._stop_signals > 1:
+            remaining_s = deadline - time.monotonic()
+            if remaining_s <= 0 or self._stop_signals > 1:
                 for child in children:
                     child.kill()
-            self._wait(max(_TICK_S, min(left, grace_s)))
+            self._wait(max(_TICK_S, min(remaining_s, grace_s)))
 
     def _everyone(self) -> list[Child]:
         return ([self._broker] if self._broker else []) + self._services
 
     @contextmanager
     def _listening_to_signals(self) -> Iterator[None]:
-        """Count the signals that end us, and wake `select` for those and for SIGCHLD."""
+        """Count termination signals, and wake `select` on them and on SIGCHLD."""
         self._last_signal = 0
         if sys.platform == "win32":
             raise NotImplementedError
@@ -226,15 +227,15 @@ class Supervisor:
         os.set_blocking(write_end, False)
         self._selector.register(read_end, selectors.EVENT_READ, None)
         old_wakeup = signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
-        # What nohup started is to outlive its terminal.
-        is_kept = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
-        ending = [signal.SIGINT, signal.SIGTERM, *([] if is_kept else [signal.SIGHUP])]
-        old = {number: signal.signal(number, self._on_signal) for number in ending}
-        old[signal.SIGCHLD] = signal.signal(signal.SIGCHLD, lambda *_: None)
+        # Under nohup, the supervisor must outlive its terminal.
+        is_nohup = signal.getsignal(signal.SIGHUP) is signal.SIG_IGN
+        stop_signals = [signal.SIGINT, signal.SIGTERM, *([] if is_nohup else [signal.SIGHUP])]
+        old_handlers = {number: signal.signal(number, self._on_signal) for number in stop_signals}
+        old_handlers[signal.SIGCHLD] = signal.signal(signal.SIGCHLD, lambda *_: None)
         try:
             yield
         finally:
-            for number, handler in old.items():
+            for number, handler in old_handlers.items():
                 signal.signal(number, handler)
             signal.set_wakeup_fd(old_wakeup)
             self._selector.close()

@@ -1,4 +1,4 @@
-"""Options that settle how a table file is read, and the words for what is wrong with one."""
+"""Options that control how a table file is parsed, and the reporting of its errors."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -10,7 +10,6 @@ from roost.cli.errors import UsageProblem
 from roost.cli.options import together
 from roost.tables import LIMITS, SEPARATORS, Answers, OpenQuestions, TableProblem
 
-#: Options that settle how a file is read.
 reading_options = together(
     click.option(
         "--header/--no-header",
@@ -72,25 +71,25 @@ reading_options = together(
 
 
 def answers_from(given: Mapping[str, Any], leave_out: tuple[str, ...] = ()) -> Answers:
-    """Return what the options of `reading_options` said."""
+    """Convert the values of `reading_options` to `Answers`."""
     missing = frozenset(given["missing"])
     return Answers(**{**given, "missing": missing}, leave_out=frozenset(leave_out))
 
 
 @contextmanager
 def table_problems(file: Path) -> Iterator[None]:
-    """Tell what is wrong with a table file as a command tells it.
+    """Convert errors from processing a table file to command errors.
 
     Raises:
-        UsageProblem: it cannot be used as it is.
+        UsageProblem: If the file is invalid or ambiguous, or reading or writing fails.
     """
     try:
         yield
-    except OpenQuestions as problem:
-        asked = [each.text for each in problem.questions]
-        raise UsageProblem(str(problem), questions=asked) from problem
-    except TableProblem as problem:
-        raise UsageProblem(str(problem)) from problem
-    except OSError as problem:
-        doing = "read" if problem.filename == str(file) else "write"
-        raise UsageProblem(f"cannot {doing} {problem.filename}: {problem.strerror}") from problem
+    except OpenQuestions as error:
+        questions = [question.text for question in error.questions]
+        raise UsageProblem(str(error), questions=questions) from error
+    except TableProblem as error:
+        raise UsageProblem(str(error)) from error
+    except OSError as error:
+        verb = "read" if error.filename == str(file) else "write"
+        raise UsageProblem(f"cannot {verb} {error.filename}: {error.strerror}") from error

@@ -1,4 +1,4 @@
-"""Models for the tables of devices, as commands make them."""
+"""Command helpers for building models for the devices' tabular data."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,7 +16,7 @@ from roost.tables import PublicColumns, read_sample
 
 DEFAULT_HIDDEN = ",".join(map(str, HIDDEN))
 
-#: The options of `roost data import` that apply to a public sample.
+# The options of `roost data import` that apply to a public sample.
 sample_options = together(
     click.option(
         "--leave-out",
@@ -56,8 +56,8 @@ def sample_columns(call: Call, file: Path, options: Mapping[str, Any]) -> Public
     with table_problems(file):
         sample = read_sample(file, label, answers_from(reading, leave_out), predict=predict)
         columns = PublicColumns.from_sample(sample)
-    for name, why in sample.left_out.items():
-        call.out.note(f"{name} is left out: {why}")
+    for name, reason in sample.left_out.items():
+        call.out.note(f"{name} is left out: {reason}")
     for note in sample.notes:
         call.out.note(str(note))
     features = ", ".join(column.name for column in columns.features)
@@ -70,10 +70,10 @@ def sample_columns(call: Call, file: Path, options: Mapping[str, Any]) -> Public
 
 
 def parse_hidden(text: str) -> list[int]:
-    """Return the sizes of hidden layers; none for 0.
+    """Parse a comma-separated list of hidden layer sizes; `0` means no hidden layers.
 
     Raises:
-        UsageProblem: the text is no list of sizes.
+        UsageProblem: If the text is not a list of valid sizes.
     """
     try:
         sizes = [int(size) for size in text.split(",")]
@@ -87,5 +87,5 @@ def parse_hidden(text: str) -> list[int]:
 
 
 def for_tables(call: Call, wire: Wire, mount: str, given: dict[str, Any]) -> dict[str, Any]:
-    """Complete an experiment's order for the tables of a name; notes say who is left out."""
+    """Complete an experiment request for the tables in `mount`, noting any excluded devices."""
     return table_models.for_tables(Survey(wire, call.timeout_s, call.out.note), mount, given)

@@ -1,4 +1,4 @@
-"""What `roost try` does: a script learns on several devices that this machine plays."""
+"""`roost try`: federated training of a script on devices simulated on this machine."""
 
 import os
 import re
@@ -33,31 +33,31 @@ from roost.train.printing import PRINTED
 from roost.wire.ids import derive
 
 _FETCH_S = 30.0
-#: More than a machine has: the script shall fail here as it would by hand.
 _MEMORY_MB = 2**30
+"""Effectively unlimited, so that the script runs out of memory just as it would on its own."""
 _WINDOWS = ("DISPLAY", "WAYLAND_DISPLAY")
 
 
 @dataclass(frozen=True)
 class Trial:
-    """What to try.
+    """The configuration of a simulation.
 
     Attributes:
-        script: the training script.
-        args: its arguments.
-        python: what runs it.
-        devices: how many devices there are.
-        rounds: how many rounds they learn.
-        hyperparams: for the script, as `fl.settings`.
-        round_s: how long a round may take.
-        model: file that gets the last model; None: beside the logs.
+        script: The training script.
+        args: The script's arguments.
+        python: The interpreter that runs the script.
+        devices: The number of simulated devices.
+        rounds: The number of rounds.
+        hyperparams: The hyperparameters, available to the script as `fl.settings`.
+        round_s: The timeout of a round in seconds.
+        model: The file for the final model, or None to save it in the state folder.
         broker: `auto`, `embedded` or `mosquitto`.
-        strategy: fields of the order that say how to average.
-        per_round: how many devices learn in each round; None: all.
-        update_type: how updates travel.
-        epsilon: how much the model may tell of one row; None: there is no noise.
-        work_s: each device takes the steps that fit so many seconds; None: the script decides.
-        slow: how many times slower the last device plays to be.
+        strategy: The request fields that select the aggregation strategy.
+        per_round: The number of devices sampled per round, or None for all.
+        update_type: The encoding of updates.
+        epsilon: The differential privacy budget, or None to train without noise.
+        work_s: Each device's training time per round in seconds, or None to let the script decide.
+        slow: The simulated slowdown factor of the last device.
     """
 
     script: Path
@@ -78,18 +78,18 @@ class Trial:
 
     @property
     def learning(self) -> int:
-        """How many devices learn in a round."""
+        """The number of devices that train in each round."""
         return min(self.per_round or self.devices, self.devices)
 
     @property
     def name(self) -> str:
-        """The script's name, as model and program have it."""
+        """The name of the model and the program, derived from the script's name."""
         name = re.sub(r"[^A-Za-z0-9_-]+", "-", self.script.stem).strip("-_")
         return name[:48] or "script"
 
     @property
     def image(self) -> str:
-        """What tasks call it."""
+        """The image reference by which tasks run the script."""
         return f"program:{self.name}"
 
     @property
@@ -99,18 +99,18 @@ class Trial:
 
 
 def run_trial(out: Output, site: StateDir, trial: Trial) -> int:
-    """Run a script on all devices, from its first model to the last round.
+    """Train a script's model on simulated devices, from initialization to the last round.
 
     Args:
-        out: where to tell.
-        site: a folder for this trial alone; what an earlier one left there goes.
-        trial: what to try.
+        out: The command's output.
+        site: A state folder for this simulation only. Any existing content is deleted.
+        trial: The simulation to run.
 
     Returns:
-        0; all failures are raised.
+        Always 0; failures are raised.
 
     Raises:
-        CliError: something did not work; the message says what, with the script's own error.
+        CliError: If any step fails. The message includes the script's own error.
     """
     if (pid := site.running_pid()) is not None:
         raise UsageProblem(
@@ -122,29 +122,29 @@ def run_trial(out: Output, site: StateDir, trial: Trial) -> int:
     options = ["--proplets", str(trial.devices), "--broker", trial.broker]
     options += ["--dashboard-port", "off", "--forked"]
     options += ["--slow", str(trial.slow)] if trial.slow else []
-    # A plot's window, one for each device and round, would wait for a person.
-    shell = {name: value for name, value in os.environ.items() if name not in _WINDOWS}
+    # Hide the display: a plot window would block each device in each round until closed.
+    env = {name: value for name, value in os.environ.items() if name not in _WINDOWS}
     out.line(f"{trial.script} on {trial.devices} devices (logs in {site.logs})")
     out.step(f"starting {trial.devices} devices …")
-    with running_roost(site, "--port", str(free_port()), *options, env=shell) as roost:
+    with running_roost(site, "--port", str(free_port()), *options, env=env) as roost:
         roost.ready(site)
         instance = site.read_instance()
         assert instance is not None
-        began = time.time()
+        started_at = time.time()
         try:
             with Wire.connect(instance.broker) as wire:
                 return _learn(out, wire, site, trial)
         finally:
-            tell_written(out, site, trial.name, trial.proplets, began)
+            tell_written(out, site, trial.name, trial.proplets, started_at)
 
 
 def _allow(site: StateDir, trial: Trial) -> None:
-    """Let the devices run the script as it runs by hand, but for what it changes.
+    """Allow the script to run as it would from a shell, but with its writes kept per device.
 
-    Each device changes files of its own: all of them save the same `best.pt`.
+    Without separate files, all devices would save to the same `best.pt`.
     """
-    folder, beside, kept = Path.cwd(), trial.script.absolute().parent, site.root / "kept"
-    kept.mkdir(parents=True)
+    folder, script_dir, kept_dir = Path.cwd(), trial.script.absolute().parent, site.root / "kept"
+    kept_dir.mkdir(parents=True)
     entry = Entry(
         command=(
             str(Path(trial.python.path).absolute()),
@@ -152,13 +152,13 @@ def _allow(site: StateDir, trial: Trial) -> None:
         ),
         folder=str(folder),
         env={
-            "ROOST_KEPT": str(kept),
-            # Sets of texts have the same order each time, and so has a vocabulary made of them.
+            "ROOST_KEPT": str(kept_dir),
+            # Fix the order of string sets, and so of any vocabulary built from them.
             "PYTHONHASHSEED": os.environ.get("PYTHONHASHSEED", "0"),
             **trial.python.env,
         },
         write=(str(site.root), *map(str, shared_folders(Path.home(), os.environ, folder))),
-        overlay=tuple(map(str, {folder, beside, Path.home(), *written_folders()})),
+        overlay=tuple(map(str, {folder, script_dir, Path.home(), *written_folders()})),
         memory_mb=_MEMORY_MB,
         user=login_name(),
         stay=True,
@@ -168,20 +168,20 @@ def _allow(site: StateDir, trial: Trial) -> None:
 
 
 def _order(trial: Trial, model: str) -> Fields:
-    """What all devices learn, from this model on."""
+    """Return the fields of the experiment request, starting from `model`."""
     fields = {
-        "experiment_id": "try",  # the same each time, for the same random numbers
+        "experiment_id": "try",  # A fixed id gives reproducible random numbers.
         "rounds": trial.rounds,
         "model_uri": model,
         "task_wasm_image": trial.image,
         "participants": list(trial.proplets),
         "hyperparams": dict(trial.hyperparams),
         "k_of_n": trial.learning,
-        "on_timeout": "aggregate",  # a device that fails costs its own update alone
+        "on_timeout": "aggregate",  # A failed device only loses its own update.
         "timeout_s": trial.round_s,
     }
     if trial.learning < trial.devices:
-        # The few that learn next would say more of themselves than of the version.
+        # Evaluate on all devices: the few sampled for the next round would give a biased result.
         fields |= {"participants_per_round": trial.learning, "evaluate_every": 1}
     if trial.update_type is not None:
         fields["update_type"] = trial.update_type
@@ -189,7 +189,7 @@ def _order(trial: Trial, model: str) -> Fields:
 
 
 def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
-    """Make version 0, run the rounds, and save the last version."""
+    """Create version 0, run the rounds and save the final model."""
     out.step(f"{trial.script} makes its model …")
     warned = Warned(out, wire)
     first = make_first_version(
@@ -203,12 +203,12 @@ def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
     )
     out.step("the devices learn …")
     fields = with_work(wire, _order(trial, first.topic))
-    order = decode_order(ExperimentStart, with_epsilon(wire, fields, out.note))
-    teller = _Teller(ExperimentTeller(out, trial.rounds, trial.learning), wire, trial, warned)
-    for complete in teller.lines.follow(wire, order.experiment_id, order, trial.round_s):
-        teller.on_round(complete)
-    teller.finish()
-    model = teller.lines.model
+    request = decode_order(ExperimentStart, with_epsilon(wire, fields, out.note))
+    reporter = _Teller(ExperimentTeller(out, trial.rounds, trial.learning), wire, trial, warned)
+    for complete in reporter.lines.follow(wire, request.experiment_id, request, trial.round_s):
+        reporter.on_round(complete)
+    reporter.finish()
+    model = reporter.lines.model
     file = trial.model or site.root / f"{trial.name}.safetensors"
     with saving(file) as target:
         target.write(wire.fetch(model, _FETCH_S))
@@ -222,10 +222,10 @@ def _learn(out: Output, wire: Wire, site: StateDir, trial: Trial) -> int:
 
 @dataclass
 class _Teller:
-    """Tells a person how each round went.
+    """A reporter of each round's outcome.
 
-    How good a version is says the round after it, which measures before it trains, or one that
-    only measures: if the script measures at all, a round is told then.
+    A version is evaluated by the next round before it trains, or by an evaluation round. If the
+    script evaluates at all, a round is therefore reported only after that evaluation.
     """
 
     lines: ExperimentTeller
@@ -236,14 +236,14 @@ class _Teller:
     _rounds: int = 0
 
     def on_round(self, complete: RoundComplete) -> None:
-        """Tell what is known now.
+        """Handle a finished round, and report any results that are now complete.
 
         Raises:
-            CliError: the round failed, perhaps by an error of the script.
+            CliError: If the round failed, for example because of an error in the script.
         """
-        measured, before = complete.base_evaluation, self._untold
-        if before is not None:
-            self._tell(before, measured)
+        measured, pending = complete.base_evaluation, self._untold
+        if pending is not None:
+            self._tell(pending, measured)
         elif measured and not self._rounds:
             self.lines.out.line(f"at first   {share_text(measured)}")
         if complete.measure_on is not None:
@@ -257,7 +257,7 @@ class _Teller:
             self._tell(complete, {})
 
     def finish(self) -> None:
-        """Tell the last round, whose version was measured once all were over."""
+        """Report the last round, whose version was evaluated after all rounds finished."""
         last, self._untold = self._untold, None
         if last is not None and last.model_topic is not None:
             index = model_index(self.wire)
@@ -270,28 +270,30 @@ class _Teller:
         self.warned.look(complete.round_id, self.trial.proplets)
 
     def _tasks(self, round_id: str, proplets: Iterable[str]) -> dict[str, TaskState]:
-        return states_of(self.wire, {who: derive(round_id, who) for who in proplets})
+        return states_of(self.wire, {name: derive(round_id, name) for name in proplets})
 
     def _printed(self, round_id: str) -> str:
-        """What the script printed last on the first device, if it reports no numbers."""
-        found = self._tasks(round_id, self.trial.proplets[:1]).values()
-        return "".join(str((each.progress or {}).get(PRINTED, "")) for each in found)
+        """Return the script's last output on the first device, shown if it reports no metrics."""
+        tasks = self._tasks(round_id, self.trial.proplets[:1]).values()
+        return "".join(str((task.progress or {}).get(PRINTED, "")) for task in tasks)
 
     def _fault(self, complete: RoundComplete) -> str:
-        """Say why a round failed; if by the script, with its traceback or what it printed last."""
-        # Who was accepted wrote warnings at most.
-        without = [who for who in self.trial.proplets if complete.verdicts.get(who) != "accepted"]
-        found = self._tasks(complete.round_id, without)
-        ended = {proplet: state for proplet, state in found.items() if state.stderr_tail}
-        if ended and any(state.state is TaskStatus.FAILED for state in found.values()):
-            # The others were cut off when the round failed.
-            proplet, state = min(ended.items(), key=_by_failure)
+        """Explain why a round failed, with the script's traceback or last output if relevant."""
+        # Skip devices whose updates were accepted: their stderr holds only warnings.
+        suspects = [
+            name for name in self.trial.proplets if complete.verdicts.get(name) != "accepted"
+        ]
+        tasks = self._tasks(complete.round_id, suspects)
+        with_stderr = {proplet: state for proplet, state in tasks.items() if state.stderr_tail}
+        if with_stderr and any(state.state is TaskStatus.FAILED for state in tasks.values()):
+            # Prefer a failed task; the others were cancelled when the round failed.
+            proplet, state = min(with_stderr.items(), key=_by_failure)
             return f"{self.trial.script} failed on {proplet}: {task_fault(state)}"
-        for proplet, state in found.items():
-            if complete.duration_s >= self.trial.round_s and (said := still_ran(state)):
+        for proplet, state in tasks.items():
+            if complete.duration_s >= self.trial.round_s and (detail := still_ran(state)):
                 return (
                     f"{self.trial.script} still ran on {proplet} when the round's time was up, "
-                    f"after {self.trial.round_s:g} s (--round-time). {said}"
+                    f"after {self.trial.round_s:g} s (--round-time). {detail}"
                 )
         return complete_text(complete)
 
@@ -301,5 +303,5 @@ def _by_failure(each: tuple[str, TaskState]) -> bool:
 
 
 def _near(file: Path) -> Path:
-    """The file as the person would name it from here."""
+    """Return the path relative to the working directory if it is inside it."""
     return file.relative_to(Path.cwd()) if file.is_relative_to(Path.cwd()) else file

@@ -1,4 +1,4 @@
-"""Gives boards that joined the Roost of this machine, one after the other."""
+"""Rollout of this machine's Roost version to enrolled devices, starting with one canary."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ from roost.wire.names import some
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
-#: A board may first wait for a quiet moment, then fetch packages, then try the version.
 _WELL_WITHIN_S = 3600.0
+"""The time a device has to become idle, download the packages and try the release."""
 _TELLS_WITHIN_S = 60.0
 _MONITOR_S = 5.0
 _THEN_AT_ONCE = 10
@@ -47,26 +47,26 @@ _SHOWN = 50
 def roll_out(
     call: Call, names: tuple[str, ...], key: Path | None, folder: Path | None, *, detach: bool
 ) -> int:
-    """Give boards this version, and show how they take it; the arguments are the command's."""
+    """Roll out this version to devices and show the progress; the arguments are the command's."""
     signing = _signing_key(key, folder or call.state.broker)
     with call.wire() as wire:
         boards = _boards(wire, names)
         if not names:
             _note_unable(call, wire, boards)
         release = _offer(call, wire, set(boards.values()))
-        is_kept = _is_kept(call, wire, boards)
-    order = _order(release, signing, tuple(sorted(boards)))
-    with call.wire() as wire:  # on the first one the end of an earlier service may come again
-        if not is_kept:
-            order = _keep(call, wire, order)
-        return follow_update(call, wire, order, detach=detach)
+        is_pinned = _is_kept(call, wire, boards)
+    request = _order(release, signing, tuple(sorted(boards)))
+    with call.wire() as wire:  # The first connection may redeliver an earlier service's end.
+        if not is_pinned:
+            request = _keep(call, wire, request)
+        return follow_update(call, wire, request, detach=detach)
 
 
 def _signing_key(key: Path | None, broker: Path) -> EllipticCurvePrivateKey:
-    """Who vouches for the version.
+    """Load the key that signs the release: `key` if given, otherwise the site's CA key.
 
     Raises:
-        UsageProblem: there is no such key here.
+        UsageProblem: If the key is missing or unusable.
     """
     file = key or authority_key(broker)
     if key is None and not file.exists():
@@ -78,29 +78,29 @@ def _signing_key(key: Path | None, broker: Path) -> EllipticCurvePrivateKey:
 
 
 def _boards(wire: Wire, names: tuple[str, ...]) -> dict[str, str]:
-    """The boards that get the version, with their Python and processor.
+    """Return the devices to update, each with its Python version and architecture.
 
     Raises:
-        UsageProblem: one of them is not known, or cannot get it from here.
+        UsageProblem: If a named device is unknown or cannot be updated, or none can be.
     """
-    able = {
-        each.name: kind
-        for each in by_name(wire, names).values()
-        if UPDATE in each.programs and (kind := build_name(each.runtimes, each.arch))
+    updatable = {
+        device.name: kind
+        for device in by_name(wire, names).values()
+        if UPDATE in device.programs and (kind := build_name(device.runtimes, device.arch))
     }
     for name in names:
-        if name not in able:
+        if name not in updatable:
             raise UsageProblem(
                 f"{name} takes no version from here: it is part of this machine's `roost up`, its "
                 "owner forbade it (ROOST_SITE_KEYS), or it joined with an older Roost: update "
                 "that on the board once"
             )
-    if not able:
+    if not updatable:
         raise UsageProblem(
             "no board here takes versions of Roost from here: only those do that joined, and "
             "whose own Roost is new enough; update that on each board once"
         )
-    return {name: able[name] for name in names or able}
+    return {name: updatable[name] for name in names or updatable}
 
 
 def _note_unable(call: Call, wire: Wire, boards: Collection[str]) -> None:
@@ -120,7 +120,7 @@ def _note_unable(call: Call, wire: Wire, boards: Collection[str]) -> None:
 
 
 def _offer(call: Call, wire: Wire, kinds: set[str]) -> Release:
-    """Make the version, and publish its packages; `roost up` does so again after a restart."""
+    """Build the release and publish its packages, which `roost up` republishes after a restart."""
     from roost.cli.releases import build_release  # noqa: PLC0415 - not for other commands
 
     call.out.status("collecting packages")
@@ -129,7 +129,7 @@ def _offer(call: Call, wire: Wire, kinds: set[str]) -> Release:
     for file in call.state.releases.iterdir():
         if file.name not in {package.sha256 for package in packages}:
             file.unlink()
-    for n, package in enumerate(sorted(packages, key=lambda each: each.size), 1):
+    for n, package in enumerate(sorted(packages, key=lambda item: item.size), 1):
         call.out.status(f"publishing package {n} of {len(packages)}")
         wire.offer(call.state.releases / package.sha256)
     return release
@@ -157,9 +157,9 @@ def _order(release: Release, key: EllipticCurvePrivateKey, boards: tuple[str, ..
 
 
 def _is_kept(call: Call, wire: Wire, boards: Collection[str]) -> bool:
-    """Whether a service keeps these boards on a version; one that keeps others is ended."""
-    found = kept_state(wire, UPDATE)
-    if found is None or found.state.final:
+    """Return whether the update service runs on exactly these devices; if on others, cancel it."""
+    service = kept_state(wire, UPDATE)
+    if service is None or service.state.final:
         return False
     members = {
         state.task_id.partition(":")[2]
@@ -168,7 +168,7 @@ def _is_kept(call: Call, wire: Wire, boards: Collection[str]) -> bool:
     }
     if members == set(boards):
         return True
-    status, dropped = found.update, sorted(members - set(boards))
+    status, dropped = service.update, sorted(members - set(boards))
     is_unfinished = (
         status is not None
         and status.state is not UpdateState.ROLLED_BACK
@@ -184,19 +184,21 @@ def _is_kept(call: Call, wire: Wire, boards: Collection[str]) -> bool:
 
 
 def _keep(call: Call, wire: Wire, order: TaskRequest) -> TaskRequest:
-    """Begin a service that keeps each board on what it runs, and return the order that updates it.
+    """Start the service that pins each device to its current release; return the update request.
 
-    Without one, all boards would get the version at once, and had none to go back to.
+    Without it, all devices would update simultaneously and have no version to roll back to.
     """
     mark = {MARK: fresh_id("m")}
-    keeps = order.model_copy(update={"inputs": (), "env": mark, "update": None})
-    launched = sha256(keeps.encode()).hexdigest()
+    pin_request = order.model_copy(update={"inputs": (), "env": mark, "update": None})
+    launched = sha256(pin_request.encode()).hexdigest()
 
-    def has_begun(state: TaskState) -> bool:  # the end of an earlier service may come late
+    def has_begun(state: TaskState) -> bool:  # An earlier service's final state may arrive late.
         return state.launch is not None and state.launch.sha256 == launched
 
     wire.subscribe(STATE.format(task_id=UPDATE))
-    wire.publish(LAUNCH.template, keeps)
-    late = "the manager has not begun to keep the boards on their versions; `roost log` says why"
-    await_state(wire, STATE, TaskState, has_begun, call.timeout_s, late)
+    wire.publish(LAUNCH.template, pin_request)
+    timeout_message = (
+        "the manager has not begun to keep the boards on their versions; `roost log` says why"
+    )
+    await_state(wire, STATE, TaskState, has_begun, call.timeout_s, timeout_message)
     return order.model_copy(update={"env": mark})

@@ -1,4 +1,4 @@
-"""The content of retained topics, as rows for tables."""
+"""Table rows built from retained topics."""
 
 import re
 from collections import Counter
@@ -18,10 +18,10 @@ from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import DERIVED_SEPARATOR
 
 Row = dict[str, object]
-#: The time in an id that `fresh_id` made.
 _MADE_AT = re.compile(r"(?<=-)[0-9]{4}-[0-9]{6}(?=-)")
+"""The timestamp in an id from `fresh_id`."""
 
-#: What rows of rounds have, and how the wire calls it.
+# Maps the columns of round rows to their field names on the wire.
 _OF_ROUNDS = {
     "round": "round_id",
     "state": "state",
@@ -35,20 +35,20 @@ _OF_ROUNDS = {
     "message": "message",
 }
 
-#: States in which a task is at a device.
 _AT_DEVICE = (TaskStatus.DISPATCHED, TaskStatus.RUNNING)
+"""The states in which a task is on a device."""
 
-#: After a server restart, a device's last will and its presence arrive within this many seconds.
 _NO_OUTAGE_S = 1.0
-#: So long it is told that a device was away.
+"""After a server restart, a device's last will and its presence arrive within this many seconds."""
 _RECENT_S = 86_400.0
+"""How long a device's past outage is still reported."""
 
-#: The embedded broker hands out no more retained messages than this for one wildcard.
 _EMBEDDED_LIMIT = 100
+"""The maximum number of retained messages that the embedded broker delivers per wildcard."""
 
 
 def tell_if_cut(call: Call, rows: Sized) -> None:
-    """Note that a list may be cut, which the embedded broker does after 100 topics."""
+    """Warn that a list may be incomplete, since the embedded broker stops at 100 topics."""
     instance = call.state.read_instance()
     embedded = instance is not None and instance.kind == "embedded"
     if embedded and len(rows) >= _EMBEDDED_LIMIT:
@@ -58,11 +58,11 @@ def tell_if_cut(call: Call, rows: Sized) -> None:
 
 
 def proplet_rows(site: Site) -> list[Row]:
-    """One row a proplet: pi-10 comes after pi-9."""
-    lines, found = site.lines(Kind.PROPLET), map(site.proplet, site.names(Kind.PROPLET))
+    """Return one row per proplet in natural order, so that pi-10 follows pi-9."""
+    lines, proplets = site.lines(Kind.PROPLET), map(site.proplet, site.names(Kind.PROPLET))
     return [
         {"proplet": (name := fields.pop("name")), **fields, "waits": _words(lines[name].waits)}
-        for fields in found
+        for fields in proplets
     ]
 
 
@@ -71,23 +71,23 @@ def _words(waits: Wait | None) -> str | None:
 
 
 def rest_text(row: Row) -> str | None:
-    """Why a device that is online begins nothing, unless its row says so anyway."""
-    is_told = row["status"] != PresenceStatus.ONLINE or row["drain"] or row["trouble"]
-    return None if is_told or row["waits"] is None else str(row["waits"])
+    """Explain why an online device is paused, unless its row already shows the reason."""
+    is_shown = row["status"] != PresenceStatus.ONLINE or row["drain"] or row["trouble"]
+    return None if is_shown or row["waits"] is None else str(row["waits"])
 
 
 def away_text(row: Row) -> str | None:
-    """Since when a device is away and why, as far as its manager knows."""
+    """Describe since when and why a device is offline, as far as the manager knows."""
     if row["status"] != PresenceStatus.OFFLINE or not (row["since"] or row["why"]):
         return None
     since = f"since {local_time(str(row['since']))}" if row["since"] else "for long"
-    why = f": {row['why']}" if row["why"] else ""
+    reason = f": {row['why']}" if row["why"] else ""
     trouble = f"; it said last: {row['last_trouble']}" if row["last_trouble"] else ""
-    return f"{since}{why}{trouble}"
+    return f"{since}{reason}{trouble}"
 
 
 def rivals_text(row: Row) -> str | None:
-    """That two devices use one name, and what to do."""
+    """Return a warning and its fix if two devices use the row's name, otherwise None."""
     if not row["rivals_at"]:
         return None
     return (
@@ -98,7 +98,7 @@ def rivals_text(row: Row) -> str | None:
 
 
 def back_text(row: Row, now: float) -> str | None:
-    """When and why a device was away that came back within a day."""
+    """Describe the last outage of a device that came back online within the past day."""
     if row["status"] != PresenceStatus.ONLINE or not (row["since"] and row["away_since"]):
         return None
     if now - unix_seconds(str(row["since"])) > _RECENT_S:
@@ -106,16 +106,16 @@ def back_text(row: Row, now: float) -> str | None:
     left_at, back_at = (unix_seconds(str(row[name])) for name in ("away_since", "since"))
     if back_at - left_at <= _NO_OUTAGE_S:
         return None
-    went, came = (local_time(str(row[name])) for name in ("away_since", "since"))
-    return f"was away from {went} until {came}: {row['why']}"
+    start, end = (local_time(str(row[name])) for name in ("away_since", "since"))
+    return f"was away from {start} until {end}: {row['why']}"
 
 
 def round_rows(site: Site, names: Iterable[str] | None = None) -> list[Row]:
-    """One row a round; of all that are known, or of these."""
-    found = [site.round(name).fields for name in _these(site, Kind.ROUND, names)]
+    """Return one row per named round, or for all known rounds if `names` is None."""
+    rounds = [site.round(name).fields for name in _these(site, Kind.ROUND, names)]
     return [
-        {name: fields[told] for name, told in _OF_ROUNDS.items() if told in fields}
-        for fields in found
+        {name: fields[wire_name] for name, wire_name in _OF_ROUNDS.items() if wire_name in fields}
+        for fields in rounds
     ]
 
 
@@ -124,7 +124,7 @@ def _these(site: Site, kind: Kind, names: Iterable[str] | None) -> Iterable[str]
 
 
 def newest(rows: Sequence[Row], number: int) -> list[Row]:
-    """The last `number` rows of tasks, newest last, as far as states and ids tell."""
+    """Return the `number` newest task rows, newest last, judging by their states and ids."""
     return sorted(rows, key=_age)[-number:]
 
 
@@ -132,14 +132,15 @@ def _age(row: Row) -> tuple[bool, str, bool, str, Name]:
     name = str(row["task"])
     made = _MADE_AT.search(name)
     running = not TaskStatus(str(row["state"])).final
-    since = str(row.get("since") or "")  # managers of before do not tell
+    since = str(row.get("since") or "")  # Older managers do not report this.
     return running, since, DERIVED_SEPARATOR not in name, made[0] if made else "", natural(name)
 
 
 def seconds(state: TaskState, now: float) -> float | None:
-    """How long a task ran, or has been in its state since its last start if it has not ended.
+    """Return a finished task's run time, or an unfinished one's seconds in its current state.
 
-    What it said of that itself may be days old. None: its manager is of before, and does not tell.
+    The duration that a running task last reported may be days old, so it is not used. Returns None
+    if the manager is too old to report `since`.
     """
     if state.state.final:
         return state.durations.running_s
@@ -149,43 +150,43 @@ def seconds(state: TaskState, now: float) -> float | None:
 
 
 def local_time(moment: str) -> str:
-    """A moment of a message as this machine's clock shows it."""
+    """Format a message's timestamp in the local time zone."""
     return f"{datetime.fromisoformat(moment).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def for_people(rows: Iterable[Row]) -> list[Row]:
-    """Return rows as a table shows them: short digests, which nobody copies, and local time.
+    """Format rows for display, with shortened digests and local times.
 
-    What a task did when its device was heard last is not what it does.
+    Tasks on offline devices are shown as `away`, since their last known state may be stale.
     """
     rows = ({**row, "state": "away"} if row.get("away") else row for row in rows)
-    shown = {"image": image_text, "since": local_time}
+    formatters = {"image": image_text, "since": local_time}
     return [
-        {**row, **{name: how(str(row[name])) for name, how in shown.items() if row.get(name)}}
+        {**row, **{name: fmt(str(row[name])) for name, fmt in formatters.items() if row.get(name)}}
         for row in rows
     ]
 
 
 def well(states: Sequence[TaskState], away: Container[str | None] = ()) -> Counter[str]:
-    """On how many devices each service for several does well, but for those that are away."""
-    found: Counter[str] = Counter()
+    """Count the devices on which each multi-device service is healthy, excluding offline ones."""
+    healthy: Counter[str] = Counter()
     for state in states:
         if state.group is not None and state.service is not None and not state.state.final:
-            found[state.group] += not (_is_ill(state) or state.proplet in away)
-    return found
+            healthy[state.group] += not (_is_ill(state) or state.proplet in away)
+    return healthy
 
 
 def unwell(states: Sequence[TaskState], away: Container[str | None] = ()) -> dict[str, str]:
-    """Why parts of tasks for several proplets do not run well; the first one is enough."""
-    found: dict[str, str] = {}
+    """Return, for each multi-device task, the message of its first unhealthy or offline member."""
+    problems: dict[str, str] = {}
     for state in states:
         if state.group is None or state.state.final or not state.message:
             continue
         if _is_ill(state):
-            found.setdefault(state.group, f"{state.proplet}: {state.message}")
+            problems.setdefault(state.group, f"{state.proplet}: {state.message}")
         elif state.proplet in away:
-            found.setdefault(state.group, state.message)
-    return found
+            problems.setdefault(state.group, state.message)
+    return problems
 
 
 def _is_ill(state: TaskState) -> bool:
@@ -193,10 +194,10 @@ def _is_ill(state: TaskState) -> bool:
 
 
 def task_rows(site: Site, now: float, names: Iterable[str] | None = None) -> list[Row]:
-    """One row a task; of all that are known, or of these."""
+    """Return one row per named task, or for all known tasks if `names` is None."""
     states = [site.task(name) for name in _these(site, Kind.TASK, names)]
     proplets = site.lines(Kind.PROPLET).values()
-    away = {each.id for each in proplets if each.status != PresenceStatus.ONLINE}
+    away = {proplet.id for proplet in proplets if proplet.status != PresenceStatus.ONLINE}
     ill, up = unwell(states, away), well(states, away)
 
     def where(state: TaskState) -> str | None:

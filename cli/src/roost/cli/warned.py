@@ -1,4 +1,4 @@
-"""What scripts warn of, told to a person once, however many rounds and devices say it."""
+"""Reporting of script warnings once each, however many rounds and devices repeat them."""
 
 import re
 from collections.abc import Iterable
@@ -10,18 +10,18 @@ from roost.client.retained import states_of
 from roost.protocol.task.warnings import warnings_in
 from roost.wire.ids import derive
 
-#: Devices whose tasks are looked up; a round may have thousands, which run the same script.
 _LOOKED_UP = 20
+"""The number of devices checked. A round may have thousands, all running the same script."""
 _NAMED = 3
 _NUMBER = re.compile(r"\d+(\.\d+)?(e[+-]?\d+)?")
 
 
 class Warned:
-    """Notes what the tasks of rounds warned of, and remembers what was told.
+    """A reporter of task warnings that suppresses duplicates.
 
     Args:
-        out: where to tell.
-        wire: to the broker that keeps the states of tasks.
+        out: The command's output.
+        wire: The connection used to read retained task states.
     """
 
     def __init__(self, out: Output, wire: Wire) -> None:
@@ -30,19 +30,19 @@ class Warned:
         self._told = set[str]()
 
     def look(self, order_id: str, devices: Iterable[str]) -> None:
-        """Note what is new in the tasks of a round, or of another order for several devices."""
+        """Report new warnings from the tasks of a round or another multi-device request."""
         names = [*devices][:_LOOKED_UP]
-        found: dict[str, list[str]] = {}
-        ids = {who: derive(order_id, who) for who in names}
-        for who, state in states_of(self._wire, ids).items():
+        by_text: dict[str, list[str]] = {}
+        ids = {device: derive(order_id, device) for device in names}
+        for device, state in states_of(self._wire, ids).items():
             for text in warnings_in(state.progress):
-                found.setdefault(text, []).append(who)
-        for text, whose in found.items():
-            self.tell(text, "" if len(whose) == len(names) else f" on {some(whose, _NAMED)}")
+                by_text.setdefault(text, []).append(device)
+        for text, warners in by_text.items():
+            self.tell(text, "" if len(warners) == len(names) else f" on {some(warners, _NAMED)}")
 
     def tell(self, text: str, where: str = "") -> None:
-        """Note a text, unless it was told with other numbers, such as another device's loss."""
-        alike = _NUMBER.sub("0", text)
-        if alike not in self._told:
-            self._told.add(alike)
+        """Report a warning, unless it repeats an earlier one apart from its numbers."""
+        pattern = _NUMBER.sub("0", text)
+        if pattern not in self._told:
+            self._told.add(pattern)
             self._out.note(f"warning{where}: {text}")

@@ -1,4 +1,4 @@
-"""What `roost up` and the demo tell a user to try next, ready to paste."""
+"""The next steps that `roost up` and the demo print, ready to paste."""
 
 import json
 import shlex
@@ -17,19 +17,19 @@ from roost.site.phones import Invited
 
 
 def own_name() -> str:
-    """How this user calls this program: `roost` where PATH has it, else its path."""
-    here = Path(sys.executable).parent / "roost"
-    found = shutil.which("roost")
-    if found is not None and Path(found).samefile(here):
+    """Return the command that runs this program: `roost` if it is on PATH, otherwise its path."""
+    script = Path(sys.executable).parent / "roost"
+    on_path = shutil.which("roost")
+    if on_path is not None and Path(on_path).samefile(script):
         return "roost"
-    where = Path.cwd()
-    return str(here.relative_to(where)) if here.is_relative_to(where) else str(here)
+    cwd = Path.cwd()
+    return str(script.relative_to(cwd)) if script.is_relative_to(cwd) else str(script)
 
 
 def round_message(
     round_id: str, model: str, image: str, participants: Sequence[str]
 ) -> dict[str, object]:
-    """The order for a round that needs an update of every participant."""
+    """Return the request for a round that needs an update from every participant."""
     return {
         "round_id": round_id,
         "model_uri": model,
@@ -42,12 +42,12 @@ def round_message(
 
 
 def first_steps(plan: BrokerPlan, found: Mapping[str, object], state: StateDir) -> list[str]:
-    """Lines to print once everything runs.
+    """Return the lines to print once everything is running.
 
     Args:
-        plan: the broker.
-        found: from `roost.cli.readiness`: image, proplets, model, round_id, unadopted.
-        state: the folder of the Roost that runs.
+        plan: The broker.
+        found: The report from `roost.cli.readiness`: image, proplets, model, round_id, unadopted.
+        state: The running Roost's state folder.
     """
     roost, at = own_name(), state.option
     model, proplets = found["model"], found["proplets"]
@@ -56,10 +56,10 @@ def first_steps(plan: BrokerPlan, found: Mapping[str, object], state: StateDir) 
     to_broker, prefix = _to_broker(settings), settings.topic_prefix
     first = MODEL.format(name=DEFAULT_MODEL_NAME, version=0)
     watched = " ".join(f"-t '{prefix}{row.filter}'" for row in (ROUND_STATE, ROUND_COMPLETE))
-    order = round_message(
+    request = round_message(
         str(found["round_id"]), str(model or first), str(found["image"]), proplets
     )
-    text = shlex.quote(json.dumps(order, separators=(",", ":")))
+    text = shlex.quote(json.dumps(request, separators=(",", ":")))
     start = prefix + ROUND_START.template
     by_hand = [
         f"  mosquitto_pub {to_broker} -q 1 -t {shlex.quote(start)} -m {text}",
@@ -83,7 +83,7 @@ def first_steps(plan: BrokerPlan, found: Mapping[str, object], state: StateDir) 
 
 
 def _to_broker(settings: BrokerSettings) -> str:
-    """Options with which mosquitto's clients connect as Roost does; the shell fills in secrets."""
+    """Return the connection options for mosquitto's clients, with secrets as shell variables."""
     options = ["-h", settings.host, "-p", str(settings.port), "-V", "5"]
     variables = {"-u": "username", "-P": "password"}
     if settings.tls:
@@ -96,12 +96,12 @@ def _to_broker(settings: BrokerSettings) -> str:
 
 
 def phones_text(found: Mapping[str, object], state: StateDir) -> str:
-    """What `roost up --phones` says once the bridge is there.
+    """Return the message that `roost up --phones` prints once the bridge is running.
 
     Args:
-        found: from `roost.cli.readiness`: an invitation, or how many phones there are, or a
-            problem.
-        state: the folder of the Roost that runs.
+        found: The report from `roost.cli.readiness`: an invitation, the number of paired phones,
+            or an error.
+        state: The running Roost's state folder.
     """
     another = f"`{own_name()} phone invite{state.option} NAME` invites another phone"
     if "problem" in found:
@@ -112,7 +112,7 @@ def phones_text(found: Mapping[str, object], state: StateDir) -> str:
 
 
 def unadopted_lines(unadopted: object, state: StateDir) -> list[str]:
-    """What to do about models that this coordinator did not make."""
+    """Return instructions for models that this coordinator did not create."""
     roost, at = own_name(), state.option
     names = unadopted if isinstance(unadopted, list) else []
     if not names:
@@ -126,7 +126,7 @@ def unadopted_lines(unadopted: object, state: StateDir) -> list[str]:
 
 
 def _make_first(roost: str, proplets: int, at: str) -> list[str]:
-    """The commands that make a first model, and data for it."""
+    """Return the commands that create a first model and its data."""
     make_model = f"  {roost} model init --arch mlp --layers 64,32,10{at}"
     if not proplets:
         return [f"{_NO_MODEL} yet. To make one for the demo's digits:", make_model]
@@ -137,7 +137,7 @@ def _make_first(roost: str, proplets: int, at: str) -> list[str]:
     ]
 
 
-#: There may be others, such as those for tables.
+# Names the default model, because others may exist, such as tabular ones.
 _NO_MODEL = f"There is no {DEFAULT_MODEL_NAME}"
 _START = "Start a round of your own (a round_id can be used once):"
 _START_LATER = "No proplet is online yet. When some are, this starts a round with all of them:"

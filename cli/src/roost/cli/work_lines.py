@@ -1,4 +1,4 @@
-"""What steps a round gave to its devices and how fast they were, in words for people."""
+"""Human-readable summaries of the steps that a round assigned to devices, and their speed."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -9,16 +9,16 @@ _SHOWN: Final = 10
 
 
 def work_lines(work: Mapping[str, Work] | None) -> list[str]:
-    """Return a line for each device, those with the fewest steps first."""
-    given = sorted((work or {}).items(), key=lambda each: each[1].steps)
-    lines = [f"    {who}: {_text(own)}" for who, own in given[:_SHOWN]]
-    more = len(given) - len(lines)
+    """Return a line for each of the ten devices with the fewest steps, fewest first."""
+    ranked = sorted((work or {}).items(), key=lambda item: item[1].steps)
+    lines = [f"    {name}: {_text(assigned)}" for name, assigned in ranked[:_SHOWN]]
+    more = len(ranked) - len(lines)
     return [*lines, f"    and {more} more, which `--json` shows"] if more else lines
 
 
 def steps_text(work: Mapping[str, Work] | None) -> str:
-    """Return the fewest and the most steps, such as `steps 40 to 400`; or nothing."""
-    steps = sorted({each.steps for each in (work or {}).values()})
+    """Format the range of assigned steps, as in `steps 40 to 400`; empty if there are none."""
+    steps = sorted({assigned.steps for assigned in (work or {}).values()})
     if not steps:
         return ""
     return f"steps {steps[0]:,}" + (f" to {steps[-1]:,}" if len(steps) > 1 else "")

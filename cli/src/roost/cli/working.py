@@ -1,4 +1,4 @@
-"""A proplet in this process, which tells the person at its terminal what it does."""
+"""An in-process proplet that reports its activity on the terminal."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
@@ -21,21 +21,21 @@ _Performer = Callable[[Any], Iterable[Any] | None]
 
 
 def run_proplet(out: Output, program: str | None) -> int:
-    """Run the proplet that the environment describes, until Ctrl-C.
+    """Run the proplet that the environment configures, until Ctrl-C.
 
     Args:
-        out: where to tell.
-        program: what it was allowed for this time alone.
+        out: The command's output.
+        program: The program that is allowed for this run only, if any.
     """
 
     def wire(settings: PropletSettings, online: Presence, context: Context) -> Wiring:
         wiring = build(settings, online, context)
-        teller = _Teller(out, settings, context, program)
-        told = {kind: teller.of(wiring.performers[kind]) for kind in (Execute, SendOutputs)}
+        reporter = _Teller(out, settings, context, program)
+        wrapped = {kind: reporter.of(wiring.performers[kind]) for kind in (Execute, SendOutputs)}
         return replace(
             wiring,
-            performers={**wiring.performers, **told},
-            background=(*wiring.background, Every(_LOOK_S, "teller", teller.look)),
+            performers={**wiring.performers, **wrapped},
+            background=(*wiring.background, Every(_LOOK_S, "teller", reporter.look)),
         )
 
     return main(wire)
@@ -50,21 +50,21 @@ class _Teller:
     _said: str | None = None
 
     def look(self) -> None:
-        """Say whether tasks can come, if that is news; why no broker answers is in the log."""
+        """Report changes in whether the proplet can take tasks. Connection errors go to the log."""
         name, broker = self.settings.proplet_id, self.settings.broker
         if not self.context.session.connected:
-            news = self._said and f"{name} has lost {broker}; trying again"
+            status = self._said and f"{name} has lost {broker}; trying again"
         elif rests(self.settings):
-            news = f"{name} rests until it has a charger; --on-battery lets it work"
+            status = f"{name} rests until it has a charger; --on-battery lets it work"
         else:
             also = "" if self.program is None else f", also for program:{self.program}"
-            news = f"{name} waits for tasks at {broker}{also}"
-        if news is not None and news != self._said:
-            self._said = news
-            self.out.note(news)
+            status = f"{name} waits for tasks at {broker}{also}"
+        if status is not None and status != self._said:
+            self._said = status
+            self.out.note(status)
 
     def of(self, perform: _Performer) -> _Performer:
-        """Return what performs an effect as before, and tells if a task ends by it."""
+        """Wrap an effect performer so that it also reports the tasks that finish."""
 
         def telling(effect: Execute | SendOutputs) -> list[Any]:
             events = list(perform(effect) or ())
@@ -81,5 +81,5 @@ class _Teller:
 
     def _tell(self, task: str, failure: Outcome | None) -> None:
         problem = None if failure is None else failure.message or str(failure.reason)
-        told = {"task_id": task, "state": "failed" if problem else "done", "message": problem}
-        self.out.result(told, f"{task}: {problem}" if problem else success.KAFKA_TASK(task=task))
+        result = {"task_id": task, "state": "failed" if problem else "done", "message": problem}
+        self.out.result(result, f"{task}: {problem}" if problem else success.KAFKA_TASK(task=task))

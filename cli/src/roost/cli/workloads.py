@@ -19,11 +19,11 @@ from roost.protocol.round.topics import ROUND_START
 from roost.wire.topic import matches
 
 DEFAULT_FOLDER = Path("workloads")
-#: What the package brings; in a clone there is no such folder.
 _PACKAGED = Path(__file__).with_name("workloads")
+"""The bindings shipped in the package. This folder does not exist in a source checkout."""
 _CLONE = Path(__file__).resolve().parents[4] / "workloads"
-#: Next to the copies: the SHA-256 of each file as it was copied.
 _COPIED = ".copied.json"
+"""The file next to the copies that records each file's SHA-256 at the time it was copied."""
 
 
 def find_workloads(
@@ -131,7 +131,7 @@ def outdated_warnings(layers: BindingLayers) -> list[str]:
 
 def conflict_warnings(conflicts: dict[str, str]) -> list[str]:
     """Return a line for each built-in file that is left out because of a user's file."""
-    return [f"the built-in {file} is not loaded: {why}" for file, why in conflicts.items()]
+    return [f"the built-in {file} is not loaded: {reason}" for file, reason in conflicts.items()]
 
 
 def rounds_warning(launch_topics: Collection[str]) -> str | None:
@@ -147,9 +147,9 @@ def rounds_warning(launch_topics: Collection[str]) -> str | None:
 
 
 def update_copies(packaged: Path, folder: Path) -> Path:
-    """Copy packaged bindings into `folder`, and return it.
+    """Copy the packaged bindings into `folder`, and return the folder.
 
-    A file that a person changed or removed stays as it is; an unchanged one follows the package.
+    Files that the user changed or removed are left alone; unchanged ones are updated.
     """
     folder.mkdir(parents=True, exist_ok=True)
     record = folder / _COPIED
@@ -158,7 +158,7 @@ def update_copies(packaged: Path, folder: Path) -> Path:
         content, copy = source.read_bytes(), folder / source.name
         current = _sha256(copy.read_bytes()) if copy.exists() else None
         newest = _sha256(content)
-        # Both None: it is new in the package. The newest, not recorded: a process was killed here.
+        # Both are None for a new file. A current but unrecorded copy is from an interrupted run.
         if current in {copied.get(source.name), newest}:
             write_whole(copy, content)
             copied[source.name] = newest

@@ -1,4 +1,4 @@
-"""The MQTT broker of a local Roost: which one, how it is configured, how it is started."""
+"""Selecting, configuring and starting the MQTT broker of a local Roost."""
 
 from roost.cli.broker.choice import BrokerPlan, parse_url, plan_broker
 

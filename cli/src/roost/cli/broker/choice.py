@@ -1,6 +1,6 @@
-"""Which broker a local Roost uses, and how it is run.
+"""Selection of a local Roost's broker and the command that runs it.
 
-`auto` takes mosquitto where it is installed and else the embedded broker, and says so.
+`auto` selects mosquitto if it is installed, and otherwise reports a fallback to the embedded one.
 """
 
 import re
@@ -25,22 +25,22 @@ from roost.site.mosquitto import (
 )
 from roost.wire.message import hide_credentials
 
-#: As long as a supervisor gives it.
 _ENDS_WITHIN_S = 60.0
+"""The time allowed for a broker to exit, matching the supervisor's grace period."""
 _LOOK_S = 0.02
 
 
 @dataclass(frozen=True)
 class BrokerPlan:
-    """How this Roost gets its broker.
+    """The broker that a Roost uses, and how to start it.
 
     Attributes:
         kind: `mosquitto`, `embedded` or `external`.
-        url: what clients connect to.
-        host: its host.
-        port: its port.
-        argv: the process to run; empty for an external broker.
-        about: one line for a person.
+        url: The URL that clients connect to.
+        host: The broker's host.
+        port: The broker's port.
+        argv: The command that starts the broker; empty for an external one.
+        about: A description for the user.
     """
 
     kind: str
@@ -52,15 +52,15 @@ class BrokerPlan:
 
     @property
     def v5_only(self) -> bool:
-        """Whether an MQTT 3.1.1 client is refused."""
+        """Whether the broker rejects MQTT 3.1.1 clients."""
         return self.kind == "embedded"
 
 
 def parse_url(text: str) -> tuple[str, str, int]:
-    """(scheme, host, port) of `mqtt://host[:port]` or `mqtts://host[:port]`.
+    """Split `mqtt://host[:port]` or `mqtts://host[:port]` into (scheme, host, port).
 
     Raises:
-        UsageProblem: it is not such a URL.
+        UsageProblem: If the text is not a broker URL.
     """
     try:
         return split_broker_url(text)
@@ -80,19 +80,19 @@ def plan_broker(
     proplets: Sequence[str] = (),
     find: Callable[[], str | None] = find_mosquitto,
 ) -> BrokerPlan:
-    """Decide on a broker and write its configuration.
+    """Select a broker and write its configuration.
 
     Args:
         choice: `auto`, `embedded`, `mosquitto` or a URL.
-        port: the loopback port for a broker of our own.
-        state: whose `broker/` folder gets the configuration.
-        proplets: ids of the proplets that will connect.
-        find: tells where mosquitto is.
+        port: The loopback port, if the broker is started locally.
+        state: The state folder, whose `broker/` subfolder gets the configuration.
+        proplets: The ids of the proplets that will connect.
+        find: A function that returns the path of mosquitto, or None.
 
     Raises:
-        UsageProblem: the choice makes no sense, or mosquitto was asked for and is not there.
-        NoBroker: the port is taken, there is no broker at all, or an external one does not answer,
-            is used by another Roost or lacks what Roost needs.
+        UsageProblem: If the choice is invalid, or is `mosquitto` and that is not installed.
+        NoBroker: If the port is in use, no broker is installed, or an external broker is
+            unreachable, used by another Roost or lacks a required feature.
     """
     if choice not in ("auto", "embedded", "mosquitto"):
         return _external(choice, state, proplets)
@@ -110,12 +110,12 @@ def plan_broker(
 
 
 def _external(url: str, state: StateDir, proplets: Sequence[str]) -> BrokerPlan:
-    from roost.cli.broker.external import examine  # noqa: PLC0415 - not without such a broker
+    from roost.cli.broker.external import examine  # noqa: PLC0415 - only for external brokers
 
     _, host, port = parse_url(url)
     if not is_open(host, port, timeout_s=3):
         raise no_broker(url, f"nothing answers at {url}: start that broker, or correct --broker")
-    lacks = [f"Note that {each}." for each in examine(url, state.root, proplets)]
+    lacks = [f"Note that {lack}." for lack in examine(url, state.root, proplets)]
     about = "\n".join([f"broker: {url}, not started by Roost", *lacks])
     return BrokerPlan("external", url, host, port, (), about)
 
@@ -137,21 +137,21 @@ def _embedded(port: int, state: StateDir, *, fallback: bool) -> BrokerPlan:
         )
     config = state.broker / "embedded.toml"
     config.write_text(embedded_config(port))
-    why = "mosquitto is not installed, so the embedded broker" if fallback else "embedded broker"
-    about = f"broker: {why} (iotcore {version}) serves on 127.0.0.1:{port}. It lacks: {LACKS}."
+    label = "mosquitto is not installed, so the embedded broker" if fallback else "embedded broker"
+    about = f"broker: {label} (iotcore {version}) serves on 127.0.0.1:{port}. It lacks: {LACKS}."
     argv = (sys.executable, "-m", "roost.cli.broker.serve", str(config))
     return BrokerPlan("embedded", f"mqtt://127.0.0.1:{port}", "127.0.0.1", port, argv, about)
 
 
 def _require_free(port: int, own: StateDir) -> None:
-    """Refuse a taken port, telling who has it and the ways out.
+    """Fail if the port is in use, naming its holder and the possible fixes.
 
     Raises:
-        NoBroker: somebody listens there.
+        NoBroker: If another process listens on the port.
     """
     holder = holder_of(port)
     if holder is not None and holder.pid is not None and _folder_of(holder.command) == own:
-        # Who ran it was killed, as we have the folder now: it only writes its store.
+        # We hold the folder's lock, so this broker's supervisor was killed. It is saving its store.
         _await_end(holder.pid)
         holder = holder_of(port)
     if holder is None and not is_open("127.0.0.1", port):
@@ -164,10 +164,10 @@ def _require_free(port: int, own: StateDir) -> None:
             port=port,
             pid=pid,
         )
-    who = str(holder) if holder is not None else "another program"
+    holder_text = str(holder) if holder is not None else "another program"
     stop = f"stop it (`kill {holder.pid}`), " if holder is not None and holder.pid else "stop it, "
     raise NoBroker(
-        f"port {port} is in use by {who}; {stop}take another port with --port, or, "
+        f"port {port} is in use by {holder_text}; {stop}take another port with --port, or, "
         f"if that is a broker you want to use, --broker mqtt://127.0.0.1:{port}",
         port=port,
         pid=holder.pid if holder else None,
@@ -175,19 +175,19 @@ def _require_free(port: int, own: StateDir) -> None:
 
 
 def _await_end(pid: int) -> None:
-    """Wait until a process has ended; not for ever."""
+    """Wait for a process to exit, giving up after `_ENDS_WITHIN_S`."""
     deadline = time.monotonic() + _ENDS_WITHIN_S
     while not has_ended(pid) and time.monotonic() < deadline:
         time.sleep(_LOOK_S)
 
 
 def _folder_of(command: str) -> StateDir | None:
-    """The state folder that a broker was started for."""
-    found = re.search(r" (/.+)/broker/(?:mosquitto\.conf|embedded\.toml)$", command)
-    return StateDir.at(found[1]) if found else None
+    """Return the state folder named in a broker's command line, or None."""
+    match = re.search(r" (/.+)/broker/(?:mosquitto\.conf|embedded\.toml)$", command)
+    return StateDir.at(match[1]) if match else None
 
 
 def _served_by(command: str) -> StateDir | None:
-    """The state folder whose `roost up` runs this broker, and would start it again."""
+    """Return the state folder whose running `roost up` supervises this broker, or None."""
     state = _folder_of(command)
     return state if state is not None and state.running_pid() else None

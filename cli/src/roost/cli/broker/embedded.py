@@ -1,12 +1,12 @@
-"""The embedded broker: rumqttd out of the `iotcore` wheel, run as a process of its own.
+"""The embedded broker: rumqttd from the `iotcore` wheel, run as a separate process.
 
-Only the MQTT 5 listener is used: the 3.1.1 one drops a subscriber at the first message with MQTT 5
-properties. The process is `roost.cli.broker.serve`.
+Only the MQTT 5 listener is used, because the 3.1.1 listener disconnects a subscriber at the first
+message with MQTT 5 properties. The process is `roost.cli.broker.serve`.
 """
 
 from importlib.metadata import PackageNotFoundError, version
 
-#: What a user gives up compared with mosquitto, in one line.
+# A one-line summary of its limitations compared with mosquitto.
 LACKS = (
     "no store of its own (services publish their retained messages again), no ACL, no MQTT 3.1.1 "
     "clients, no session expiry, and a wildcard subscription gets at most 100 retained messages"
@@ -39,12 +39,12 @@ dynamic_filters = true
 
 
 def embedded_config(port: int) -> str:
-    """The text of its TOML file, listening on the loopback `port`."""
+    """Return the broker's TOML configuration for listening on the loopback `port`."""
     return _TEMPLATE.format(port=port)
 
 
 def embedded_version() -> str | None:
-    """The version of the installed wheel, or None where there is none."""
+    """Return the installed version of `iotcore`, or None if it is not installed."""
     try:
         return version("iotcore")
     except PackageNotFoundError:

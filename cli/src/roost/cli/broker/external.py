@@ -1,4 +1,4 @@
-"""A broker that somebody else runs: whether a Roost may start there, and what it will miss."""
+"""Checks of an external broker: whether a Roost can start on it, and which features it lacks."""
 
 import socket
 import time
@@ -13,20 +13,20 @@ from roost.protocol.task.topics import PRESENCE
 from roost.site.services import always_started, names
 from roost.wire.service import LOG_LEVEL, LOG_LEVEL_NOW, LogLevelNow, SetLogLevel
 
-#: A service that runs answers sooner, also on a busy machine.
 ANSWER_S: Final = 5.0
+"""The time within which a running service responds, even on a busy machine."""
 
 
 def examine(url: str, own: Path, proplets: Sequence[str]) -> list[Lack]:
-    """Return what a Roost will miss there, though it can work without.
+    """Check an external broker, and return the non-essential features that it lacks.
 
     Args:
-        url: Where the broker is.
-        own: State folder of the Roost that wants to start: its last services may still be ending.
-        proplets: Ids that it will give to its proplets.
+        url: The broker's URL.
+        own: The starting Roost's state folder. Its previous services may still be shutting down.
+        proplets: The ids that the starting Roost will give its proplets.
 
     Raises:
-        NoBroker: another Roost uses the broker, or it lacks what Roost cannot work without.
+        NoBroker: If another Roost uses the broker, or the broker lacks a required feature.
     """
     settings = broker_settings(broker=url)
     with Wire.connect_as(settings) as wire:
@@ -36,10 +36,10 @@ def examine(url: str, own: Path, proplets: Sequence[str]) -> list[Lack]:
         deadline = time.monotonic() + ANSWER_S
         lacks = find_lacks(settings)
         answered = answers(wire, deadline) if was_used else []
-    others = {each.service: each.place for each in answered if not _is_of(own, each)}
+    others = {answer.service: answer.place for answer in answered if not _is_of(own, answer)}
     if others:
         raise NoBroker(_in_use(url, others), online=sorted(others))
-    if any(each.stops for each in lacks):
+    if any(lack.stops for lack in lacks):
         raise NoBroker(f"Roost cannot work with the broker at {url}: {'. '.join(map(str, lacks))}")
     return lacks
 
@@ -49,46 +49,46 @@ def _is_of(own: Path, service: LogLevelNow) -> bool:
 
 
 def _in_use(url: str, others: Mapping[str, str | None]) -> str:
-    """Say who is there already, and what to do."""
+    """Return the error message that names the Roost already using the broker, and the fixes."""
     services = [name for name in names(always_started()) if name in others]
     place = others[services[0] if services else min(others)]
     if place is not None and services:
         place = place.rpartition("/")[0]
-    whose = f"the Roost of {place}" if place is not None else "another Roost"
-    fewer = "" if services else "start this one with --proplets 0, "
+    owner = f"the Roost of {place}" if place is not None else "another Roost"
+    hint = "" if services else "start this one with --proplets 0, "
     return (
-        f"{whose} uses the broker at {url} ({', '.join(sorted(others))}), and two would take each "
-        f"other's connections: {fewer}end that one, name another broker, or set "
+        f"{owner} uses the broker at {url} ({', '.join(sorted(others))}), and two would take each "
+        f"other's connections: {hint}end that one, name another broker, or set "
         "ROOST_TOPIC_PREFIX to a name of its own for this Roost and its commands"
     )
 
 
 def _was_used(wire: Wire, proplets: Sequence[str]) -> bool:
-    """Whether such services ever told their state at this broker."""
-    states = [each.state.template for each in always_started() if each.state is not None]
+    """Return whether the broker retains a state from any of these services or proplets."""
+    states = [service.state.template for service in always_started() if service.state is not None]
     return bool(wire.collect(*states, *(PRESENCE.format(proplet_id=name) for name in proplets)))
 
 
 def ask(wire: Wire, services: Iterable[str]) -> None:
-    """Ask services to answer; nothing changes for them."""
+    """Ping the services with a log-level query, which has no side effects."""
     wire.subscribe(LOG_LEVEL_NOW.filter)
     for name in services:
         wire.publish(LOG_LEVEL.format(service=name), SetLogLevel(ask=True), expiry_s=ANSWER_S)
 
 
 def answers(wire: Wire, deadline: float, awaited: Iterable[str] = ()) -> list[LogLevelNow]:
-    """Return what services answered until then, on the monotonic clock.
+    """Collect the services' responses to `ask`.
 
     Args:
-        wire: On which they were asked.
-        deadline: When to stop.
-        awaited: Services after whose answers there is nothing to wait for; none: until then.
+        wire: The connection on which they were asked.
+        deadline: The time at which to stop, on the monotonic clock.
+        awaited: Return early once these services have responded. If empty, wait for the deadline.
     """
-    found, missing = [], set(awaited) or {""}
+    responses, missing = [], set(awaited) or {""}
     while missing and (received := wire.next(deadline - time.monotonic())) is not None:
         answer = read(LOG_LEVEL_NOW, received, LogLevelNow)
         if answer is not None:
-            found.append(answer)
+            responses.append(answer)
             missing.discard(answer.service)
     wire.unsubscribe(LOG_LEVEL_NOW.filter)
-    return found
+    return responses

@@ -1,9 +1,8 @@
-"""Whether a broker has what Roost needs, found out by using it.
+"""Probing a broker for the MQTT features that Roost needs.
 
-A broker may speak MQTT 5 and leave parts of it out, and only some of them does it say when it
-accepts a connection. All messages of these tries go to topics that end with ``replies/…/launch``,
-which operators may write and nobody listens to; what is retained there is removed again, and would
-expire within a minute.
+A broker may implement only part of MQTT 5, and announces only some of the gaps on connection. All
+probe messages go to ``replies/…/launch`` topics, which operators may write to and nobody
+subscribes to. Retained probe messages are removed afterwards, and expire within a minute.
 """
 
 import secrets
@@ -23,7 +22,7 @@ from roost.wire.blob import INLINE_LIMIT
 FEATURES: Final = (
     "retained messages", "wildcards", "last wills", "messages of 1 MB", "message expiry",
 )  # fmt: skip
-"""What is tried."""
+"""The features that are probed."""
 
 _ARRIVES_S: Final = 5.0
 _ACK_S: Final = 20.0
@@ -35,12 +34,12 @@ _LOOK_S: Final = 0.1
 
 @dataclass(frozen=True)
 class Lack:
-    """Something that Roost needs and a broker does not do.
+    """A feature that Roost needs and a broker lacks.
 
     Attributes:
-        what: What it does not do, and what comes of it.
-        cure: What to do about it.
-        stops: Whether Roost cannot work without.
+        what: The missing behaviour and its consequence.
+        cure: The suggested fix.
+        stops: Whether Roost cannot work without the feature.
     """
 
     what: str
@@ -73,7 +72,7 @@ NO_EXPIRY: Final = Lack(
 
 
 def small_packets(why: str) -> Lack:
-    """Return what is wrong with a broker that does not pass on a message of the usual size."""
+    """Return the `Lack` for a broker that does not deliver messages of the inline size limit."""
     return Lack(
         f"it does not pass on messages of {INLINE_LIMIT} bytes, as models and updates have: {why}",
         "allow packets of 4 MiB (mosquitto: max_packet_size 4194304, and no message_size_limit)",
@@ -81,39 +80,39 @@ def small_packets(why: str) -> Lack:
 
 
 def find_lacks(settings: BrokerSettings) -> list[Lack]:
-    """Try everything; takes about two seconds, most of them for a message to expire.
+    """Probe all features and return those missing. This takes about 2 s, mostly for expiry.
 
     Args:
-        settings: Where the broker is, and an operator's name there if it asks for one.
+        settings: The broker's address, and an operator's credentials if required.
 
     Raises:
-        CliError: this user may not publish what is needed to find out.
-        NoBroker: nothing answers, or it refuses us, or speaks no MQTT 5.
+        CliError: If this user may not publish the probe messages.
+        NoBroker: If the broker is unreachable, refuses the connection or does not support MQTT 5.
     """
     client = f"roost-check-{secrets.token_hex(4)}"
-    kept, short, last_words = (LAUNCH_REPLY.format(client=f"{client}-{n}") for n in range(3))
+    retained, expiring, will_topic = (LAUNCH_REPLY.format(client=f"{client}-{n}") for n in range(3))
     with Wire.connect_as(settings) as wire:
-        wire.publish(kept, b"1", retain=True)
-        wire.publish(short, b"1", retain=True, expiry_s=_SHORT_S)
+        wire.publish(retained, b"1", retain=True)
+        wire.publish(expiring, b"1", retain=True, expiry_s=_SHORT_S)
         expired_at = time.monotonic() + _EXPIRED_S
         try:
-            if not wire.collect(kept):
+            if not wire.collect(retained):
                 return [NO_RETAINED]
-            lacks = [] if wire.collect(kept.replace("/launch", "/+")) else [NO_WILDCARDS]
-            _vanish(settings, client, Publish(last_words, b"1", retain=True, expiry_s=_KEPT_S))
-            if not _within(_ARRIVES_S, lambda: wire.collect(last_words)):
+            lacks = [] if wire.collect(retained.replace("/launch", "/+")) else [NO_WILDCARDS]
+            _vanish(settings, client, Publish(will_topic, b"1", retain=True, expiry_s=_KEPT_S))
+            if not _within(_ARRIVES_S, lambda: wire.collect(will_topic)):
                 lacks.append(NO_WILLS)
-            lacks += _large_messages(settings, kept)
-            if not _within(expired_at - time.monotonic(), lambda: not wire.collect(short)):
+            lacks += _large_messages(settings, retained)
+            if not _within(expired_at - time.monotonic(), lambda: not wire.collect(expiring)):
                 lacks.append(NO_EXPIRY)
             return lacks
         finally:
-            for topic in (kept, short, last_words):
+            for topic in (retained, expiring, will_topic):
                 wire.publish(topic, b"", retain=True)
 
 
 def _within(seconds: float, is_so: Callable[[], object]) -> bool:
-    """Ask again and again until it is so; False: it was not in time."""
+    """Poll a condition until it holds, and return False if it times out."""
     deadline = time.monotonic() + seconds
     while not is_so():
         if time.monotonic() > deadline:
@@ -123,20 +122,20 @@ def _within(seconds: float, is_so: Callable[[], object]) -> bool:
 
 
 def _vanish(settings: BrokerSettings, client_id: str, will: Publish) -> None:
-    """Connect with a last will, and end the connection without a goodbye."""
+    """Connect with a last will, then drop the connection without a clean disconnect."""
     client = make_client(
         settings, client_id, username=settings.username, reconnects=False, will=will
     )
     client.connect(settings.host, settings.port, clean_start=True)
     _within(_ARRIVES_S, lambda: client.loop(_LOOK_S) or client.is_connected())
-    client._sock_close()  # noqa: SLF001 - its public way to end says goodbye
+    client._sock_close()  # noqa: SLF001 - the public API always sends DISCONNECT
     client._reset_sockets()  # noqa: SLF001 - else its wake-up sockets stay open
 
 
 def _large_messages(settings: BrokerSettings, topic: str) -> Iterator[Lack]:
-    """Send a message of the largest size that is not cut into pieces, on a connection of its own.
+    """Probe with the largest unchunked message, on a separate connection.
 
-    A broker may announce what it takes, acknowledge and drop, or end the connection.
+    A broker may announce its size limit, acknowledge and drop the message, or disconnect.
     """
     payload = bytes(INLINE_LIMIT)
     try:
@@ -147,6 +146,6 @@ def _large_messages(settings: BrokerSettings, topic: str) -> Iterator[Lack]:
                 return
             wire.subscribe(topic)
             wire.publish(topic, payload)
-            wire.await_message(lambda each: each.payload == payload, _ACK_S, "it was dropped")
-    except CliError as problem:
-        yield small_packets(str(problem))
+            wire.await_message(lambda message: message.payload == payload, _ACK_S, "it was dropped")
+    except CliError as error:
+        yield small_packets(str(error))

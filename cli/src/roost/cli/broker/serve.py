@@ -1,4 +1,4 @@
-"""`python -m roost.cli.broker.serve FILE.toml` runs the embedded broker until a signal ends it."""
+"""Entry point of the embedded broker: `python -m roost.cli.broker.serve FILE.toml`."""
 
 import importlib
 import logging
@@ -6,18 +6,18 @@ import sys
 
 
 def is_news(record: logging.LogRecord) -> bool:
-    """Whether a record tells of a broken connection; who only looks at the port is no news."""
+    """Return whether a log record reports a broken connection rather than a mere port probe."""
     text = record.getMessage()
     return "error=" in text and "connect packet" not in text
 
 
 def main() -> None:
-    """Serve the configuration named by the first argument until a signal comes."""
+    """Run the broker with the configuration file in the first argument until it is signalled."""
     logging.basicConfig(level=logging.WARNING, format="%(levelname)s %(name)s: %(message)s")
-    # Its tracing spans arrive as ERROR records, one for every packet; of connections only the
-    # errors are news.
-    for chatter in ("rumqttd", "tracing"):
-        logging.getLogger(chatter).setLevel(logging.CRITICAL)
+    # The broker's tracing spans arrive as ERROR records, one per packet. Log only connection
+    # errors.
+    for noisy in ("rumqttd", "tracing"):
+        logging.getLogger(noisy).setLevel(logging.CRITICAL)
     connections = logging.getLogger("rumqttd.server.broker")
     connections.setLevel(logging.ERROR)
     connections.addFilter(is_news)

@@ -1,1 +1,1 @@
-"""`roost record`: what happens on a site, as rows of a database that stay for years."""
+"""`roost record`: long-term storage of a site's events in a database."""

@@ -1,4 +1,4 @@
-"""Writes rows to SQLite or PostgreSQL, each once, however often it comes."""
+"""Idempotent writing of rows to SQLite or PostgreSQL."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ class Database:
         self.name = name
 
     def write(self, rows: Iterable[Row]) -> None:
-        """Write rows in one transaction; one that is there already gets what is new in it."""
+        """Write rows in one transaction, updating those that already exist."""
         cursor = self._connection.cursor()
-        for name, found in groupby(sorted(rows, key=lambda each: each.table), lambda r: r.table):
+        for name, group in groupby(sorted(rows, key=lambda r: r.table), lambda r: r.table):
             statement = _insertion(name, TABLES[name], self._mark)
-            for row in found:
+            for row in group:
                 cursor.execute(statement, tuple(map(_plain, row.values)))
         self._connection.commit()
 
 
 def _plain(value: Any) -> Any:
-    """A value as every database takes it: PostgreSQL's texts hold no NUL."""
+    """Strip NUL characters from a string value, because PostgreSQL rejects them."""
     return value.replace("\0", "") if isinstance(value, str) else value
 
 
@@ -55,7 +55,7 @@ def _creation(name: str, table: Table) -> str:
 
 
 def _insertion(name: str, table: Table, mark: str) -> str:
-    """What adds a row. When it was heard first stays: a broker repeats what it keeps."""
+    """Return the upsert statement. It keeps the first `heard_at`, since brokers redeliver."""
     names = list(table.columns)
     quoted = ", ".join(f'"{column}"' for column in names)
     key = ", ".join(f'"{column}"' for column in names[: table.key])

@@ -1,4 +1,4 @@
-"""From messages to rows: which tables there are, and what a message says in them."""
+"""The recording schema, and the conversion of messages to rows."""
 
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
@@ -16,11 +16,11 @@ TEXT, NUMBER, WHOLE = "TEXT", "DOUBLE PRECISION", "BIGINT"
 
 
 class Table(NamedTuple):
-    """A table.
+    """A table's schema.
 
     Attributes:
-        key: how many of the first columns tell rows apart.
-        columns: their kinds, by name.
+        key: The number of leading columns that form the primary key.
+        columns: The SQL type of each column, by name.
     """
 
     key: int
@@ -58,30 +58,36 @@ TOPICS: Final = (ROUND_COMPLETE.filter, MODEL_INDEX.template, STATE.filter, TELE
 
 
 def rows_of(received: Received, at: datetime) -> Iterator[Row]:
-    """Yield what a message says.
+    """Yield the rows that record a message.
 
     Args:
-        received: the message.
-        at: when it came.
+        received: The message.
+        at: The time at which it was received.
     """
-    heard = at.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    heard_at = at.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     if end := read(ROUND_COMPLETE, received, RoundComplete):
-        yield Row("rounds", _round(end, heard))
+        yield Row("rounds", _round(end, heard_at))
     elif index := read(MODEL_INDEX, received, ModelIndex):
-        yield from (Row("versions", values) for values in _versions(index, heard))
+        yield from (Row("versions", values) for values in _versions(index, heard_at))
     elif (state := read(STATE, received, TaskState)) and state.state.final:
-        yield Row("tasks", _task(state, heard))
-    elif felt := read(TELEMETRY, received, Telemetry):
-        who = TELEMETRY.match(received.topic) or {}
-        feels = (felt.load, felt.memory_free_mb, felt.battery, felt.running, felt.trouble)
-        yield Row("telemetry", (who["proplet_id"], heard, *feels))
+        yield Row("tasks", _task(state, heard_at))
+    elif telemetry := read(TELEMETRY, received, Telemetry):
+        ids = TELEMETRY.match(received.topic) or {}
+        readings = (
+            telemetry.load,
+            telemetry.memory_free_mb,
+            telemetry.battery,
+            telemetry.running,
+            telemetry.trouble,
+        )
+        yield Row("telemetry", (ids["proplet_id"], heard_at, *readings))
 
 
 def _round(end: RoundComplete, heard: str) -> tuple[Any, ...]:
-    made = MODEL.match(end.model_topic or end.base_model or "") or {}
+    model = MODEL.match(end.model_topic or end.base_model or "") or {}
     return (
         end.round_id, heard, end.outcome.value, end.reason, end.message,
-        made.get("name"), end.model_version, end.base_model, end.updates, end.samples,
+        model.get("name"), end.model_version, end.base_model, end.updates, end.samples,
         end.traffic, end.duration_s, _number(end.base_evaluation, "accuracy"),
         _number(end.base_evaluation, "loss"), _number(end.metrics, "loss"),
     )  # fmt: skip
@@ -89,11 +95,11 @@ def _round(end: RoundComplete, heard: str) -> tuple[Any, ...]:
 
 def _versions(index: ModelIndex, heard: str) -> Iterator[tuple[Any, ...]]:
     for name, line in index.models.items():
-        for each in line.versions:
-            found = {**each.evaluation, **each.test}
+        for version in line.versions:
+            metrics = {**version.evaluation, **version.test}
             yield (
-                name, each.version, heard, each.publish_id, each.parent, each.sha256, each.size,
-                _number(found, "accuracy"), _number(found, "loss"),
+                name, version.version, heard, version.publish_id, version.parent, version.sha256,
+                version.size, _number(metrics, "accuracy"), _number(metrics, "loss"),
             )  # fmt: skip
 
 

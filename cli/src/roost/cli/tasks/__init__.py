@@ -1,1 +1,1 @@
-"""What the commands for tasks have in common."""
+"""Helpers shared by the task commands."""

@@ -1,4 +1,4 @@
-"""Following tasks to their end: what they print, on one device or on many, and who failed."""
+"""Following tasks on one or many devices to completion, showing their output and failures."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -24,16 +24,17 @@ _NAMED = 5
 
 
 def follow_to_end(call: Call, task_id: str, *, several: bool = False) -> int:
-    """Show what becomes of a task, and return the command's exit code.
+    """Follow a task until it finishes, and return the command's exit code.
 
     Args:
-        call: of the command.
-        task_id: which task.
-        several: whether it is for several devices; its state says so once these are chosen.
+        call: The command's context.
+        task_id: The task to follow.
+        several: Whether the task targets several devices. Its state shows this only once the
+            devices have been chosen.
     """
     with call.wire() as wire:
-        found = kept_state(wire, task_id)
-        if several or (found is not None and found.tally is not None):
+        state = kept_state(wire, task_id)
+        if several or (state is not None and state.tally is not None):
             subscribe_group(wire)
             return follow_group(call, wire, task_id, call.known_within_s)
         subscribe_task(wire, task_id)
@@ -45,25 +46,25 @@ def follow_to_end(call: Call, task_id: str, *, several: bool = False) -> int:
 def follow_group(
     call: Call, wire: Wire, task_id: str, answer_s: float, *, accepted_only: bool = False
 ) -> int:
-    """Show each device's output as it ends, then a table of those that failed.
+    """Show each device's output as it finishes, then a table of the devices that failed.
 
     Args:
-        call: of the command.
-        wire: subscribed to groups.
-        task_id: which task.
-        answer_s: how long to wait for its first state.
-        accepted_only: return when its first state arrives.
+        call: The command's context.
+        wire: A connection that is subscribed to task groups.
+        task_id: The task to follow.
+        answer_s: The timeout in seconds for the task's first state.
+        accepted_only: Whether to return as soon as the first state arrives.
 
     Returns:
-        The command's exit code: 1 if it did not succeed everywhere.
+        The command's exit code: 1 unless the task succeeded on every device.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        CliError: the manager refused the order.
+        WaitedTooLong: If no state arrives in time.
+        CliError: If the manager rejects the request.
     """
     if accepted_only:
-        begun = next(group_changes(wire, task_id, answer_s, tell=call.out.note))
-        call.out.result(begun, f"task {task_id} {begun.state}")
+        first_state = next(group_changes(wire, task_id, answer_s, tell=call.out.note))
+        call.out.result(first_state, f"task {task_id} {first_state.state}")
         return 0
     return tell_group(call, end_of_group(call, wire, task_id, answer_s))
 
@@ -71,11 +72,11 @@ def follow_group(
 def end_of_group(
     call: Call, wire: Wire, task_id: str, answer_s: float, *, failures_only: bool = False
 ) -> TaskState:
-    """Show the same, or only which devices fail, and return how the whole has ended.
+    """Show each device's result, or only the failures, and return the group's final state.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        CliError: the manager refused the order.
+        WaitedTooLong: If no state arrives in time.
+        CliError: If the manager rejects the request.
     """
     members: dict[str, TaskState] = {}
     group: TaskState | None = None
@@ -93,17 +94,17 @@ def end_of_group(
 
 
 def tell_group(call: Call, end: TaskState) -> int:
-    """Show how a task for several devices has ended, and return the command's exit code."""
+    """Show a multi-device task's outcome, and return the command's exit code."""
     call.out.result(end, summary(end))
     return 0 if end.state is TaskStatus.SUCCEEDED else 1
 
 
 def _tell_failed(call: Call, members: Iterable[TaskState]) -> None:
-    failed = [each for each in members if each.state is not TaskStatus.SUCCEEDED]
+    failed = [task for task in members if task.state is not TaskStatus.SUCCEEDED]
     rows = [
-        {"proplet": each.proplet, "state": each.state.value, "reason": each.reason,
-         "message": _why(each)}
-        for each in sorted(failed, key=lambda each: each.task_id)
+        {"proplet": task.proplet, "state": task.state.value, "reason": task.reason,
+         "message": _why(task)}
+        for task in sorted(failed, key=lambda task: task.task_id)
     ]  # fmt: skip
     if rows:
         call.out.line()
@@ -111,32 +112,34 @@ def _tell_failed(call: Call, members: Iterable[TaskState]) -> None:
 
 
 def tell_printed(call: Call, wire: Wire, task_id: str) -> None:
-    """Show what the devices of a group print, each line with its device, until all have ended."""
+    """Stream a group's output, prefixing each line with its device, until all members finish."""
     members = [
-        each
-        for each in task_states(wire)
-        if each.group == task_id and each.proplet and not each.state.final
+        task
+        for task in task_states(wire)
+        if task.group == task_id and task.proplet and not task.state.final
     ]
-    device = {each.task_id: each.proplet for each in members}
-    begun = dict.fromkeys(device, "")
+    device = {task.task_id: task.proplet for task in members}
+    partial_line = dict.fromkeys(device, "")
     for member, text in printed_by(wire, members) if members else ():
-        *lines, begun[member] = (begun[member] + text.decode(errors="replace")).split("\n")
+        *lines, partial_line[member] = (partial_line[member] + text.decode(errors="replace")).split(
+            "\n"
+        )
         for line in lines:
             call.out.text(f"{device[member]}: {line}\n")
-    for member, line in begun.items():
+    for member, line in partial_line.items():
         if line:
             call.out.text(f"{device[member]}: {line}\n")
 
 
 def tell_kept(call: Call, wire: Wire, task_id: str) -> None:
-    """Show what each device of a group has printed, as long as the broker knows its task."""
+    """Show the output of each finished group member whose state the broker still retains."""
     for state in task_states(wire):
         if state.group == task_id and state.state.final and _printed(state):
             _tell(call, None, state)
 
 
 def _tell(call: Call, before: TaskState | None, state: TaskState) -> None:
-    """Show what a device has printed, or at the end that it failed."""
+    """Show a member's output or failure if it has finished, or why it is queued."""
     if not state.state.final:
         new = before is None or before.message != state.message
         if state.state is TaskStatus.QUEUED and state.message and new:
@@ -155,21 +158,21 @@ def _tell(call: Call, before: TaskState | None, state: TaskState) -> None:
 
 
 def _printed(state: TaskState) -> list[str]:
-    """What to show of a program's output: a failure's complaints are told as its reason."""
-    complaints = state.stderr_tail if state.state is TaskStatus.SUCCEEDED else None
-    return f"{state.stdout_tail or ''}\n{complaints or ''}".strip("\n").splitlines()
+    """Return a task's output lines. A failed task's stderr is reported as its reason instead."""
+    stderr = state.stderr_tail if state.state is TaskStatus.SUCCEEDED else None
+    return f"{state.stdout_tail or ''}\n{stderr or ''}".strip("\n").splitlines()
 
 
 def _why(state: TaskState) -> str | None:
-    """The end of what a program complained of says more than that it failed."""
+    """Return a task's failure message, extended with the error from the end of its stderr."""
     message = state.message or ""
-    said = complaint(state.stderr_tail or "")
-    new = [said] if said[:LONGEST] not in message else []
-    return ": ".join(filter(None, [message, *new])) or None
+    error = complaint(state.stderr_tail or "")
+    extra = [error] if error[:LONGEST] not in message else []
+    return ": ".join(filter(None, [message, *extra])) or None
 
 
 def whole_message(rows: Iterable[Mapping[str, object]]) -> str | None:
-    """The first message that a table of devices cuts, whole: its end has the cause."""
+    """Return in full the first message that the table truncates, since its end has the cause."""
     for row in rows:
         if len(message := str(row["message"] or "")) > LONGEST:
             return f"{row['proplet']}: {message}"
@@ -177,18 +180,18 @@ def whole_message(rows: Iterable[Mapping[str, object]]) -> str | None:
 
 
 def _progress(task_id: str, members: dict[str, TaskState]) -> str:
-    left = sorted(str(each.proplet) for each in members.values() if not each.state.final)
-    named = ", ".join(left[:_NAMED]) + (", …" if len(left) > _NAMED else "")
-    done = len(members) - len(left)
+    pending = sorted(str(task.proplet) for task in members.values() if not task.state.final)
+    named = ", ".join(pending[:_NAMED]) + (", …" if len(pending) > _NAMED else "")
+    done = len(members) - len(pending)
     return f"task {task_id}: {done} of {len(members)} have ended" + (named and f"; left: {named}")
 
 
 def summary(end: TaskState, *, may_lack_some: bool = False) -> str:
-    """How a task has ended, in one line.
+    """Summarize a task's outcome in one line.
 
     Args:
-        end: its last state.
-        may_lack_some: whether it is no failure yet that some devices failed.
+        end: The task's final state.
+        may_lack_some: Whether failures on some devices are tolerated.
     """
     tally = end.tally
     if tally is None:
@@ -196,26 +199,26 @@ def summary(end: TaskState, *, may_lack_some: bool = False) -> str:
     if end.state is TaskStatus.SUCCEEDED:
         where = "1 proplet" if tally.proplets == 1 else f"all {tally.proplets} proplets"
         return success.TASK_ON_ALL(task=end.task_id, where=where)
-    told = success.TASK_ON_SOME(succeeded=tally.succeeded, proplets=tally.proplets)
-    how = "" if may_lack_some and end.state is TaskStatus.FAILED else f" {end.state}"
-    return f"task {end.task_id}{how}: {told}"
+    counts = success.TASK_ON_SOME(succeeded=tally.succeeded, proplets=tally.proplets)
+    outcome = "" if may_lack_some and end.state is TaskStatus.FAILED else f" {end.state}"
+    return f"task {end.task_id}{outcome}: {counts}"
 
 
 def follow_update(call: Call, wire: Wire, request: TaskRequest, *, detach: bool) -> int:
-    """Ask for an update, and show how it goes on.
+    """Request a rolling update of a service, and show its progress.
 
     Args:
-        call: of the command.
-        wire: to the broker.
-        request: the new version.
-        detach: return when the manager has begun.
+        call: The command's context.
+        wire: The broker connection.
+        request: The new version of the service.
+        detach: Whether to return as soon as the manager has started the update.
 
     Returns:
-        The command's exit code: 1 if the version before is back, or the service was cancelled.
+        The command's exit code: 1 if the update was rolled back or the service was cancelled.
 
     Raises:
-        WaitedTooLong: no manager answered.
-        CliError: the manager refused it.
+        WaitedTooLong: If no manager responds.
+        CliError: If the manager rejects the request.
     """
     name = request.task_id
     with call.goes_on(f"task show {name}", f"task cancel {name}"):
@@ -234,13 +237,13 @@ def follow_update(call: Call, wire: Wire, request: TaskRequest, *, detach: bool)
 
 
 def task_text(state: TaskState, *, story: bool = False) -> str:
-    """A task's state for people, with what it runs and what happened before if they ask for it."""
+    """Format a task's state, including its image and history if `story` is set."""
     where = f" on {state.proplet}" if state.proplet else ""
-    why = f" ({state.reason})" if state.reason else ""
-    # Of one that runs the last report tells, which is no news of how long that is.
+    reason = f" ({state.reason})" if state.reason else ""
+    # A running task's duration dates from its last report and may be stale, so it is omitted.
     spent_s = state.durations.running_s
     ran = f", ran {spent_s:.2f} s" if state.state.final and spent_s else ""
-    lines = [f"task {state.task_id} {state.state}{where}{why}{ran}"]
+    lines = [f"task {state.task_id} {state.state}{where}{reason}{ran}"]
     if story:
         lines += [f"  {line}" for line in _story(state)]
     if state.progress and not state.state.final:
@@ -258,7 +261,7 @@ def task_text(state: TaskState, *, story: bool = False) -> str:
 
 
 def _story(state: TaskState) -> Iterator[str]:
-    """What a task runs, when and how long that took to begin, and which attempts failed before."""
+    """Yield a task's image, timing, energy use and earlier failed attempts."""
     if state.image:
         yield f"image {image_text(state.image)}"
     if state.since:
@@ -269,8 +272,8 @@ def _story(state: TaskState) -> Iterator[str]:
     if (energy := of_task(state)).tasks:
         yield f"energy {energy}"
     for failed in state.failures or ():
-        why = failed.message or failed.reason
-        yield f"attempt {failed.attempt} failed on {failed.proplet}: {why}"
+        reason = failed.message or failed.reason
+        yield f"attempt {failed.attempt} failed on {failed.proplet}: {reason}"
 
 
 def tell_end(call: Call, state: TaskState) -> int:

@@ -1,4 +1,4 @@
-"""Devices that an order names or leaves out, told before somebody misses them."""
+"""Early warnings about the devices that a task request names or excludes."""
 
 from collections.abc import Iterable, Sequence
 
@@ -18,17 +18,17 @@ _SHOWN = 10
 
 
 def known_devices(wire: Wire) -> list[Presence]:
-    """What each device says of itself, online or not, by name."""
+    """Return the presence of every known device, online or not, sorted by name."""
     return all_kept(wire, PRESENCE, Presence)
 
 
 def by_name(wire: Wire, named: Iterable[str]) -> dict[str, Proplet]:
-    """All devices by name.
+    """Return all known devices by name.
 
     Raises:
-        UsageProblem: one that somebody named is not among them.
+        UsageProblem: If a device in `named` is unknown.
     """
-    known = {each.name: each for each in proplets(wire)}
+    known = {device.name: device for device in proplets(wire)}
     for name in named:
         if name not in known:
             raise UsageProblem(f"there is no proplet {name}; `roost proplet list` names them")
@@ -36,9 +36,9 @@ def by_name(wire: Wire, named: Iterable[str]) -> dict[str, Proplet]:
 
 
 def left_out(cards: Iterable[Presence], request: TaskRequest) -> str | None:
-    """Name the devices that a task for all passes over because they lack its program.
+    """Return a note on the devices that a fleet-wide task skips because they cannot run its image.
 
-    None if there are none, or if no device has it: then the manager says so.
+    Returns None if there are none, or if no device can run it, which the manager reports.
     """
     if request.proplets not in ("all", "online"):
         return None
@@ -50,16 +50,16 @@ def left_out(cards: Iterable[Presence], request: TaskRequest) -> str | None:
 
 
 def unseen(cards: Sequence[Presence], request: TaskRequest) -> str | None:
-    """Name the devices that a task names and nobody knows: most are slips, and it would wait."""
+    """Return a note on unknown devices in a request: likely typos that the task would wait for."""
     known = [card.proplet_id for card in cards]
-    strange = [name for name in _names(request) if name not in known]
-    if not strange:
+    unknown = [name for name in _names(request) if name not in known]
+    if not unknown:
         return None
-    return f"{named(strange)} was never seen; known: {named(known) or 'none'}"
+    return f"{named(unknown)} was never seen; known: {named(known) or 'none'}"
 
 
 def meant(cards: Iterable[Presence], request: TaskRequest) -> list[Presence]:
-    """The devices that a task names, or that have its labels."""
+    """Return the devices that a request selects by name or by label."""
     names = _names(request)
     return [
         card
@@ -74,9 +74,9 @@ def _names(request: TaskRequest) -> tuple[str, ...]:
 
 
 def nowhere(cards: Sequence[Presence], request: TaskRequest) -> str | None:
-    """Say why no device could do a task now: a slip in a name shows only at the planned time."""
-    if (slip := unseen(cards, request)) is not None:
-        return slip
+    """Explain why no device could run a task now, so that typos show before its scheduled time."""
+    if (unknown := unseen(cards, request)) is not None:
+        return unknown
     names, wanted = _names(request), meant(cards, request)
     image = image_text(request.image)
     if not wanted:
@@ -85,9 +85,9 @@ def nowhere(cards: Sequence[Presence], request: TaskRequest) -> str | None:
     if any(takes(card, request.image) for card in wanted):
         return None
     programs = sorted({f"{PROGRAM_SCHEME}{name}" for card in wanted for name in card.programs})
-    there = f"; there are {named(programs)}" if programs else ""
-    who = f"{named(names)} cannot" if names else "no device can"
-    return f"{who} run {image} yet{there}{_cure(request)}"
+    available = f"; there are {named(programs)}" if programs else ""
+    subject = f"{named(names)} cannot" if names else "no device can"
+    return f"{subject} run {image} yet{available}{_cure(request)}"
 
 
 def _cure(request: TaskRequest) -> str:
@@ -100,5 +100,5 @@ def _cure(request: TaskRequest) -> str:
 
 
 def named(names: Sequence[str]) -> str:
-    """The first of these names, and how many more there are."""
+    """Format the first ten names and a count of the rest."""
     return some(names, _SHOWN)

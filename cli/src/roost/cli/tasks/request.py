@@ -1,4 +1,4 @@
-"""The options that make a task request, and the request that they make."""
+"""The options of a task request, and their conversion to a `TaskRequest`."""
 
 import base64
 from collections.abc import Mapping
@@ -19,9 +19,9 @@ from roost.protocol.task.script import SCRIPT
 from roost.protocol.task.sums import LEAST, MOST
 from roost.protocol.task.topics import SUM_SERVER
 
-#: The parameters by which a task waits for others.
 AFTER = ("after", "run_if")
-#: Those that say no field as it is.
+"""The parameters that make a task depend on others."""
+# Options that do not map directly to a request field.
 _NO_FIELDS = {
     "places", "labels", "count", "update", "outputs__keep_s", "outputs__sum__at_least",
 }  # fmt: skip
@@ -31,7 +31,7 @@ _DEADLINE_S = TaskRequest.model_fields["deadline_s"].default
 
 
 class _DevicesOfSum(click.IntRange):
-    """How many devices a private sum must have; says why two are too few."""
+    """The minimum number of devices in a secure sum, with an explanation of why two are too few."""
 
     name = "integer range"
 
@@ -190,7 +190,7 @@ _ROWS: dict[str, Row | Option] = {
         "next one gets it.",
     ),
 }
-#: An option for each field of a task request, and `--file`.
+# One option per field of a task request, plus `--file`.
 request_options = together(
     *field_options(TaskRequest, _ROWS),
     click.option(
@@ -204,18 +204,18 @@ request_options = together(
 def read_request(
     file: Path | None, options: Mapping[str, Any], broker: Path | None = None
 ) -> TaskRequest:
-    """The request that file and options make; options override the file.
+    """Build a task request from a file and options. Options take precedence.
 
     Args:
-        file: a request in JSON.
-        options: what the command line says.
-        broker: folder of the site's broker, whose authority signs a script in an image's place.
+        file: A JSON file with request fields.
+        options: The command-line options.
+        broker: The folder of the site's broker, whose CA signs a script given as the image.
 
     Raises:
-        UsageProblem: they make none.
+        UsageProblem: If the request is invalid.
     """
-    said = {name: value for name, value in options.items() if name not in _NO_FIELDS}
-    said |= {
+    fields = {name: value for name, value in options.items() if name not in _NO_FIELDS}
+    fields |= {
         "env": pairs("--env", options["env"]),
         "inputs": [_input(n, s) for n, s in pairs("--in", options["inputs"]).items()],
         "outputs": _outputs(options),
@@ -223,8 +223,8 @@ def read_request(
         **_places(options),
         **_update(options),
     }
-    given = in_parts(said, read_json(file) if file is not None else {})
-    if any(value for name, value in said.items() if name.startswith("stream__")):
+    given = in_parts(fields, read_json(file) if file is not None else {})
+    if any(value for name, value in fields.items() if name.startswith("stream__")):
         if not {"topics", "to"} <= set(given["stream"]):
             raise UsageProblem("a program that works on messages needs both --read and --publish")
         given.setdefault("deadline_s", MAX_DEADLINE_S)
@@ -244,8 +244,8 @@ def read_request(
 
 
 def tell_unread(call: Call, request: TaskRequest) -> None:
-    """Note which topics devices may not read, before somebody waits for the task."""
-    if request.stream is None and not any(each.topic for each in request.inputs):
+    """Warn about input topics that devices may not read, before the user waits for the task."""
+    if request.stream is None and not any(item.topic for item in request.inputs):
         return
     from roost.cli.stream_rights import unread_note  # noqa: PLC0415 - not for other tasks
 
@@ -254,12 +254,12 @@ def tell_unread(call: Call, request: TaskRequest) -> None:
 
 
 def _places(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Where the task shall run: `--on` takes labels and names alike."""
+    """Return the request's placement fields. `--on` accepts both labels and names."""
     places = options["places"]
-    labels = (*options["labels"], *(each for each in places if "=" in each))
-    # `--participants` takes names with commas, so people write them here as well.
-    listed = (each for place in places if "=" not in place for each in place.split(","))
-    names = [require_id("proplet", each.strip()) for each in listed]
+    labels = (*options["labels"], *(item for item in places if "=" in item))
+    # Accept comma-separated names here too, as `--participants` does.
+    listed = (item for place in places if "=" not in place for item in place.split(","))
+    names = [require_id("proplet", item.strip()) for item in listed]
     several = options["count"] or options["proplets"]
     if options["count"] and options["proplets"]:
         raise UsageProblem("give --count, --all or --online, not several of them")
@@ -271,7 +271,7 @@ def _places(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _update(options: Mapping[str, Any]) -> dict[str, Any]:
-    """What makes a request the new version of a service."""
+    """Return the fields that make the request a rolling update of a service, if it is one."""
     if not options["update"]:
         if any(options[f"update__{name}"] is not None for name in _OF_UPDATES):
             raise UsageProblem("--at-once, --then and --monitor need --update")
@@ -293,7 +293,7 @@ def _outputs(options: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def printed_sum(task_id: str, at_least: int, keep_s: float | None = None) -> dict[str, Any]:
-    """Where the sum goes of what devices print; the broker keeps it for who looks later."""
+    """Return the output for the sum of the devices' printed numbers, retained for later reads."""
     return {
         "file": "numbers",
         "topic": f"outputs/{SUM_SERVER}/{task_id}",
@@ -308,6 +308,6 @@ def _input(name: str, source: str) -> dict[str, str]:
         return {"name": name, kind: rest}
     try:
         content = Path(source).read_bytes()
-    except OSError as problem:
-        raise UsageProblem(f"--in {name}={source}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"--in {name}={source}: {error.strerror}") from error
     return {"name": name, "base64": base64.b64encode(content).decode()}

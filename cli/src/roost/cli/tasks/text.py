@@ -1,4 +1,4 @@
-"""Tasks in words for people."""
+"""Human-readable descriptions of tasks."""
 
 from roost.cli import success
 from roost.client.time_left import time_left
@@ -8,22 +8,22 @@ from roost.protocol.task.warnings import WARNINGS
 
 
 def task_progress(state: TaskState) -> str:
-    """A task's progress in one line."""
+    """Format a task's progress on one line."""
     where = f" on {state.proplet}" if state.proplet else ""
     progress = f", {reported(state)}" if state.progress else ""
     return f"task {state.task_id}: {state.state}{where}{progress}"
 
 
 def reported(state: TaskState) -> str:
-    """The time that a task has left, and the values that it reported last, each with its name."""
-    told = (state.progress or {}).items()
-    values = [f"{name} {value}" for name, value in told if name != WARNINGS]
-    left = time_left(state)  # first: terminals and tables cut a line's end
+    """Format a task's remaining time and the named values that it last reported."""
+    progress = (state.progress or {}).items()
+    values = [f"{name} {value}" for name, value in progress if name != WARNINGS]
+    left = time_left(state)  # Shown first, because terminals and tables truncate long lines.
     return ", ".join([str(left), *values] if left else values)
 
 
 def update_text(status: UpdateStatus) -> str:
-    """How an update stands, in one line."""
+    """Format the status of a rolling update on one line."""
     if status.state is UpdateState.ROLLED_BACK:
         return f"the update failed, and all devices have the version before: {status.message}"
     if status.state is UpdateState.COMPLETED and status.updated == status.devices:
@@ -35,7 +35,7 @@ def update_text(status: UpdateStatus) -> str:
 
 
 def update_news(state: TaskState) -> str | None:
-    """What there is to know of a service's last update, if it goes on or was in vain."""
+    """Describe a service's last update, unless there was none or it completed without remarks."""
     update = state.update
     if update is None or (update.state is UpdateState.COMPLETED and not update.message):
         return None

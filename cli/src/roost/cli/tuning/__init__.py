@@ -1,1 +1,1 @@
-"""Finding good settings: which are tried, which are dropped, and what to try next."""
+"""Hyperparameter tuning: generating trials, pruning poor ones and suggesting next steps."""

@@ -1,7 +1,7 @@
-"""What the curves of settings tell: which to drop, which is best, and what to try next.
+"""Comparison of trials by their learning curves: pruning, ranking and advice.
 
-A difference counts only if it is larger than the held-out samples can show by chance, and than
-seeds differ.
+A difference counts only if it exceeds both the sampling error of the held-out data and the
+variation between seeds.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,46 +13,46 @@ from typing import Final
 from roost.cli.tuning.settings import STRATEGY, Setting, name_of, value_of
 from roost.client.trend import NOTABLE, SURE, gain
 
-#: Values by the number of the round that made the version.
 Curve = Mapping[int, float]
+"""A metric's values, keyed by the number of the round that produced the version."""
 
 _FIRST_LOOK: Final = 2
 
 
 @dataclass(frozen=True)
 class Measure:
-    """By what settings are judged.
+    """The metric by which trials are compared.
 
     Attributes:
         name: `accuracy` or `loss`.
-        samples: On how many it is measured.
+        samples: The number of samples on which it is evaluated.
     """
 
     name: str
     samples: float
 
     def best(self, curve: Curve) -> int:
-        """Return the first round of a curve that none is better than."""
+        """Return the first round in which the curve reaches its best value."""
         return max(sorted(curve), key=lambda number: self.rank(curve[number]))
 
     def rank(self, value: float) -> float:
-        """Return a number of which more is better."""
+        """Convert a value to a score for which higher is better."""
         return -value if self.name == "loss" else value
 
     def gain(self, before: float, after: float) -> float:
-        """Return by how many standard errors a value is better than another one."""
-        was, now = ({self.name: each, "num_samples": self.samples} for each in (before, after))
+        """Return the improvement from `before` to `after`, in standard errors."""
+        was, now = ({self.name: value, "num_samples": self.samples} for value in (before, after))
         return gain(was, now, self.name)
 
 
 @dataclass(frozen=True)
 class Tried:
-    """A setting, and how it did.
+    """A trial: one hyperparameter setting and its results.
 
     Attributes:
-        setting: Which.
-        curves: One for each seed.
-        ended: Why it did not run all rounds; None: it did.
+        setting: The hyperparameter values.
+        curves: One learning curve per seed.
+        ended: The reason the trial stopped early, or None if it did not.
     """
 
     setting: Setting
@@ -64,65 +64,65 @@ class Tried:
         return [curve[measure.best(curve)] for curve in self.curves if curve]
 
     def value(self, measure: Measure) -> float:
-        """Return their mean."""
+        """Return the mean of the seeds' best values."""
         return mean(self.values(measure))
 
     def is_surely_behind(self, other: "Tried", measure: Measure) -> bool:
-        """Tell whether the other's lead is more than the chance of samples and seeds."""
+        """Return whether the other trial's lead exceeds the noise from samples and seeds."""
         own, others = self.value(measure), other.value(measure)
         if measure.gain(own, others) < SURE:
             return False
-        each = (self.values(measure), other.values(measure))
-        # `SURE` counts in the standard error of one of the two.
-        of_seeds = sqrt(mean(variance(v) / len(v) if len(v) > 1 else 0.0 for v in each))
-        of_samples = abs(others - own) / measure.gain(own, others)
-        return abs(others - own) >= SURE * hypot(of_samples, of_seeds)
+        both = (self.values(measure), other.values(measure))
+        # `SURE` is measured in standard errors of a single trial.
+        seed_error = sqrt(mean(variance(v) / len(v) if len(v) > 1 else 0.0 for v in both))
+        sample_error = abs(others - own) / measure.gain(own, others)
+        return abs(others - own) >= SURE * hypot(sample_error, seed_error)
 
     def until(self, number: int) -> "Tried":
-        """Return it as it was after a round."""
-        cut = [{n: value for n, value in each.items() if n <= number} for each in self.curves]
+        """Return the trial with its curves truncated after round `number`."""
+        cut = [{n: value for n, value in curve.items() if n <= number} for curve in self.curves]
         return Tried(self.setting, cut, self.ended)
 
 
 def looks(rounds: int) -> list[int]:
-    """Return the rounds after which settings may be dropped: a quarter, and half of them."""
-    return sorted({each for each in (rounds // 4, rounds // 2) if each >= _FIRST_LOOK})
+    """Return the rounds after which trials may be pruned: at a quarter and half of the total."""
+    return sorted({number for number in (rounds // 4, rounds // 2) if number >= _FIRST_LOOK})
 
 
 def ranked(tried: Sequence[Tried], measure: Measure) -> list[Tried]:
-    """Return those that were measured, the best first; who ended early comes after all others."""
-    measured = [each for each in tried if each.values(measure)]
+    """Return the evaluated trials, best first, with those that stopped early last."""
+    measured = [trial for trial in tried if trial.values(measure)]
     return sorted(measured, key=lambda t: (t.ended is not None, -measure.rank(t.value(measure))))
 
 
 def hopeless(running: Sequence[Tried], measure: Measure) -> list[Tried]:
-    """Return those of the worse half that are surely behind the best one.
+    """Return the bottom-half trials that are significantly worse than the leader.
 
-    The best of each strategy stays: those with momentum begin slowly, and catch up.
+    The best trial of each strategy is spared, because strategies with momentum start slowly.
     """
-    order = ranked(running, measure)
-    firsts = {each.setting.get(STRATEGY): each for each in reversed(order)}.values()
+    ranking = ranked(running, measure)
+    leaders = {trial.setting.get(STRATEGY): trial for trial in reversed(ranking)}.values()
     return [
-        each
-        for each in order[(len(order) + 1) // 2 :]
-        if each not in firsts and each.is_surely_behind(order[0], measure)
+        trial
+        for trial in ranking[(len(ranking) + 1) // 2 :]
+        if trial not in leaders and trial.is_surely_behind(ranking[0], measure)
     ]
 
 
 def advice(tried: Sequence[Tried], measure: Measure, rounds: int) -> Iterator[str]:
-    """Yield what somebody should know before they take the best setting."""
-    best, *others = order = ranked(tried, measure)
-    alike = [
-        name_of(each.setting)
-        for each in others
-        if each.ended is None and not each.is_surely_behind(best, measure)
+    """Yield caveats and suggestions for the user to consider before adopting the best setting."""
+    best, *others = ranking = ranked(tried, measure)
+    tied = [
+        name_of(trial.setting)
+        for trial in others
+        if trial.ended is None and not trial.is_surely_behind(best, measure)
     ]
-    if alike:
+    if tied:
         seeds = f" and {len(best.curves)} seeds" if len(best.curves) > 1 else ""
         samples = f"{measure.samples:,.0f} held-out samples"
-        yield f"{samples}{seeds} cannot tell it from {'; '.join(alike)}"
-    yield from _at_the_edge(best, [each.setting for each in tried])
-    yield from _rates(order, measure)
+        yield f"{samples}{seeds} cannot tell it from {'; '.join(tied)}"
+    yield from _at_the_edge(best, [trial.setting for trial in tried])
+    yield from _rates(ranking, measure)
     earlier = best.until(rounds * 2 // 3)
     if (
         earlier.values(measure)
@@ -132,11 +132,11 @@ def advice(tried: Sequence[Tried], measure: Measure, rounds: int) -> Iterator[st
 
 
 def _at_the_edge(best: Tried, settings: Sequence[Setting]) -> Iterator[str]:
-    """The best number may lie beyond those that were tried."""
+    """Yield a hint for each parameter whose best value is at the edge of the searched range."""
     for name, text in best.setting.items():
-        values, own = [value_of(each[name]) for each in settings], value_of(text)
-        numbers = {each for each in values if isinstance(each, int | float)}
-        if len(numbers) <= 2 or not isinstance(own, int | float) or own <= 0:  # noqa: PLR2004 - of two, either is at the edge
+        values, own = [value_of(setting[name]) for setting in settings], value_of(text)
+        numbers = {value for value in values if isinstance(value, int | float)}
+        if len(numbers) <= 2 or not isinstance(own, int | float) or own <= 0:  # noqa: PLR2004 - with two values, both are edges
             continue
         if own in (min(numbers), max(numbers)):
             which = "largest" if own == max(numbers) else "smallest"
@@ -144,27 +144,28 @@ def _at_the_edge(best: Tried, settings: Sequence[Setting]) -> Iterator[str]:
 
 
 def _rates(order: Sequence[Tried], measure: Measure) -> Iterator[str]:
-    """Strategies take steps of different lengths, so one learning rate does not suit all."""
+    """Yield advice on learning rates, since strategies differ in step size and need their own."""
     strategies: dict[str, list[Tried]] = {}
-    for each in order:
-        if STRATEGY in each.setting:
-            strategies.setdefault(each.setting[STRATEGY].partition(":")[0], []).append(each)
+    for trial in order:
+        if STRATEGY in trial.setting:
+            strategies.setdefault(trial.setting[STRATEGY].partition(":")[0], []).append(trial)
     if len(strategies) <= 1:
         return
-    rates = {name: its[0].setting.get("lr") for name, its in strategies.items()}
-    will_do = (
+    rates = {name: trials[0].setting.get("lr") for name, trials in strategies.items()}
+    good_rates = (
         {
-            each.setting.get("lr")
-            for each in its
-            if each is its[0] or (each.ended is None and not each.is_surely_behind(its[0], measure))
+            trial.setting.get("lr")
+            for trial in trials
+            if trial is trials[0]
+            or (trial.ended is None and not trial.is_surely_behind(trials[0], measure))
         }
-        for its in strategies.values()
+        for trials in strategies.values()
     )
     if None in rates.values():
         yield (
             "All strategies had the same learning rate, and each may want another: add "
             "--vary lr=0.01,0.1,1"
         )
-    elif not set.intersection(*will_do):
-        wants = ", ".join(f"{name} with lr={rate}" for name, rate in rates.items())
-        yield f"Each strategy wants its own learning rate: {wants}"
+    elif not set.intersection(*good_rates):
+        pairs = ", ".join(f"{name} with lr={rate}" for name, rate in rates.items())
+        yield f"Each strategy wants its own learning rate: {pairs}"

@@ -1,4 +1,4 @@
-"""Runs settings side by side, as experiments on models of their own, and stops the bad ones."""
+"""Concurrent trials, each an experiment on its own copy of the model, with early pruning."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -35,12 +35,12 @@ _NOT_MEASURED = (
 
 @dataclass
 class Entry:
-    """A setting in a tuning.
+    """A trial and the experiments that run it.
 
     Attributes:
-        tried: How it did so far.
-        experiments: One for each seed.
-        rows: Their curves, as they were read last.
+        tried: The trial's results so far.
+        experiments: One experiment per seed.
+        rows: Each experiment's learning curve, as last read.
     """
 
     tried: Tried
@@ -50,13 +50,13 @@ class Entry:
 
 @dataclass
 class Tuning:
-    """Settings that learn at the same time, on the same devices, from the same version.
+    """A set of trials that train concurrently on the same devices from the same version.
 
     Attributes:
-        call: Reaches the broker, and the person.
-        order: What all of them have in common, with nothing left open.
-        entries: Those that were started.
-        measure: By what they are judged, once a version was measured.
+        call: The command's context.
+        order: The complete request fields that all trials share.
+        entries: The trials that have been started.
+        measure: The comparison metric, known once a version has been evaluated.
     """
 
     call: Call
@@ -65,10 +65,10 @@ class Tuning:
     measure: Measure | None = None
 
     def run(self, settings: Sequence[Setting], seeds: int, *, drops: bool) -> None:
-        """Let them learn to the end; if that is broken off, none goes on.
+        """Run the trials to completion, and stop them all if interrupted.
 
         Raises:
-            RoostError: an order was refused, or nothing can be compared.
+            RoostError: If a request is rejected, or there are no results to compare.
         """
         rounds = self.order["rounds"]
         try:
@@ -78,31 +78,36 @@ class Tuning:
                 self._drop(number)
             self._look(None)
         except BaseException:
-            for each in self._running():
-                self._stop(each, "the tuning was broken off")
+            for entry in self._running():
+                self._stop(entry, "the tuning was broken off")
             raise
 
     def _start(self, settings: Sequence[Setting], seeds: int) -> None:
-        each_seed = range(seeds) if seeds > 1 else [None]
-        orders = [[applied(self.order, one, seed) for seed in each_seed] for one in settings]
+        seed_offsets = range(seeds) if seeds > 1 else [None]
+        requests = [
+            [applied(self.order, values, seed) for seed in seed_offsets] for values in settings
+        ]
         with self.call.wire() as wire:
             presences = all_kept(wire, PRESENCE, Presence)
-            for its in orders:  # An invalid last trial must not leave the first ones running.
-                check_features(its[0], {Feature.TUNING})
-                request = decode_order(ExperimentStart, its[0])
+            for per_seed in requests:  # An invalid trial must not leave earlier ones running.
+                check_features(per_seed[0], {Feature.TUNING})
+                request = decode_order(ExperimentStart, per_seed[0])
                 check_devices(request, presences, {Feature.TUNING}, quietly)
             copies = self._copies(wire, len(settings) * seeds)
-        for setting, its in zip(settings, orders, strict=True):
+        for setting, per_seed in zip(settings, requests, strict=True):
             self.entries.append(Entry(Tried(setting)))
-            for order in its:
+            for fields in per_seed:
                 number, uri = next(copies)
-                own = {"experiment_id": f"{order['experiment_id']}-{number}", "model_uri": uri}
+                overrides = {
+                    "experiment_id": f"{fields['experiment_id']}-{number}",
+                    "model_uri": uri,
+                }
                 self.entries[-1].experiments.append(
-                    Experiments(self.call.wire).order(order | own, quietly)
+                    Experiments(self.call.wire).order(fields | overrides, quietly)
                 )
 
     def _copies(self, wire: Wire, count: int) -> Iterator[tuple[int, str]]:
-        """Publish the base model under names that the next tuning of it takes again."""
+        """Publish copies of the base model, under names that later tunings of it reuse."""
         uri = self.order["model_uri"]
         base = find_version(wire, "", copied_from(uri))
         model = parse_model(wire.fetch(base.topic, self.call.timeout_s))
@@ -115,14 +120,14 @@ class Tuning:
         return enumerate(topics if uri == base.topic else map(copy_of, topics), 1)
 
     def _running(self) -> list[Entry]:
-        return [each for each in self.entries if each.tried.ended is None]
+        return [entry for entry in self.entries if entry.tried.ended is None]
 
     def _look(self, number: int | None) -> None:
-        """Wait until the versions of a round are measured, or with None all; read the curves."""
+        """Wait until round `number` is evaluated (the last if None), then update the curves."""
         running = self._running()
         for entry in running:
-            states = [self._await(each, number) for each in entry.experiments]
-            entry.rows = [each.rows() for each in entry.experiments]
+            states = [self._await(run, number) for run in entry.experiments]
+            entry.rows = [run.rows() for run in entry.experiments]
             for experiment, state in zip(entry.experiments, states, strict=True):
                 if state.state is ExperimentStatus.FAILED and entry.tried.ended is None:
                     self._end(entry, entry.tried, f"failed: {_why(experiment, state)}")
@@ -138,8 +143,8 @@ class Tuning:
     def _await(self, experiment: Experiment, number: int | None) -> ExperimentState:
         for state in experiment.watch():
             if isinstance(state, ExperimentState):
-                far = f"round {state.rounds_completed} of {state.rounds}"
-                self.call.out.status(with_time_left(far, time_left(state)))
+                progress = f"round {state.rounds_completed} of {state.rounds}"
+                self.call.out.status(with_time_left(progress, time_left(state)))
                 if state.state.final or (number is not None and state.rounds_ended > number):
                     return state
         return experiment.state()
@@ -149,11 +154,13 @@ class Tuning:
         with self.call.wire() as wire:
             index = model_index(wire)
         versions = (
-            each for line in (index.models.values() if index else ()) for each in line.versions
+            version
+            for line in (index.models.values() if index else ())
+            for version in line.versions
         )
-        measured = [each.evaluation for each in versions if each.topic in made and each.evaluation]
+        measured = [v.evaluation for v in versions if v.topic in made and v.evaluation]
         if (name := measure_of(measured)) is not None:
-            return Measure(name, min(each.get("num_samples", 1) for each in measured))
+            return Measure(name, min(evaluation.get("num_samples", 1) for evaluation in measured))
         if not self._running():
             raise CliError("each setting has failed")
         raise CliError(_NOT_MEASURED)
@@ -161,9 +168,9 @@ class Tuning:
     def _drop(self, number: int) -> None:
         assert self.measure is not None
         running = self._running()
-        bad = hopeless([each.tried.until(number) for each in running], self.measure)
+        pruned = hopeless([trial.tried.until(number) for trial in running], self.measure)
         for entry in running:
-            if (tried := entry.tried.until(number)) in bad:
+            if (tried := entry.tried.until(number)) in pruned:
                 self._end(entry, tried, f"dropped after round {number}")
 
     def _end(self, entry: Entry, tried: Tried, why: str) -> None:
@@ -173,13 +180,15 @@ class Tuning:
 
     @staticmethod
     def _stop(entry: Entry, why: str) -> None:
-        for each in entry.experiments:
-            with suppress(RoostError):  # without a coordinator nothing goes on anyway
-                each.stop(why)
+        for experiment in entry.experiments:
+            with suppress(RoostError):  # Without a coordinator, nothing is running anyway.
+                experiment.stop(why)
 
 
 def _why(experiment: Experiment, end: ExperimentState) -> str | None:
-    """Say why an experiment failed, in the words of a device if one gave any."""
+    """Return why an experiment failed, preferring a device's own error message."""
     last = experiment.rounds()[-1:]
-    faults = (f"{who}: {why}" for each in last for who, why in faults_of(each).items())
+    faults = (
+        f"{device}: {reason}" for outcome in last for device, reason in faults_of(outcome).items()
+    )
     return next(faults, end.message)

@@ -1,4 +1,4 @@
-"""The settings that `roost tune` tries: each combination of what `--vary` lists."""
+"""The search grid of `roost tune`: every combination of the `--vary` values."""
 
 import ast
 import json
@@ -13,44 +13,44 @@ from roost.cli.errors import UsageProblem
 from roost.cli.orders import strategy_fields
 from roost.client.orders import Fields
 
-#: Values by name, as people wrote them.
 Setting = Mapping[str, str]
+"""Hyperparameter values by name, as the user wrote them."""
 
 STRATEGY: Final = "strategy"
 MOST_RUNS: Final = 24
 USUAL: Final = ("lr=0.01,0.03,0.1,0.3,1",)
-#: A comma before `tau=0.01` goes on with the settings of a strategy.
+# A comma before `tau=0.01` continues a strategy's settings rather than starting a new strategy.
 _BETWEEN_STRATEGIES: Final = re.compile(r",(?![^,:]*=)")
-#: A quoted string, or any other single character. An apostrophe inside a word is not a quote.
+# A quoted string, or any other single character. An apostrophe inside a word is not a quote.
 _TOKEN: Final = re.compile(r"""(?<!\w)(?:"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*')|.""", re.DOTALL)
 _BOOLEANS: Final = {"true": True, "false": False}
-#: Text that is meant as a number or a container, and must not be passed on as a string.
+# Text that is meant as a number or a container, and must not be passed on as a string.
 _NOT_A_WORD: Final = re.compile(
     r"""[\[({"'].*|[^\[({]*[\])}]|[-+]?(?:nan|inf|infinity)""", re.IGNORECASE
 )
 
 
 def combinations(varied: Sequence[str], seeds: int) -> list[Setting]:
-    """Return each combination of values that are written as `NAME=A,B,…`.
+    """Return every combination of the values given as `NAME=A,B,…`.
 
     Raises:
-        UsageProblem: they are written otherwise, or make too many runs.
+        UsageProblem: If a value is malformed, or the grid has too many runs.
     """
     values: dict[str, dict[str, None]] = {}
-    for each in varied:
-        name, _, text = (part.strip() for part in each.partition("="))
+    for spec in varied:
+        name, _, text = (part.strip() for part in spec.partition("="))
         parts = _BETWEEN_STRATEGIES.split(text) if name == STRATEGY else _split_values(text)
         listed = [value.strip() for value in parts]
         if not name or not all(listed):
-            raise UsageProblem(f"--vary {each}: write it as NAME=A,B,…, such as lr=0.01,0.1")
+            raise UsageProblem(f"--vary {spec}: write it as NAME=A,B,…, such as lr=0.01,0.1")
         if name == "seed":
-            raise UsageProblem(f"--vary {each}: the best seed is luck; --seeds takes the mean")
+            raise UsageProblem(f"--vary {spec}: the best seed is luck; --seeds takes the mean")
         for value in listed if name != STRATEGY else ():
             try:
                 value_of(value)
             except ValueError:
                 raise UsageProblem(
-                    f"--vary {each}: cannot parse {value}. Write each value as in Python or JSON, "
+                    f"--vary {spec}: cannot parse {value}. Write each value as in Python or JSON, "
                     'such as 0.1, True, None, [64,32] or ["relu"]; quote it to pass it as a string'
                 ) from None
         values.setdefault(name, {}).update(dict.fromkeys(listed))
@@ -60,22 +60,22 @@ def combinations(varied: Sequence[str], seeds: int) -> list[Setting]:
             f"these are {runs} runs, and {MOST_RUNS} can go side by side: try fewer values or "
             "seeds first, then those near the best one"
         )
-    return [dict(zip(values, each, strict=True)) for each in product(*values.values())]
+    return [dict(zip(values, combo, strict=True)) for combo in product(*values.values())]
 
 
 def applied(order: Fields, setting: Setting, seed: int | None = None) -> Fields:
-    """Return an order with a setting.
+    """Return the request with a setting and a seed offset applied.
 
     Raises:
-        UsageProblem: a strategy is written wrongly.
+        UsageProblem: If the strategy is malformed.
     """
-    own = {name: value_of(text) for name, text in setting.items() if name != STRATEGY}
-    hyperparams = {**order.get("hyperparams", {}), **own}
+    overrides = {name: value_of(text) for name, text in setting.items() if name != STRATEGY}
+    hyperparams = {**order.get("hyperparams", {}), **overrides}
     if seed is not None:
         hyperparams["seed"] = hyperparams.get("seed", 0) + seed
     strategy = strategy_fields(setting[STRATEGY]) if STRATEGY in setting else {}
-    whole = {**order, "hyperparams": hyperparams, **strategy}
-    return {name: value for name, value in whole.items() if value is not None}
+    merged = {**order, "hyperparams": hyperparams, **strategy}
+    return {name: value for name, value in merged.items() if value is not None}
 
 
 def value_of(text: str) -> object:
@@ -114,5 +114,5 @@ def _split_values(text: str) -> list[str]:
 
 
 def name_of(setting: Setting) -> str:
-    """Return what people call a setting, such as `fedadam, lr=0.1`."""
+    """Return a setting's display name, such as `fedadam, lr=0.1`."""
     return ", ".join(v if name == STRATEGY else f"{name}={v}" for name, v in setting.items())

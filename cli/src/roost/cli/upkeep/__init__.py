@@ -1,1 +1,1 @@
-"""Keeping a Roost: backup and restore of its state, and cleaning somebody else's broker."""
+"""Maintenance: backing up and restoring a Roost's state, and cleaning an external broker."""

@@ -1,8 +1,8 @@
-"""The file that a backup is: a tar archive that says what it is, and what it should hold.
+"""The backup file format: a tar archive with a label and checksums.
 
-roost-backup.json   form, version of Roost, time, whether private data is in it
-…                   the state folder, its folders and files
-digests.json        SHA-256 of each of them; last, so that an archive that was cut lacks it
+roost-backup.json   format version, Roost version, time, whether private data is included
+…                   the folders and files of the state folder
+digests.json        the SHA-256 of each file; last, so that a truncated archive lacks it
 """
 
 import hashlib
@@ -23,8 +23,8 @@ from roost.cli.errors import CliError, UsageProblem
 from roost.cli.output import saving
 from roost.site.files import is_root
 
-#: Of the archive. One that a newer Roost made in another form is refused.
 FORM = 1
+"""The archive format version. Archives in a newer format are rejected."""
 _LABEL, _DIGESTS = "roost-backup.json", "digests.json"
 _OWNER_ONLY = 0o600
 _SMALL = 64 * 1024 * 1024
@@ -33,13 +33,13 @@ _PIECE = 1024 * 1024
 
 @dataclass(frozen=True)
 class Label:
-    """What a backup says about itself.
+    """A backup's metadata.
 
     Attributes:
-        form: Of the archive.
-        roost: Version of the Roost that made it.
-        made_at: When.
-        with_data: Whether private data is in it.
+        form: The archive format version.
+        roost: The version of Roost that created the backup.
+        made_at: The creation time.
+        with_data: Whether private data is included.
     """
 
     form: int
@@ -52,12 +52,12 @@ _LABELS, _DIGEST_MAP = TypeAdapter(Label), TypeAdapter(dict[str, str])
 
 
 def pack(folder: Path, label: Label, into: Path) -> int:
-    """Write all files of a folder as an archive, whole or not at all; returns how many.
+    """Atomically write a folder to an archive, and return the number of files.
 
-    Only its owner may read it.
+    The archive is readable only by its owner.
 
     Raises:
-        UsageProblem: it cannot be written.
+        UsageProblem: If the archive cannot be written.
     """
     digests: dict[str, str] = {}
     with (
@@ -67,7 +67,7 @@ def pack(folder: Path, label: Label, into: Path) -> int:
         _add(archive, _LABEL, _LABELS.dump_json(label))
         for path in (folder, *sorted(folder.rglob("*"))):
             name = path.relative_to(folder).as_posix()
-            if path.is_symlink():  # somebody put it in the place of a file
+            if path.is_symlink():  # The file was replaced by a link.
                 continue
             if path.is_dir():
                 archive.addfile(archive.gettarinfo(path, name))
@@ -84,23 +84,23 @@ def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
 
 
 class _Measured(io.RawIOBase):
-    """A file of which exactly so many bytes are read: a guest may still write to its own."""
+    """A hashing reader that yields exactly `size` bytes, even if a guest is changing the file."""
 
     def __init__(self, file: IO[bytes], size: int) -> None:
         self._file, self._left, self.digest = file, size, hashlib.sha256()
 
     def read(self, size: int = -1) -> bytes:
-        wanted = self._left if size < 0 else min(size, self._left)
-        found = self._file.read(wanted).ljust(wanted, b"\0")
-        self._left -= wanted
-        self.digest.update(found)
-        return found
+        length = self._left if size < 0 else min(size, self._left)
+        data = self._file.read(length).ljust(length, b"\0")
+        self._left -= length
+        self.digest.update(data)
+        return data
 
 
 def _add_file(archive: tarfile.TarFile, name: str, path: Path) -> str:
     with path.open("rb") as file:
         info = archive.gettarinfo(arcname=name, fileobj=file)
-        info.type, info.linkname = tarfile.REGTYPE, ""  # hard links are files of their own
+        info.type, info.linkname = tarfile.REGTYPE, ""  # Store hard links as regular files.
         info.size = os.fstat(file.fileno()).st_size
         measured = _Measured(file, info.size)
         archive.addfile(info, measured)
@@ -108,22 +108,22 @@ def _add_file(archive: tarfile.TarFile, name: str, path: Path) -> str:
 
 
 def unpack(archive: Path, folder: Path) -> Label:
-    """Write what an archive holds into a new folder, once it was found to be whole.
+    """Extract an archive into a new folder, verify its checksums, and return its label.
 
     Raises:
-        UsageProblem: it is no backup, one in a newer form, or damaged.
-        CliError: the disk does not take it.
+        UsageProblem: If the file is not a backup, has a newer format or is damaged.
+        CliError: If reading or writing fails.
     """
     try:
         with tarfile.open(archive, "r:") as opened:
             return _unpack(opened, archive, folder)
-    except (tarfile.TarError, EOFError, ValidationError, KeyError) as problem:
+    except (tarfile.TarError, EOFError, ValidationError, KeyError) as error:
         raise UsageProblem(
-            f"{archive} is not a backup of Roost, or is damaged ({_line(problem)}); nothing was "
+            f"{archive} is not a backup of Roost, or is damaged ({_line(error)}); nothing was "
             "restored"
-        ) from problem
-    except OSError as problem:
-        raise CliError(f"cannot restore {archive}: {problem.strerror}") from problem
+        ) from error
+    except OSError as error:
+        raise CliError(f"cannot restore {archive}: {error.strerror}") from error
 
 
 def _unpack(opened: tarfile.TarFile, archive: Path, folder: Path) -> Label:
@@ -137,23 +137,23 @@ def _unpack(opened: tarfile.TarFile, archive: Path, folder: Path) -> Label:
             f"{archive} was made by Roost {label.roost}, in a form that this Roost does not know: "
             "update Roost; nothing was restored"
         )
-    found: dict[str, str] = {}
+    digests: dict[str, str] = {}
     folders: list[tuple[Path, tarfile.TarInfo]] = []
     for member in members:
         if member.name == _DIGESTS:
             expected = _DIGEST_MAP.validate_json(_content(opened, member))
-            wrong = sorted(n for n in {*found, *expected} if found.get(n) != expected.get(n))
-            if wrong:
-                raise tarfile.ReadError(f"the content of {wrong[0]} has changed")
-            for path, made in reversed(folders):  # now that all is in them
-                _give_back(path, made)
+            changed = sorted(n for n in {*digests, *expected} if digests.get(n) != expected.get(n))
+            if changed:
+                raise tarfile.ReadError(f"the content of {changed[0]} has changed")
+            for path, info in reversed(folders):  # Set permissions once the folders are filled.
+                _give_back(path, info)
             return label
         target = _target(member, folder)
         if member.isdir():
             target.mkdir(mode=0o700, parents=True, exist_ok=True)
             folders.append((target, member))
         else:
-            found[member.name] = _extract(opened, member, target)
+            digests[member.name] = _extract(opened, member, target)
     raise tarfile.ReadError("its end is missing")
 
 
@@ -165,7 +165,7 @@ def _content(opened: tarfile.TarFile, member: tarfile.TarInfo) -> bytes:
 
 
 def _target(member: tarfile.TarInfo, folder: Path) -> Path:
-    """Return where it belongs, which is in the folder."""
+    """Return a member's destination, rejecting special files and paths outside the folder."""
     name = PurePosixPath(member.name)
     if not (member.isreg() or member.isdir()) or name.is_absolute() or ".." in name.parts:
         raise tarfile.ReadError(f"{member.name} does not belong in a state folder")
@@ -173,7 +173,7 @@ def _target(member: tarfile.TarInfo, folder: Path) -> Path:
 
 
 def _extract(opened: tarfile.TarFile, member: tarfile.TarInfo, target: Path) -> str:
-    """Write one file; returns its digest."""
+    """Extract one file and return its SHA-256."""
     source, digest = opened.extractfile(member), hashlib.sha256()
     assert source is not None, "it is a file"
     target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -193,9 +193,9 @@ def _pieces(source: IO[bytes]) -> Iterator[bytes]:
 
 
 def _give_back(path: Path, was: tarfile.TarInfo) -> None:
-    """Let everyone read what they could, and nobody else write.
+    """Restore a path's permissions, but without write access for the group and others.
 
-    Where root restores it also belongs to whom it belonged, if this machine knows that user.
+    When run as root, also restore the owner if that user exists on this machine.
     """
     path.chmod(was.mode & 0o755)
     if is_root() and was.uname:

@@ -1,4 +1,4 @@
-"""Roost's retained topics at a broker: which there are, who would write them again."""
+"""Finding Roost's retained topics on a broker, and the clients that would republish them."""
 
 import time
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from roost.site.services import names, without_proplets
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.topic import Topic
 
-#: The rows whose last message a broker keeps.
+# The entries of the topic tables whose messages are retained.
 RETAINED: Final = tuple(
     row
     for table in (TASK_TOPICS, ROUND_TOPICS, PHONE_TOPICS, BLOB_TOPICS)
@@ -27,12 +27,12 @@ RETAINED: Final = tuple(
 
 @dataclass(frozen=True)
 class Kept:
-    """A retained topic of Roost's.
+    """A retained Roost topic.
 
     Attributes:
-        topic: Without the prefix.
-        row: Of the topic table.
-        size: Bytes that the broker keeps.
+        topic: The topic, without the prefix.
+        row: The topic's entry in the topic table.
+        size: The size of the retained message in bytes.
     """
 
     topic: str
@@ -41,10 +41,10 @@ class Kept:
 
 
 def find(wire: Wire) -> list[Kept]:
-    """Return all that the broker keeps on topics of the tables, and on no other; sorted by topic.
+    """Return the broker's retained topics that are in Roost's topic tables, sorted by topic.
 
     Raises:
-        NoBroker: the broker went away meanwhile.
+        NoBroker: If the connection is lost.
     """
     sizes = retained_sizes(wire, {row.filter for row in RETAINED})
     rows = ((topic, _row_of(topic)) for topic in sorted(sizes))
@@ -56,18 +56,18 @@ def _row_of(topic: str) -> Topic | None:
 
 
 def who_is_online(wire: Wire) -> list[str]:
-    """Ask all services and proplets to answer; the names of those that do, or that say so."""
+    """Ping all services and proplets; return those that respond or whose presence is online."""
     known = proplets(wire)
-    ask(wire, (*names(without_proplets()), *(each.name for each in known)))
-    online = {each.name for each in known if each.online}
-    found = answers(wire, time.monotonic() + ANSWER_S)
-    return sorted(online | {each.service for each in found})
+    ask(wire, (*names(without_proplets()), *(proplet.name for proplet in known)))
+    online = {proplet.name for proplet in known if proplet.online}
+    responses = answers(wire, time.monotonic() + ANSWER_S)
+    return sorted(online | {answer.service for answer in responses})
 
 
 def by_row(topics: Sequence[Kept]) -> dict[str, tuple[int, int]]:
-    """How many topics of each row there are, and of how many bytes together."""
-    found: dict[str, tuple[int, int]] = {}
-    for each in topics:
-        count, size = found.get(each.row.template, (0, 0))
-        found[each.row.template] = (count + 1, size + each.size)
-    return found
+    """Return the number of topics and their total bytes for each topic template."""
+    totals: dict[str, tuple[int, int]] = {}
+    for retained in topics:
+        count, size = totals.get(retained.row.template, (0, 0))
+        totals[retained.row.template] = (count + 1, size + retained.size)
+    return totals

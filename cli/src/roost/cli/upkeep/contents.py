@@ -12,7 +12,7 @@ from typing import Final
 
 DATABASE: Final = "state.sqlite"
 STAGING: Final = ".backup"
-#: Services make these files again, or they are of no use to another process.
+# Services recreate these files, or they are useless to another process.
 _TRANSIENT_FOLDERS = {("logs",), ("blobs",), ("releases",), ("broker", "store"), (STAGING,)}
 _TRANSIENT_NAMES = ("lock", f"{DATABASE}-wal", f"{DATABASE}-shm", f"{DATABASE}-journal")
 _TRANSIENT_ENDS = (".partial", ".part")
@@ -97,9 +97,9 @@ def _within_team(path: Path) -> tuple[str, ...]:
 
 
 def _starts(root: Path) -> Iterator[Path]:
-    """Yield the root, and services' folders that lie elsewhere, as systemd's dynamic users' do.
+    """Yield the root, and service folders that are symbolic links (systemd's dynamic users).
 
-    No other link is followed: guests may make some.
+    No other links are followed, because guests can create them.
     """
     yield Path()
     for parent in (root, root / "proplets"):
@@ -116,9 +116,9 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
         case ("proplets", _, "state", "images" | "printed"):
             return True  # a cache, and a log
         case ("proplets", _, "state", "sums"):
-            return True  # keys, and what they may never do again: an older copy would allow it
+            return True  # Keys and their replay records: restoring an old copy would allow reuse.
         case ("proplets", _, "state", "programs" | "kept"):
-            return not with_data  # what programs and guests keep comes from the device's data
+            return not with_data  # What programs and guests store derives from private data.
         case _:
             return parts in _TRANSIENT_FOLDERS
 

@@ -1,4 +1,4 @@
-"""Versions of models that the model server lists, and whose files are gone or damaged."""
+"""Detection of model versions that the model server lists but whose files are lost or damaged."""
 
 import json
 import os
@@ -13,16 +13,16 @@ from roost.model_server.core.states import file_name
 
 SERVICE: Final = "model-server"
 _READ_BYTES: Final = 2**30
-"""So much of the newest versions is compared with its digest; of older ones, the size."""
+"""The bytes of the newest versions to verify by digest. Older versions are checked by size."""
 _NAMED: Final = 3
 
 
 class Lost(NamedTuple):
-    """Files that are not what was stored.
+    """Model files that are missing or damaged.
 
     Attributes:
-        folder: Where they belong.
-        names: Each with what is the matter, the newest first.
+        folder: The folder in which they belong.
+        names: Each file's name and problem, newest first.
     """
 
     folder: Path
@@ -34,17 +34,17 @@ class Lost(NamedTuple):
 
 
 def find(root: Path) -> Lost | None:
-    """Compare the model server's files in a state folder with its store; None: all is there."""
-    folder, left, wrong = root / SERVICE / "models", _READ_BYTES, {}
+    """Check the model server's files against its database, and return None if all are intact."""
+    folder, budget, problems = root / SERVICE / "models", _READ_BYTES, {}
     for name, (size, sha256) in _stored(root).items():
-        file, left = folder / name, left - size
+        file, budget = folder / name, budget - size
         if not os.path.lexists(file):
-            wrong[name] = "is gone"
-        elif not _is_whole(file, size, sha256 if left >= 0 else None):
-            wrong[name] = "is damaged"
+            problems[name] = "is gone"
+        elif not _is_whole(file, size, sha256 if budget >= 0 else None):
+            problems[name] = "is damaged"
     # A running server may have removed an old version meanwhile.
-    still = _stored(root) if wrong else {}
-    names = tuple(f"{name} {what}" for name, what in wrong.items() if name in still)
+    current = _stored(root) if problems else {}
+    names = tuple(f"{name} {problem}" for name, problem in problems.items() if name in current)
     return Lost(folder, names) if names else None
 
 
@@ -52,21 +52,24 @@ def _is_whole(file: Path, size: int, sha256: str | None) -> bool:
     try:
         return file.stat().st_size == size and (sha256 is None or sha256 == file_sha256(file))
     except PermissionError:
-        return True  # it is another user's
+        return True  # Another user's file cannot be checked.
     except OSError:
         return False
 
 
 def _stored(root: Path) -> dict[str, tuple[int, str]]:
-    """Size and digest by the name of each file, the newest first; none without a store to read."""
+    """Return the size and digest by file name, newest first; empty without a database."""
     try:
         with reading(root / SERVICE / DATABASE) as database:
             rows = database.execute("SELECT body FROM entities WHERE kind='version'").fetchall()
     except sqlite3.Error:
         return {}
-    versions = sorted((json.loads(body) for (body,) in rows), key=lambda each: -each["version"])
+    versions = sorted((json.loads(body) for (body,) in rows), key=lambda record: -record["version"])
     return {
-        file_name(each["name"], each["version"], each["form"]): (each["size"], each["sha256"])
-        for each in versions
-        if each["released"]
+        file_name(record["name"], record["version"], record["form"]): (
+            record["size"],
+            record["sha256"],
+        )
+        for record in versions
+        if record["released"]
     }

@@ -1,4 +1,4 @@
-"""Prepares the state in a backup for the services of this Roost to continue from."""
+"""Preparation of a backup's state so that this Roost's services can resume from it."""
 
 import sqlite3
 from collections.abc import Mapping, Sequence
@@ -15,15 +15,15 @@ from roost.manager.core.states import TASK
 from roost.proplet.core.migrations import MIGRATIONS as PROPLETS
 from roost.protocol.task.release import UPDATE
 
-#: What makes older states of a service present ones, by its folder. Who is not here has none yet.
 MIGRATIONS: Final[Mapping[str, Sequence[Migration]]] = {"manager": MANAGERS, "proplets": PROPLETS}
+"""The state migrations of each service, by folder name. Other services have none yet."""
 
 
 def refuse_newer_states(folder: Path) -> None:
-    """Look at each service's database in a folder that is laid out as a state folder.
+    """Check that this Roost can read every service database in a state folder.
 
     Raises:
-        roost.chassis.errors.StateNewer: one was written by a newer Roost.
+        roost.chassis.errors.StateNewer: If a database was written by a newer Roost.
     """
     for path in databases(folder):
         parts = path.relative_to(folder).parts

@@ -1,4 +1,4 @@
-"""Backups one after the other: each is opened once as a test, and the last ones stay."""
+"""Rotating backups: each is verified by a test restore, and only the newest are retained."""
 
 import shutil
 import sqlite3
@@ -18,23 +18,23 @@ from roost.cli.upkeep.contents import databases
 from roost.cli.upkeep.restoring import refuse_newer_states
 
 PLANNED: Final = "backups.planned"
-"""What a process logs that makes them by itself."""
+"""The event logged by a process that makes scheduled backups."""
 _NAME: Final = "roost-%Y%m%d-%H%M%S.backup"
 
 
 def add(folder: Path, keep: int, now: datetime, write: Callable[[Path], object]) -> Path:
-    """Add a backup to a folder, and remove those before the last ones.
+    """Add a backup to a folder, remove those beyond `keep`, and return the new file.
 
-    One that lacks models takes the place of none that may have them.
+    A backup that lacks models never displaces the oldest `keep` backups, which may have them.
 
     Args:
-        folder: Where they are.
-        keep: How many stay.
-        now: The new one's name.
-        write: Writes it to a file.
+        folder: The backup folder.
+        keep: The number of backups to retain.
+        now: The time in the new backup's name.
+        write: A function that writes the backup to the given path.
 
     Raises:
-        CliError: what was written cannot be restored; the others stay.
+        CliError: If the new backup cannot be restored. Earlier backups are then left in place.
     """
     folder.mkdir(parents=True, exist_ok=True)
     file = folder / now.strftime(_NAME)
@@ -69,16 +69,16 @@ def _made_at(file: Path) -> datetime | None:
 
 
 def due(folder: Path, every: timedelta, now: datetime) -> timedelta:
-    """How long until the next one is due."""
+    """Return the time until the next backup is due."""
     last = max(filter(None, map(_made_at, all_of(folder))), default=None)
     return timedelta(0) if last is None else max(timedelta(0), min(every, last + every - now))
 
 
 def open_once(file: Path) -> bool:
-    """Restore a backup into a folder that goes at once; return whether it has all its models.
+    """Test-restore a backup into a temporary folder, and return whether all its models are intact.
 
     Raises:
-        CliError: it could not be gone on from.
+        CliError: If the backup cannot be restored.
     """
     folder = Path(tempfile.mkdtemp(prefix=".roost-test-", dir=file.parent))
     try:
@@ -87,10 +87,8 @@ def open_once(file: Path) -> bool:
         for path in databases(folder):
             with closing(sqlite3.connect(path)) as database:
                 check_whole(database)
-    except (CliError, StateNewer, sqlite3.Error, OSError) as problem:
-        raise CliError(
-            f"the new backup cannot be restored, earlier ones stay: {problem}"
-        ) from problem
+    except (CliError, StateNewer, sqlite3.Error, OSError) as error:
+        raise CliError(f"the new backup cannot be restored, earlier ones stay: {error}") from error
     else:
         return lost_models.find(folder) is None
     finally:

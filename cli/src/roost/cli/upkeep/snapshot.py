@@ -1,10 +1,10 @@
-"""A copy of a whole state folder as it was at one instant, while everything runs on.
+"""A consistent point-in-time copy of a state folder, taken while Roost is running.
 
-Each service commits to a database of its own. Copied one after another, the set would be one that
-never was: a coordinator that knows a round as complete, beside a model server that has not heard of
-its model. So all databases are held at once: nobody can commit for the moment that it takes to
-begin a read of each, and to link the files beside them. What comes out is what a loss of power at
-that moment would have left, which services recover from by their own rules.
+Each service commits to its own database. Copying them one by one could capture a state that never
+existed, such as a coordinator that has completed a round whose model the model server lacks. All
+databases are therefore locked together, just long enough to start a read transaction on each and
+to hard-link the other files. The result is what a power failure at that moment would have left,
+which the services know how to recover from.
 """
 
 import os
@@ -20,8 +20,8 @@ from roost.cli.state import StateDir
 from roost.cli.upkeep.contents import STAGING, databases, is_database, scan
 from roost.site.files import is_root, locked, private_folder
 
-#: A service that waits longer than 5 s for its own database ends.
 _HELD_WITHIN_S = 3.0
+"""The lock timeout. A service exits if it has to wait more than 5 s for its own database."""
 _TWICE = 2
 
 
@@ -29,23 +29,23 @@ _TWICE = 2
 def snapshot(
     state: StateDir, *, with_data: bool, skipped: MutableMapping[Path, str] | None = None
 ) -> Iterator[Path]:
-    """Yield a folder that holds the copy, for as long as the block lasts.
+    """Yield a folder with a snapshot of the state, which is deleted when the context exits.
 
     Args:
-        state: What is copied.
-        with_data: Whether private data is, too.
+        state: The state folder to copy.
+        with_data: Whether to include private data.
         skipped: Receives the reason for each entry that cannot be saved.
 
     Raises:
-        UsageProblem: the folder cannot be written, or another backup of it runs.
-        CliError: a database cannot be held or read.
+        UsageProblem: If the folder is not writable, or another backup of it is running.
+        CliError: If a database cannot be locked or read.
     """
     with _staging(state.root) as staging, ExitStack() as readers:
-        copy = staging / "state"  # open to whom the original is, in a folder that is not
+        copy = staging / "state"  # It gets the original's permissions, inside a private folder.
         names = [path.relative_to(state.root) for path in databases(state.root)]
         with _held(state, names):
             reading = [(readers.enter_context(_reader(state.root / d)), d) for d in names]
-            # Twice: a file that is given another name meanwhile is under one of the two.
+            # Scan twice, so that a file renamed during a scan is caught under one of its names.
             for _ in range(_TWICE):
                 contents = scan(state.root, with_data=with_data)
                 for name in sorted(contents.files):
@@ -63,17 +63,17 @@ def snapshot(
 
 @contextmanager
 def _staging(root: Path) -> Iterator[Path]:
-    """A private folder beside what is copied: files of one disk are linked, not copied."""
+    """Lock and yield a private staging folder inside `root`, so that files can be hard-linked."""
     folder = root / STAGING
     try:
         private_folder(folder)
-    except OSError as problem:
-        raise UsageProblem(f"cannot write to {root}: {problem.strerror}") from problem
+    except OSError as error:
+        raise UsageProblem(f"cannot write to {root}: {error.strerror}") from error
     handle = os.open(folder, os.O_RDONLY)
     try:
         if not try_lock(handle):
             raise UsageProblem(f"another backup of {root} is running: wait until it has finished")
-        _empty(folder)  # what a killed one left
+        _empty(folder)  # Left over from a killed backup.
         try:
             yield folder
         finally:
@@ -89,7 +89,7 @@ def _empty(folder: Path) -> None:
 
 @contextmanager
 def _held(state: StateDir, names: Sequence[Path]) -> Iterator[None]:
-    """Block commits to all databases, and changes of the broker's users."""
+    """Block commits to all databases, and changes to the broker's users."""
     with ExitStack() as holders:
         if (state.broker / "site.json").exists():
             holders.enter_context(locked(state.broker))
@@ -103,7 +103,7 @@ def _held(state: StateDir, names: Sequence[Path]) -> Iterator[None]:
 
 @contextmanager
 def _reader(path: Path) -> Iterator[sqlite3.Connection]:
-    """A connection that goes on seeing the database as it is now."""
+    """Yield a connection with a read transaction that sees the database as it is now."""
     with _open(path) as reader:
         with _in_words(path):
             reader.execute("BEGIN")
@@ -124,47 +124,48 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
 def _in_words(path: Path) -> Iterator[None]:
     try:
         yield
-    except sqlite3.Error as problem:
-        raise CliError(f"{path} cannot be read: {problem}; nothing was written") from problem
+    except sqlite3.Error as error:
+        raise CliError(f"{path} cannot be read: {error}; nothing was written") from error
 
 
 def copy_database(path: Path, into: Path) -> None:
-    """Write one service's database as it is now to another file, while the service runs on.
+    """Copy a consistent snapshot of a running service's database to another file.
 
     Raises:
-        CliError: it cannot be read.
+        CliError: If the database cannot be read.
     """
     with _reader(path) as reader:
         _copy(reader, into)
 
 
 def _copy(reader: sqlite3.Connection, into: Path) -> None:
-    """Write a database as the reader sees it."""
+    """Write the reader's view of its database to a file."""
     into.parent.mkdir(parents=True, exist_ok=True)
     with closing(sqlite3.connect(into)) as copy:
         reader.backup(copy)
 
 
 def _resemble(root: Path, copy: Path) -> None:
-    """Give folders and databases the rights and owners of the original; files are linked.
+    """Give copied folders and databases the original's permissions and owners.
 
-    The broker's folders stay where they are empty, too: mosquitto could not make its store.
+    Other files are linked and need no change. The broker's folders are created even if empty,
+    because mosquitto could not otherwise create its store.
     """
-    for folder in (each for each in root.glob("broker/*") if each.is_dir()):
+    for folder in (entry for entry in root.glob("broker/*") if entry.is_dir()):
         (copy / folder.relative_to(root)).mkdir(parents=True, exist_ok=True)
-    made = (
-        each for each in copy.rglob("*") if each.is_dir() or is_database(each.relative_to(copy))
+    created = (
+        entry for entry in copy.rglob("*") if entry.is_dir() or is_database(entry.relative_to(copy))
     )
-    for path in (copy, *(each for each in made if not each.is_symlink())):
-        with suppress(FileNotFoundError):  # it is gone meanwhile
-            like = (root / path.relative_to(copy)).stat()
-            path.chmod(like.st_mode & 0o777 | 0o700)
+    for path in (copy, *(entry for entry in created if not entry.is_symlink())):
+        with suppress(FileNotFoundError):  # The original has since been deleted.
+            original = (root / path.relative_to(copy)).stat()
+            path.chmod(original.st_mode & 0o777 | 0o700)
             if is_root():
-                shutil.chown(path, like.st_uid, like.st_gid)
+                shutil.chown(path, original.st_uid, original.st_gid)
 
 
 def _link(source: Path, target: Path) -> None:
-    """Link or copy a file. One that disappears meanwhile is no longer needed."""
+    """Hard-link or copy a file, skipping it if it has been deleted in the meantime."""
     if target.exists():
         return
     target.parent.mkdir(parents=True, exist_ok=True)

@@ -1,1 +1,1 @@
-"""`roost up --upstream`: a whole site as one participant in the rounds of another Roost."""
+"""Hierarchical federation (`roost up --upstream`): a site as one participant of another Roost."""

@@ -1,4 +1,4 @@
-"""What a site still trains for a round of another Roost that was closed without it."""
+"""Cancellation of local training for upstream rounds that closed without this site."""
 
 import re
 from typing import Final
@@ -12,33 +12,34 @@ from roost.protocol.task.request import CancelTask
 from roost.protocol.task.topics import CANCEL
 from roost.wire.ids import derive
 
-#: What the ids of an experiment's rounds begin with, on any level; their number is next.
+# Matches the experiment prefix of a round id, at any level: everything before the round number.
 _OF_EXPERIMENT: Final = re.compile(r".+?:(?=[0-9]{4,}[.:])")
 
 
 def end_closed(wire: Wire, round_id: str) -> None:
-    """Cancel what the devices here still do for earlier rounds of the same experiment.
+    """Cancel the local devices' work on earlier rounds of the same upstream experiment.
 
-    Each next round would have to share the devices with them, and come later still.
+    Otherwise each new round would compete with it for the devices, and finish even later.
 
     Args:
-        wire: To the broker of this site.
-        round_id: The other Roost's round that begins here.
+        wire: The connection to this site's broker.
+        round_id: The upstream round that is starting here.
     """
-    mine = derive(ABOVE, round_id, "")
-    experiment = _OF_EXPERIMENT.match(mine)
+    current_prefix = derive(ABOVE, round_id, "")
+    experiment = _OF_EXPERIMENT.match(current_prefix)
     if experiment is None:
         return
     states = (
         read(ROUND_STATE, received, RoundState) for received in wire.collect(ROUND_STATE.filter)
     )
-    left = [
-        each.round_id
-        for each in states
-        if each is not None and not each.state.final
-        if each.round_id.startswith(experiment[0]) and not each.round_id.startswith(mine)
+    stale = [
+        state.round_id
+        for state in states
+        if state is not None and not state.state.final
+        if state.round_id.startswith(experiment[0])
+        and not state.round_id.startswith(current_prefix)
     ]
-    order = CancelTask(reason="the other Roost closed that round")
-    for who in online_proplets(wire) if left else ():
-        for closed in left:
-            wire.publish(CANCEL.format(task_id=derive(closed, who)), order)
+    cancel = CancelTask(reason="the other Roost closed that round")
+    for device in online_proplets(wire) if stale else ():
+        for closed in stale:
+            wire.publish(CANCEL.format(task_id=derive(closed, device)), cancel)

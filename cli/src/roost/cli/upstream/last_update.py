@@ -1,4 +1,4 @@
-"""What the common model has of a site, so that the site's next update holds all the rest."""
+"""Tracking of what the global model already has from a site, so its next update has the rest."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,30 +11,30 @@ from roost.protocol.round.model import Model, Tensors, encode_safetensors, parse
 from roost.protocol.round.non_trainable import non_trainable, told
 from roost.wire.ids import derive
 
-#: Begins the id of a round here that another Roost's round caused.
 ABOVE: Final = "above"
-#: Begins the id of a version here that is another Roost's.
+"""The id prefix of a local round that runs for an upstream round."""
 FROM_ABOVE: Final = "from-above"
+"""The publish id prefix of a local version that came from upstream."""
 _MADE_BY: Final = "publish_id"
 _ROUND: Final = "round"
 
 
 @dataclass(frozen=True)
 class LastUpdate:
-    """The numbers that the common model has of this site, in a file.
+    """The parameters of this site that the global model already reflects, stored in a file.
 
-    They are those of the model that came last, or of the last update if that counted. An update
-    that was handed in lies beside them until it is known what became of it.
+    They are those of the last model received, or of the last update if it was aggregated. A
+    submitted update is stored next to them until its fate is known.
     """
 
     file: Path
 
     def keep(self, model: Model, publish_id: str) -> None:
-        """Remember the numbers that the common model has.
+        """Store the parameters that the global model reflects.
 
         Args:
-            model: What came from above, or was learned here and counted there.
-            publish_id: Of the version that this is here.
+            model: The model received from upstream, or a local one that upstream aggregated.
+            publish_id: The publish id of the corresponding local version.
         """
         self._write(self.file, model, {_MADE_BY: publish_id})
 
@@ -43,12 +43,12 @@ class LastUpdate:
         return self.file.with_suffix(".handed-in")
 
     def hand_in(self, model: Model, publish_id: str, round_id: str) -> None:
-        """Remember the numbers of an update until it is known whether it counted.
+        """Store a submitted update's parameters until it is known whether it was aggregated.
 
         Args:
-            model: What was learned here.
-            publish_id: Of the version that this is here.
-            round_id: The other Roost's round for which it is.
+            model: The locally trained model.
+            publish_id: The publish id of the corresponding local version.
+            round_id: The upstream round that the update is for.
         """
         self._write(self._handed_in, model, {_MADE_BY: publish_id, _ROUND: round_id})
 
@@ -59,66 +59,66 @@ class LastUpdate:
 
     @property
     def awaited(self) -> str | None:
-        """The round of an update of which it is not known yet whether it counted."""
+        """The upstream round of a submitted update whose fate is still unknown, or None."""
         if not self._handed_in.exists():
             return None
         return str(parse_model(self._handed_in.read_bytes()).metadata[_ROUND])
 
     def settle(self, *, counted: bool) -> None:
-        """Learn whether the update that was handed in counted; if not, it is owed still."""
+        """Resolve the submitted update. If it was not aggregated, its changes are sent again."""
         if counted:
             self._handed_in.replace(self.file)
         else:
             self._handed_in.unlink()
 
     def may_go_on(self, version: ModelVersion) -> bool:
-        """Tell whether a version here can be one that goes on from these numbers.
+        """Return whether a local version may descend from the stored parameters.
 
-        What a round for another Roost made that ended after the next one had begun goes on from an
-        older model: it would be counted as learned since.
+        A round for upstream that finishes after the next one has started produces a version based
+        on an older model. Its difference must not be mistaken for new local progress.
         """
         if not version.publish_id.startswith(f"{ABOVE}:") or not self.file.exists():
             return True
         made_by = parse_model(self.file.read_bytes()).metadata.get(_MADE_BY)
         if made_by in (None, version.publish_id):
             return True
-        came, _, round_id = str(made_by).partition(":")
-        return came == FROM_ABOVE and version.publish_id.startswith(derive(ABOVE, round_id, ""))
+        origin, _, round_id = str(made_by).partition(":")
+        return origin == FROM_ABOVE and version.publish_id.startswith(derive(ABOVE, round_id, ""))
 
     def is_of(self, model: Model) -> bool:
-        """Tell whether these numbers are those of a model."""
+        """Return whether the stored parameters equal the model's."""
         if not self.file.exists():
             return False
-        kept = parse_model(self.file.read_bytes()).tensors
-        return kept.keys() == model.tensors.keys() and all(
-            np.array_equal(kept[name], array) for name, array in model.tensors.items()
+        stored = parse_model(self.file.read_bytes()).tensors
+        return stored.keys() == model.tensors.keys() and all(
+            np.array_equal(stored[name], array) for name, array in model.tensors.items()
         )
 
     def added(self, base: Model, newest: Model) -> Tensors:
-        """Return a model from above, with what this site learned that is not in it.
+        """Return the upstream model's tensors plus the local progress that they do not include.
 
-        What training does not learn comes from above: a difference could take a variance below 0.
+        Non-trainable tensors come from upstream: adding a delta could make a variance negative.
 
         Args:
-            base: What came from above.
-            newest: This site's own model now.
+            base: The model received from upstream.
+            newest: This site's current model.
         """
         if not self.file.exists():
             return base.tensors
         last = parse_model(self.file.read_bytes()).tensors
-        alike = all(
-            {name: array.shape for name, array in each.items()}
+        same_shapes = all(
+            {name: array.shape for name, array in tensors.items()}
             == {name: array.shape for name, array in base.tensors.items()}
-            for each in (last, newest.tensors)
+            for tensors in (last, newest.tensors)
         )
-        if not alike:
+        if not same_shapes:
             return base.tensors
-        measured = non_trainable(base.tensors, [told(newest.metadata)], base.metadata)
-        found = dict(base.tensors)
-        for name in base.tensors.keys() - measured:
+        fixed = non_trainable(base.tensors, [told(newest.metadata)], base.metadata)
+        merged = dict(base.tensors)
+        for name in base.tensors.keys() - fixed:
             array = base.tensors[name]
-            since = newest.tensors[name].astype(np.float64) - last[name]
+            delta = newest.tensors[name].astype(np.float64) - last[name]
             with np.errstate(over="ignore"):
-                found[name] = (array + since).astype(array.dtype)
-        finite = all(np.isfinite(array).all() for array in found.values())
-        return found if finite else base.tensors
+                merged[name] = (array + delta).astype(array.dtype)
+        finite = all(np.isfinite(array).all() for array in merged.values())
+        return merged if finite else base.tensors

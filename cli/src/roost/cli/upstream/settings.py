@@ -1,12 +1,12 @@
-"""`roost up --upstream`: this whole site takes part in the rounds of another Roost.
+"""Configuration of `roost up --upstream`, by which this site takes part in another Roost's rounds.
 
-To that one the site is a proplet that runs one program, `program:site`. What it needs lies in the
-state folder, so that the next `roost up` takes part again; `--upstream off` removes it.
+The upstream Roost sees the site as a proplet that runs one program, `program:site`. The settings
+are stored in the state folder, so the next `roost up` reconnects; `--upstream off` removes them.
 
-    upstream/proplet.env      where the other broker is, and as whom to connect
-    upstream/data/programs.toml   what its rounds run here; the owner may change it
-    upstream/login.json       the same login, for the program that runs them
-    upstream/state/           tasks that are under way
+    upstream/proplet.env          the upstream broker's address and credentials
+    upstream/data/programs.toml   the program that upstream rounds run; the owner may edit it
+    upstream/login.json           the same credentials, for that program
+    upstream/state/               tasks in progress
 """
 
 import shlex
@@ -27,18 +27,18 @@ from roost.proplet.runtimes.program.entries import NAME
 from roost.site.board import Board, enrol
 from roost.site.invitations import JoinLine
 
-#: Ends the taking part.
 OFF = "off"
+"""The value of `--upstream` that disconnects the site."""
 _JOIN = "roost-join:"
 _BROKER, _LOGIN = "--broker", "--login"
 _MODULE = "roost.cli.upstream.site_round"
 
 
 class Upstream:
-    """The other Roost, as this one knows it.
+    """This site's link to an upstream Roost.
 
     Args:
-        state: The folder of this Roost.
+        state: This Roost's state folder.
     """
 
     def __init__(self, state: StateDir) -> None:
@@ -47,12 +47,12 @@ class Upstream:
         self._state = state
 
     def choose(self, upstream: str | None, site: str | None) -> None:
-        """Keep what was said: an invitation, a broker's URL, or `off`; None: as before.
+        """Store the upstream setting: an invitation, a broker URL, `off`, or None for no change.
 
         Raises:
-            UsageProblem: a broker without a name for this site, or a name that is none or taken.
-            NoBroker: nobody answers to the invitation.
-            RoostError: the invitation is refused.
+            UsageProblem: If the site name is missing, invalid or taken, or the options conflict.
+            NoBroker: If the invitation's server is unreachable.
+            RoostError: If the invitation is rejected.
         """
         if upstream is None:
             if site is not None:
@@ -86,7 +86,7 @@ class Upstream:
         self._board.keep(settings)
 
     def where(self) -> tuple[str, str] | None:
-        """This site's name in the other Roost, and the broker there; None: there is no other."""
+        """Return this site's upstream name and the upstream broker's URL, or None if not linked."""
         settings = self._settings()
         return (settings["ROOST_PROPLET_ID"], settings["ROOST_BROKER"]) if settings else None
 
@@ -97,10 +97,10 @@ class Upstream:
         return dict(word.split("=", 1) for word in words)
 
     def program(self, broker: str) -> tuple[Program, str] | None:
-        """What connects to the other Roost, and a line for a person; None: there is none.
+        """Return the upstream proplet's program and a description, or None if not linked.
 
         Args:
-            broker: Where the broker of this site is.
+            broker: The URL of this site's broker.
         """
         settings = self._settings()
         if not settings:
@@ -108,34 +108,34 @@ class Upstream:
         data = Path(settings["ROOST_DATA_DIR"])
         data.mkdir(parents=True, exist_ok=True)
         self._allow(data / NAME, broker)
-        name, there = settings["ROOST_PROPLET_ID"], settings["ROOST_BROKER"]
-        about = f"this site is {name} to the Roost at {there}: `{SITE}` runs its rounds there"
+        name, url = settings["ROOST_PROPLET_ID"], settings["ROOST_BROKER"]
+        about = f"this site is {name} to the Roost at {url}: `{SITE}` runs its rounds there"
         argv = (sys.executable, "-m", "roost.proplet")
-        mine = {"ROOST_GUESTS": "false", **settings}
-        return Program("upstream", argv, mine), about
+        env = {"ROOST_GUESTS": "false", **settings}
+        return Program("upstream", argv, env), about
 
     def _allow(self, file: Path, broker: str) -> None:
-        """Allow the program, or tell it where this site's broker is now; the rest stays."""
-        there = read(file).get(SITE)
+        """Allow the site program, or update its broker and login while preserving other edits."""
+        entry = read(file).get(SITE)
         login = (_LOGIN, str(self._share_login()))
-        if there is None:
+        if entry is None:
             module = (sys.executable, "-m", _MODULE, _BROKER, broker, *login)
             allow(file, SITE, entry_of(module, Path(sys.prefix), network=True, stay=True))
             return
-        words, seen = list(there.command), there.read
-        if _BROKER in words[:-1]:
-            words[words.index(_BROKER) + 1] = broker
-        if _MODULE in words and _LOGIN not in words:  # an earlier Roost allowed it
-            words, seen = [*words, *login], (*seen, login[1])
-        changed = there.model_copy(update={"command": tuple(words), "read": seen})
-        if changed != there:
+        argv, readable = list(entry.command), entry.read
+        if _BROKER in argv[:-1]:
+            argv[argv.index(_BROKER) + 1] = broker
+        if _MODULE in argv and _LOGIN not in argv:  # The entry is from an earlier release.
+            argv, readable = [*argv, *login], (*readable, login[1])
+        changed = entry.model_copy(update={"command": tuple(argv), "read": readable})
+        if changed != entry:
             allow(file, SITE, changed)
 
     def _share_login(self) -> Path:
-        """Write this site's login there for the program, which asks what counted; return the file.
+        """Write the upstream credentials for the site program, and return the file.
 
-        Where root runs Roost the program is another user. It is shown this file, and the folder
-        around it keeps everybody else out.
+        The program uses them to check whether its updates were aggregated. If root runs Roost, the
+        program runs as another user, so the file is world-readable inside a private folder.
         """
         content = login_of(self._settings())
         write_whole(self._login, content, mode=0o644)
@@ -143,17 +143,17 @@ class Upstream:
 
 
 def _refuse_taken(site: str, broker: str) -> None:
-    """Refuse the name of a site or device that is connected there: each would end the other's line.
+    """Reject a name that is online upstream, since the two clients would disconnect each other.
 
     Raises:
-        UsageProblem: there is one.
+        UsageProblem: If a site or device with this name is online there.
     """
     try:
         with Wire.connect(broker) as wire:
-            there = proplets(wire)
+            devices = proplets(wire)
     except RoostError:
-        return  # without a line this site works alone
-    if any(each.name == site and each.online for each in there):
+        return  # Without a link, the site works on its own.
+    if any(device.name == site and device.online for device in devices):
         raise UsageProblem(
             f"the Roost at {broker} has a {site!r} already, which is connected: choose another "
             "--site. If it was this site, and its machine broke down just now, wait a minute"

@@ -1,4 +1,4 @@
-"""What travels of a site's model: all its numbers, or what changed, as short as a round asks."""
+"""Encoding of a site's update: full parameters or compressed deltas, as the round requests."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -15,11 +15,11 @@ _TOP: Final = "topk:"
 
 @dataclass(frozen=True)
 class Sent:
-    """An update's file.
+    """An encoded update.
 
     Attributes:
-        file: Its bytes.
-        tensors: What the site has learned, without what the file leaves out.
+        file: The bytes to send.
+        tensors: The trained parameters, minus the residual that top-k sparsification left out.
     """
 
     file: Buffer
@@ -27,24 +27,24 @@ class Sent:
 
 
 def shorten(base: Model, learned: Model, kind: str) -> Sent:
-    """Return what a site sends of a model.
+    """Encode a site's trained model as an update.
 
     Args:
-        base: What came from above, perhaps a short copy.
-        learned: What became of it here.
+        base: The model received from upstream, possibly quantized.
+        learned: The model after local training.
         kind: The round's `update_type`.
     """
     new = learned.tensors
     if base.form is ModelForm.JSON:
         return Sent(encode_safetensors(new, {}), new)
     fixed = non_trainable(new, [told(learned.metadata)], base.metadata)
-    about = {NON_TRAINABLE: as_text(fixed)}
+    metadata = {NON_TRAINABLE: as_text(fixed)}
     if kind == "F32":
-        return Sent(encode_safetensors(new, about), new)
+        return Sent(encode_safetensors(new, metadata), new)
     if not kind.startswith(_TOP):
-        changes, said = differences(base.tensors, new, kind, fixed)
-        return Sent(encode_safetensors(changes, {**said, **about}), new)
-    nothing = {name: np.zeros(array.shape, np.float32) for name, array in new.items()}
-    top = largest(base.tensors, new, float(kind.removeprefix(_TOP)), nothing, fixed)
+        changes, encoding = differences(base.tensors, new, kind, fixed)
+        return Sent(encode_safetensors(changes, {**encoding, **metadata}), new)
+    no_residual = {name: np.zeros(array.shape, np.float32) for name, array in new.items()}
+    top = largest(base.tensors, new, float(kind.removeprefix(_TOP)), no_residual, fixed)
     known = {name: (array - top.rest[name]).astype(array.dtype) for name, array in new.items()}
-    return Sent(encode_safetensors(top.sent, {**top.said, **about}), known)
+    return Sent(encode_safetensors(top.sent, {**top.said, **metadata}), known)

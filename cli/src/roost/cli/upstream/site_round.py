@@ -1,11 +1,11 @@
-"""A program for proplets of another Roost: it answers a round with what this Roost learned.
+"""The program that answers an upstream Roost's round with this site's training.
 
-There this whole site is one participant. The round's model becomes the next version here, the
-devices of this site train it in rounds of their own, and their mean goes back as one update that
-weighs as much as the samples of all.
+Upstream, the whole site is one participant. The round's model becomes the next local version, the
+site's devices train it in local rounds, and their mean is returned as one update, weighted by
+their total number of samples.
 
-An update holds all that the site learned since its last one: what its own rounds changed in days
-without a line is added to the model that comes then.
+An update includes all of the site's progress since its last one: changes from local rounds during
+days without a link are added to the next model that arrives.
 
     python -m roost.cli.upstream.site_round --broker URL
 """
@@ -51,30 +51,30 @@ from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables import TableProblem, as_one
 from roost.wire.ids import derive
 
-#: Under this name a site measures the models from above.
 _MEASURED = "from-above"
-#: A task's first argument if it is to measure; the second says on which samples.
+"""The local model name under which upstream models are evaluated."""
 _EVALUATE = "evaluate"
-#: In the file of a model from above: the digest that it had there.
+"""An evaluation task's first argument. The second selects the samples."""
 _CAME_AS = "came_as"
+"""The metadata key for the digest that a model had upstream."""
 _SHORT = 8
 _ANSWER_S = 60.0
 _FETCH_S = 600.0
 _TIMEOUT_S = 300.0
-#: Of the time that the other Roost gives, as much is left for the way there and back.
 _SHARE = 0.8
+"""The fraction of the upstream timeout for local work. The rest is left for transfers."""
 
 
 @dataclass(frozen=True)
 class SiteRound:
-    """One round of another Roost, as this one takes part in it.
+    """This site's part in one upstream round.
 
     Attributes:
-        roost: this Roost.
-        task: what the other one's proplet was given.
-        rounds: how many rounds to run here for the one there.
-        program: what trains here; None: Roost's own guest.
-        login: a file with this site's login at the other Roost; None: it cannot be asked.
+        roost: The client for this site.
+        task: The task that the upstream Roost assigned.
+        rounds: The number of local rounds per upstream round.
+        program: The local training program, or None for the default guest.
+        login: The file with this site's upstream credentials, or None if there is none.
     """
 
     roost: Roost
@@ -89,32 +89,32 @@ class SiteRound:
 
     @property
     def _name(self) -> str:
-        """The model's name, the same here and there."""
+        """The model's name, which is the same locally and upstream."""
         return re.sub(r"_v[0-9]+$", "", self._above["MODEL_URI"].rpartition("/")[2])
 
     @property
     def _hyperparams(self) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self._above.get("HYPERPARAMS") or "{}")
-        return found
+        hyperparams: dict[str, Any] = json.loads(self._above.get("HYPERPARAMS") or "{}")
+        return hyperparams
 
     @property
     def _dataset(self) -> str:
-        """The name of the data that the round learns from."""
+        """The name of the dataset that the round trains on."""
         return str(self._hyperparams.get("dataset", "train"))
 
     @property
     def _time_s(self) -> float:
-        """Seconds for what is done here."""
+        """The time available for local work, in seconds."""
         return float(self._above.get("TIMEOUT_S") or _TIMEOUT_S) * _SHARE
 
     def take_part(self) -> None:
-        """Write what the other Roost asked for.
+        """Run the upstream task and write its output.
 
-        That is an update, how good a model is, what columns the tables here have, or the first
-        version of a model.
+        The output is an update, an evaluation, a description or check of the local tables, or a
+        model's first version.
 
         Raises:
-            RoostError: nothing was learned here; the message says why.
+            RoostError: If the local work fails.
         """
         if {Query.DESCRIBE, Query.CHECK} & set(self.task.args):
             reply = self._check() if Query.CHECK in self.task.args else self._describe()
@@ -126,11 +126,11 @@ class SiteRound:
             return
         base = parse_model(widened(file.read_bytes()))
         if _EVALUATE in self.task.args:
-            found = json.dumps(self._measure(base))
-            print(found, flush=True)
-            (self.task.outputs / "metrics.json").write_text(found, encoding="utf-8")
+            evaluation = json.dumps(self._measure(base))
+            print(evaluation, flush=True)
+            (self.task.outputs / "metrics.json").write_text(evaluation, encoding="utf-8")
             return
-        begin, outcomes = self._learn(base)
+        start_digest, outcomes = self._learn(base)
         last = outcomes[-1]
         assert last.model_topic is not None
         learned = self.roost.models.pull(last.model_topic)
@@ -139,7 +139,7 @@ class SiteRound:
             base_model_uri=self._above["MODEL_URI"],
             num_samples=last.samples,
         )
-        measured = outcomes[0].base_evaluation if begin == digest(base.tensors) else {}
+        measured = outcomes[0].base_evaluation if start_digest == digest(base.tensors) else {}
         metrics: Metrics = {**last.metrics, **({BASE: measured} if measured else {})}
         kind = self._above.get("UPDATE_TYPE", "F32")
         sent = shorten(base, learned.model, kind)
@@ -151,14 +151,18 @@ class SiteRound:
         print(json.dumps(last.metrics), flush=True)
 
     def _first(self) -> bytes:
-        """The newest model of this site, for a Roost that has none of that name yet."""
-        # A model that nobody named is called like the program there.
+        """Return this site's newest model, for an upstream that has none of that name yet."""
+        # Upstream names a model after its program unless the user specified a name.
         name = DEFAULT_MODEL_NAME if self._name == SITE else self._name
         if self.program is not None:
             image = f"{PROGRAM_SCHEME}{self.program}"
-            order = {"model_uri": name, "task_wasm_image": image, "hyperparams": self._hyperparams}
+            request = {
+                "model_uri": name,
+                "task_wasm_image": image,
+                "hyperparams": self._hyperparams,
+            }
             with self.roost.wire() as wire:
-                make_programs_model(wire, {**order, "timeout_s": self._time_s})
+                make_programs_model(wire, {**request, "timeout_s": self._time_s})
         if name not in self.roost.models():
             raise RoostError(
                 f"this site has no model {name!r} to begin with. At the head office, `roost "
@@ -168,7 +172,7 @@ class SiteRound:
         return encode_model(Model(model.form, model.tensors, without_label(model.metadata)))
 
     def _describe(self) -> dict[str, Any]:
-        """Return what a ``table.json`` of all tables here would say."""
+        """Return one combined ``table.json`` description of all local tables."""
         threshold = self._above.get(MIN_ROWS_VARIABLE, "")
         rows = int(threshold) if threshold.isdecimal() else None
         with self.roost.wire() as wire:
@@ -178,62 +182,66 @@ class SiteRound:
             )
         try:
             return as_one(replies.answers)
-        except TableProblem as problem:
-            told = "; ".join(f"{name}: {why}" for name, why in replies.problems.items())
-            raise RoostError(f"no device here told its columns: {told or problem}") from problem
+        except TableProblem as error:
+            details = "; ".join(f"{name}: {reason}" for name, reason in replies.problems.items())
+            raise RoostError(f"no device here told its columns: {details or error}") from error
 
     def _check(self) -> dict[str, Any]:
-        """Let the devices here check their tables; the site fits if one of them does."""
+        """Have the local devices check their tables. The site is compatible if any device is."""
         schema = (self.task.inputs / SCHEMA_INPUT).read_text(encoding="utf-8")
         with self.roost.wire() as wire:
             names = online_proplets(wire, draining=False)
             reasons = check_fit(wire, Query.CHECK, self._dataset, names, self._time_s, schema)
         if len(reasons) < len(names):
             return {"v": 1, "fits": True, "reason": ""}
-        listed = "; ".join(f"{name}: {why}" for name, why in reasons.items()) or "none is online"
+        listed = (
+            "; ".join(f"{name}: {reason}" for name, reason in reasons.items()) or "none is online"
+        )
         return {"v": 1, "fits": False, "reason": f"has no device whose table fits ({listed})"}
 
     def _measure(self, model: Model) -> Evaluation:
-        """Return how good a model is on what the devices here hold back, and train nothing.
+        """Evaluate a model on the local devices' held-out data, without training.
 
-        It is a model of its own here, so that this site's newest version stays what it learned.
+        It is published under a separate name, so that the site's newest version is unaffected.
         """
         with self.roost.wire() as wire:
-            called = self._called(wire, _MEASURED, model)
+            local_id = self._called(wire, _MEASURED, model)
             copy = Model(model.form, model.tensors, _said_here(model))
-            publish_id = derive(FROM_ABOVE, called)
+            publish_id = derive(FROM_ABOVE, local_id)
             topic = publish_next(wire, _MEASURED, copy, publish_id, _ANSWER_S).topic
-            is_known = self._is_known(wire, round_id := derive(ABOVE, called, "1"))
+            is_known = self._is_known(wire, round_id := derive(ABOVE, local_id, "1"))
         if not is_known:
             self._start(round_id, topic, measure_on=self.task.args[-1])
-        found = self._outcome(round_id).base_evaluation
-        # How unequal it is among devices here would pass there for how unequal it is among sites.
-        return {name: n for name, n in found.items() if not name.endswith((SPREAD, WORST_TENTH))}
+        evaluation = self._outcome(round_id).base_evaluation
+        # Drop the spread across devices, which upstream would read as the spread across sites.
+        return {
+            name: n for name, n in evaluation.items() if not name.endswith((SPREAD, WORST_TENTH))
+        }
 
     def _learn(self, base: Model) -> tuple[str, list[RoundComplete]]:
-        """Run the rounds of this site; after a restart those that are not over yet.
+        """Run the local rounds; after a restart, only those that have not been started.
 
         Returns:
-            The digest of the model that they began with, and their outcomes.
+            The digest of the model that the rounds started from, and their outcomes.
         """
         with self.roost.wire() as wire:
-            called = self._called(wire, self._name, base)
-            begin = self._bring(wire, base, derive(FROM_ABOVE, called))
-            round_ids = [derive(ABOVE, called, str(n + 1)) for n in range(self.rounds)]
-            started = [self._is_known(wire, each) for each in round_ids]
+            local_id = self._called(wire, self._name, base)
+            start = self._bring(wire, base, derive(FROM_ABOVE, local_id))
+            round_ids = [derive(ABOVE, local_id, str(n + 1)) for n in range(self.rounds)]
+            started = [self._is_known(wire, candidate) for candidate in round_ids]
         outcomes: list[RoundComplete] = []
         for round_id, known in zip(round_ids, started, strict=True):
-            before = outcomes[-1].model_topic if outcomes else begin.topic
+            previous = outcomes[-1].model_topic if outcomes else start.topic
             if not known:
-                self._start(round_id, before or self._name)
+                self._start(round_id, previous or self._name)
             outcomes.append(self._outcome(round_id))
-        return begin.digest, outcomes
+        return start.digest, outcomes
 
     def _called(self, wire: Wire, name: str, base: Model) -> str:
-        """Return what the other Roost's round is called here.
+        """Return the local id for the upstream round.
 
-        One that was restored begins rounds again, and perhaps with other models: what this site
-        did for the first of that id is no answer to the second.
+        An upstream that was restored from a backup may reuse a round id with a different model. The
+        earlier local result must not be reused then, so the id includes the model's digest.
         """
         round_id = self._above["ROUND_ID"]
         index = model_index(wire)
@@ -241,45 +249,49 @@ class SiteRound:
         first = next((e for e in line if e.publish_id == derive(FROM_ABOVE, round_id)), None)
         if first is None:
             return round_id
-        came = parse_model(wire.fetch(first.topic, _FETCH_S)).metadata.get(_CAME_AS)
-        found = digest(base.tensors)
-        return round_id if came in (None, found) else derive(round_id, found[:_SHORT])
+        earlier_digest = parse_model(wire.fetch(first.topic, _FETCH_S)).metadata.get(_CAME_AS)
+        base_digest = digest(base.tensors)
+        return (
+            round_id
+            if earlier_digest in (None, base_digest)
+            else derive(round_id, base_digest[:_SHORT])
+        )
 
     @staticmethod
     def _is_known(wire: Wire, round_id: str) -> bool:
-        topics = (each.format(round_id=round_id) for each in (ROUND_STATE, ROUND_COMPLETE))
+        topics = (topic.format(round_id=round_id) for topic in (ROUND_STATE, ROUND_COMPLETE))
         return bool(wire.collect(*topics))
 
     def _bring(self, wire: Wire, base: Model, publish_id: str) -> ModelVersion:
-        """Make the other Roost's model the next version here, with what is not in it yet."""
+        """Publish the upstream model, plus unsent local progress, as the next local version."""
         index = model_index(wire)
         line = line_of(index, self._name) if index else ()
-        brought = next((each for each in line if each.publish_id == publish_id), None)
-        if brought is None:
+        version = next((v for v in line if v.publish_id == publish_id), None)
+        if version is None:
             self._settle(base)
-            own = next((each for each in reversed(line) if self.last_update.may_go_on(each)), None)
+            own = next((v for v in reversed(line) if self.last_update.may_go_on(v)), None)
             newest = parse_model(wire.fetch(own.topic, _FETCH_S)) if own else None
             tensors = base.tensors if newest is None else self.last_update.added(base, newest)
             model = Model(base.form, tensors, _said_here(base))
-            brought = publish_next(wire, self._name, model, publish_id, _ANSWER_S)
+            version = publish_next(wire, self._name, model, publish_id, _ANSWER_S)
         self.last_update.keep(base, publish_id)
-        return brought
+        return version
 
     def _settle(self, base: Model) -> None:
-        """Find out whether the last update counted; what was learned for it is owed else."""
+        """Determine whether the last update was aggregated; if not, its changes are sent again."""
         round_id = self.last_update.awaited
         if round_id is None:
             return
         site = self._above.get("PROPLET_ID", "")
         counted = None if self.login is None else has_counted(self.login, round_id, site)
-        if counted is None:  # the same model comes again if nothing became of the round
+        if counted is None:  # A round without a result leads to the same model being sent again.
             counted = not self.last_update.is_of(base)
         self.last_update.settle(counted=counted)
 
     @property
     def last_update(self) -> LastUpdate:
-        """What this site handed in last of this model."""
-        # Behind Kafka this is a person's home, and perhaps that of several sites.
+        """The record of this site's last update for this model."""
+        # With Kafka this is a user's home, possibly shared by several sites, so key by broker.
         folder = Path.home() / ".local/state/roost/sites" / quote(self.roost.broker, safe="")
         return LastUpdate(folder / f"{self._name}.safetensors")
 
@@ -292,19 +304,19 @@ class SiteRound:
         }
         if self.program is not None:
             policy["program"] = self.program
-        elif learners := self._learners():
-            policy["participants"] = learners
+        elif trainers := self._learners():
+            policy["participants"] = trainers
         with self.roost.wire() as wire:
             end_closed(wire, self._above["ROUND_ID"])
         self.roost.rounds.order({**policy_fields(policy), **more, "round_id": round_id})
 
     def _learners(self) -> list[str]:
-        """Return the devices that have the round's data, and sites of this one, which may."""
+        """Return the available devices that have the dataset, and sub-sites, which may have it."""
         return [
-            each.name
-            for each in self.roost.proplets()
-            if each.online and not each.drain
-            if self._dataset in each.mounts or SITE in each.programs
+            device.name
+            for device in self.roost.proplets()
+            if device.online and not device.drain
+            if self._dataset in device.mounts or SITE in device.programs
         ]
 
     def _outcome(self, round_id: str) -> RoundComplete:
@@ -312,14 +324,18 @@ class SiteRound:
             print(json.dumps({"round": round_id, "updates": change.updates}), flush=True)
         assert isinstance(change, RoundComplete)
         if change.outcome is not RoundStatus.COMPLETED:
-            did = "learned" if change.measure_on is None else "measured"
-            faults = [f"{who}: {why}" for who, why in change.verdicts.items() if why != "accepted"]
-            raise RoostError(f"this site {did} nothing: {'; '.join(faults) or change.message}")
+            verb = "learned" if change.measure_on is None else "measured"
+            faults = [
+                f"{name}: {verdict}"
+                for name, verdict in change.verdicts.items()
+                if verdict != "accepted"
+            ]
+            raise RoostError(f"this site {verb} nothing: {'; '.join(faults) or change.message}")
         return change
 
 
 def _said_here(base: Model) -> dict[str, Any]:
-    """Return what the file of a model from above says beside its tensors."""
+    """Return the metadata for the local copy of an upstream model."""
     return {**without_label(base.metadata), _CAME_AS: digest(base.tensors)}
 
 
@@ -341,14 +357,14 @@ def _said_here(base: Model) -> dict[str, Any]:
 def main(broker: str, rounds: int, program: str | None, login: Path | None) -> None:
     """Answer a round of another Roost with what the devices of this one learned."""
     quiet()
-    # It stays loaded: its start takes longer than a small round.
+    # Stay resident between tasks, because startup takes longer than a small round.
     for task in given_tasks():
         try:
             SiteRound(Roost(broker), task, rounds, program, login).take_part()
-        except RoostError as problem:
-            # Else `roost.train`, which came with its arithmetic, takes this for a script's slip.
-            sys.last_value = problem
-            raise SystemExit(str(problem)) from None
+        except RoostError as error:
+            # Otherwise `roost.train`, imported for its arithmetic, would report a script error.
+            sys.last_value = error
+            raise SystemExit(str(error)) from None
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What the other Roost says of an update that this site handed in."""
+"""Querying the upstream Roost for its verdict on an update that this site submitted."""
 
 import json
 import sys
@@ -15,8 +15,8 @@ from roost.client.errors import RoostError
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 
-#: How the verdict begins on who may count in a later round, or not at all.
 _MISSING: Final = "missing"
+"""The verdict prefix for a participant whose update may count in a later round, or never."""
 _ACCEPTED: Final = "accepted"
 _PREFIX: Final = "ROOST_"
 _AUTHORITY: Final = "authority"
@@ -24,42 +24,42 @@ _ANSWER_S: Final = 5.0
 
 
 def login_of(settings: Mapping[str, str]) -> bytes:
-    """Return the content of a login's file.
+    """Return the content of a login file.
 
     Args:
-        settings: The environment of the proplet that this site is there.
+        settings: The environment of the proplet that represents this site upstream.
     """
-    said = {name.removeprefix(_PREFIX).lower(): value for name, value in settings.items()}
-    known = {name: value for name, value in said.items() if name in BrokerSettings.model_fields}
+    fields = {name.removeprefix(_PREFIX).lower(): value for name, value in settings.items()}
+    known = {name: value for name, value in fields.items() if name in BrokerSettings.model_fields}
     if "ca_file" in known:
         known[_AUTHORITY] = Path(known.pop("ca_file")).read_text(encoding="utf-8")
     return json.dumps(known).encode()
 
 
 def has_counted(login: Path, round_id: str, site: str) -> bool | None:
-    """Tell whether an update is in the common model; None: the other Roost does not say.
+    """Return whether an update is in the global model, or None if that cannot be determined.
 
     Args:
-        login: The file with this site's login there.
-        round_id: The round there that it was for.
-        site: This site's name there.
+        login: The file with this site's upstream credentials.
+        round_id: The upstream round that the update was for.
+        site: This site's upstream name.
     """
     try:
         with _connected(login) as wire:
             return _judged(wire, round_id, site)
-    except (OSError, ValueError, RoostError) as problem:
-        print(f"what became of {round_id} is not known: {problem}", file=sys.stderr)
+    except (OSError, ValueError, RoostError) as error:
+        print(f"what became of {round_id} is not known: {error}", file=sys.stderr)
         return None
 
 
 @contextmanager
 def _connected(login: Path) -> Iterator[Wire]:
-    said = json.loads(login.read_text(encoding="utf-8"))
+    fields = json.loads(login.read_text(encoding="utf-8"))
     with tempfile.TemporaryDirectory(prefix="roost-") as folder:
-        if _AUTHORITY in said:
-            said["ca_file"] = str(trusted := Path(folder, "ca.pem"))
-            trusted.write_text(said.pop(_AUTHORITY), encoding="utf-8")
-        with Wire.connect_as(broker_settings(**said)) as wire:
+        if _AUTHORITY in fields:
+            fields["ca_file"] = str(ca_file := Path(folder, "ca.pem"))
+            ca_file.write_text(fields.pop(_AUTHORITY), encoding="utf-8")
+        with Wire.connect_as(broker_settings(**fields)) as wire:
             yield wire
 
 
@@ -78,10 +78,10 @@ def _judged(wire: Wire, round_id: str, site: str) -> bool | None:
 
 
 def _find(wire: Wire, topic: str, wanted: Callable[[RoundComplete], bool]) -> RoundComplete | None:
-    """Return the first kept outcome that is wanted, if one comes soon."""
+    """Return the first round outcome on `topic` that satisfies `wanted`, or None on timeout."""
     wire.subscribe(topic)
-    until = time.monotonic() + _ANSWER_S
-    while (received := wire.next(until - time.monotonic())) is not None:
+    deadline = time.monotonic() + _ANSWER_S
+    while (received := wire.next(deadline - time.monotonic())) is not None:
         outcome = read(ROUND_COMPLETE, received, RoundComplete)
         if outcome is not None and wanted(outcome):
             return outcome
