@@ -1,4 +1,4 @@
-"""Tables as people have them: read, described, and made ready to learn from."""
+"""Reading real-world tables, inferring their schema, and preparing them for training."""
 
 from roost.tables.agreement import agree, as_one, knowing_classes, misfit
 from roost.tables.columns import Column

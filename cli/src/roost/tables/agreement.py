@@ -1,4 +1,4 @@
-"""What the tables of many devices have in common, by the names of their columns."""
+"""Merging the table schemas of many devices, matching columns by name."""
 
 import math
 from collections import Counter
@@ -13,64 +13,66 @@ from roost.tables.schema import Input, Output, Schema
 from roost.tables.words import Known, united
 
 _SHOWN: Final = 5
-#: Of the mean: values that differ less are the same but for what computing lost.
 _SAME: Final = 1e-11
-#: Of the mean: smaller differences cannot be told from sums of squares.
+"""The relative difference below which values count as equal up to rounding error."""
 _LOST: Final = 3e-7
+"""The smallest relative difference that can be recovered from a sum of squares."""
 _UNKNOWN: Final = "is described in a form that is not known"
 
 
 def agree(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Schema, dict[str, str]]:
-    """Find the schema that devices have in common.
+    """Find the schema that the devices' tables have in common.
 
-    The columns are those that most devices have; among equally many, those of the first device.
-    What is in fewer than half of the tables is not learned from. A column in which a device has no
-    value lacks there, as any missing value. Words and classes are those of all devices, sorted;
-    numbers are scaled by the sums over all.
+    The most common set of columns wins; ties go to the first device. Columns in fewer than half of
+    the tables are not used. A column that is empty on a device counts as missing values there.
+    Categories and classes are the sorted union over all devices, and numbers are scaled by the
+    pooled statistics.
 
     Args:
-        tables: What ``table.json`` says, by the device's name.
+        tables: The content of each device's ``table.json``, by device name.
 
     Returns:
-        The schema, and for each device that does not fit the difference in words.
+        The schema, and a description of the mismatch for each incompatible device.
 
     Raises:
-        TableProblem: there is no table.
+        TableProblem: If there is no valid table.
     """
     left_out = {name: _UNKNOWN for name, table in tables.items() if not _is_table(table)}
     tables = {name: table for name, table in tables.items() if name not in left_out}
     if not tables:
-        told = "; ".join(f"{name} {why}" for name, why in left_out.items())
-        raise TableProblem(told or "there is no table to learn from")
+        reasons = "; ".join(f"{name} {reason}" for name, reason in left_out.items())
+        raise TableProblem(reasons or "there is no table to learn from")
     shapes = {name: _shape(table) for name, table in tables.items()}
     shape = Counter(shapes.values()).most_common(1)[0][0]
     first = next(table for name, table in tables.items() if shapes[name] == shape)
     common = _common(first, list(tables.values()))
-    columns = {name: FAMILIES[each["kind"]] for name, each in common.items()}
-    units = {name: each.get("unit", "") for name, each in common.items()}
+    columns = {name: FAMILIES[column["kind"]] for name, column in common.items()}
+    units = {name: column.get("unit", "") for name, column in common.items()}
     output = (*shape[1], first["output"].get("unit", ""))
     for name, table in tables.items():
-        if why := _difference(table, columns, units, output) or _coded(table, first):
-            left_out[name] = why
+        if reason := _difference(table, columns, units, output) or _coded(table, first):
+            left_out[name] = reason
     fitting = [table for name, table in tables.items() if name not in left_out]
-    found = {
+    device_columns = {
         name: [_named(table)[name] for table in fitting if name in _named(table)]
         for name in columns
     }
-    inputs = [_input(name, found[name]) for name in sorted(columns) if found[name]]
+    inputs = [
+        _input(name, device_columns[name]) for name in sorted(columns) if device_columns[name]
+    ]
     return Schema(tuple(inputs), _output([table["output"] for table in fitting])), left_out
 
 
 def _coded(table: Mapping[str, Any], other: Mapping[str, Any]) -> str:
-    """Return how a table names its classes if it has numbers for the words of another, or words."""
-    own, others = (each["output"].get("classes", ()) for each in (table, other))
+    """Describe the mismatch if one table has numeric class codes and the other has words."""
+    own, others = (summary["output"].get("classes", ()) for summary in (table, other))
     same = united([own, others], [True, True])
     if {same[name] for name in own} & {same[name] for name in others} or not (own and others):
         return ""
     if all(map(_is_number, own)) == all(map(_is_number, others)):
         return ""
     name = table["output"]["name"]
-    shown = (", ".join(each[:_SHOWN]) for each in (own, others))
+    shown = (", ".join(classes[:_SHOWN]) for classes in (own, others))
     return f"has {name} = {next(shown)}, others have {next(shown)}: write them alike"
 
 
@@ -79,27 +81,27 @@ def _is_number(name: str) -> bool:
 
 
 def as_one(tables: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
-    """Describe the tables of several devices as if one device had all their rows.
+    """Combine the table summaries of several devices as if one device had all their rows.
 
     Args:
-        tables: What ``table.json`` says, by the device's name. Those that do not fit the others
+        tables: The content of each device's ``table.json``, by device name. Incompatible tables
             are left out.
 
     Returns:
-        What a ``table.json`` of them all would say.
+        The ``table.json`` content of the combined table.
 
     Raises:
-        TableProblem: there is no table.
+        TableProblem: If there is no valid table.
     """
     schema, left_out = agree(tables)
     fitting = [table for name, table in tables.items() if name not in left_out]
-    found = [_named(table) for table in fitting]
+    columns_by_table = [_named(table) for table in fitting]
     inputs = [
-        _summed([named[each.name] for named in found if each.name in named])
-        for each in schema.inputs
+        _summed([named[column.name] for named in columns_by_table if column.name in named])
+        for column in schema.inputs
     ]
     empty = {name for table in fitting for name in _empty(table)} - {
-        name for table in found for name in table
+        name for table in columns_by_table for name in table
     }
     return {
         "v": 1,
@@ -110,37 +112,37 @@ def as_one(tables: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _summed(columns: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    kinds = {each["kind"] for each in columns}
-    told = {"name": columns[0]["name"], "kind": kinds.pop() if len(kinds) == 1 else "number"}
+    kinds = {column["kind"] for column in columns}
+    merged = {"name": columns[0]["name"], "kind": kinds.pop() if len(kinds) == 1 else "number"}
     if unit := _unit(columns):
-        told["unit"] = unit
-    if (key := told["kind"]) in ("words", "classes"):
+        merged["unit"] = unit
+    if (key := merged["kind"]) in ("words", "classes"):
         flags = {flag: True for flag in ("exact", "withheld") if any(c.get(flag) for c in columns)}
-        return {**told, key: _all_words(columns, key), **flags}
-    told |= {key: sum(each[key] for each in columns) for key in ("sum", "squares", "count")}
-    if any("spread" in each for each in columns):
-        told["spread"] = _spread(columns)[1]
-    return told
+        return {**merged, key: _all_words(columns, key), **flags}
+    merged |= {key: sum(column[key] for column in columns) for key in ("sum", "squares", "count")}
+    if any("spread" in column for column in columns):
+        merged["spread"] = _spread(columns)[1]
+    return merged
 
 
 def _common(
     first: Mapping[str, Any], tables: Sequence[Mapping[str, Any]]
 ) -> dict[str, Mapping[str, Any]]:
-    """Return the columns of a table that at least half of all have, or all if there are none.
+    """Return the columns of `first` that at least half of the tables have, or else all of them.
 
-    Those that are empty in it are among them if most others have them.
+    A column that is empty in `first` is included if most other tables have it.
     """
-    have, own = {}, _named(first)
+    common, own = {}, _named(first)
     for name in (*own, *_empty(first)):
-        there = [_named(table)[name] for table in tables if name in _named(table)]
+        occurrences = [_named(table)[name] for table in tables if name in _named(table)]
         voters = sum(1 for table in tables if name not in _empty(table))
-        if 2 * len(there) >= voters + (name not in own) and there:
-            have[name] = own.get(name, there[0])
-    return have if have.keys() & own.keys() else own
+        if 2 * len(occurrences) >= voters + (name not in own) and occurrences:
+            common[name] = own.get(name, occurrences[0])
+    return common if common.keys() & own.keys() else own
 
 
 def knowing_classes(schema: Schema, table: Mapping[str, Any]) -> Schema:
-    """Return a schema that has the classes of one more table too, and nothing else of it."""
+    """Return the schema with another table's classes added, ignoring the rest of that table."""
     classes = table["output"].get("classes", ()) if _is_table(table) else ()
     if not schema.output.classes or table["output"]["name"] != schema.output.name:
         return schema
@@ -149,32 +151,32 @@ def knowing_classes(schema: Schema, table: Mapping[str, Any]) -> Schema:
 
 
 def misfit(schema: Schema, table: Mapping[str, Any]) -> str:
-    """Return why a device's table does not fit a model, in words; empty if it fits.
+    """Describe why a device's table does not fit a model; return an empty string if it fits.
 
     Args:
-        schema: The model's.
-        table: What ``table.json`` says.
+        schema: The model's schema.
+        table: The content of the device's ``table.json``.
     """
     if not _is_table(table):
         return _UNKNOWN
-    output, found = schema.output, table["output"]
-    columns = {each.name: FAMILIES[each.kind] for each in schema.inputs}
-    units = {each.name: each.unit for each in schema.inputs if each.unit}
+    output, label = schema.output, table["output"]
+    columns = {column.name: FAMILIES[column.kind] for column in schema.inputs}
+    units = {column.name: column.unit for column in schema.inputs if column.unit}
     kind = "classes" if output.classes else "number"
-    unit = output.unit or found.get("unit", "")
-    if why := _difference(table, columns, units, (output.name, kind, unit)):
-        return why
+    unit = output.unit or label.get("unit", "")
+    if reason := _difference(table, columns, units, (output.name, kind, unit)):
+        return reason
     known = Known(output.classes)
-    new = [name for name in found.get("classes", ()) if known.place(name) is None]
+    new = [name for name in label.get("classes", ()) if known.place(name) is None]
     return f"has {output.name} = {new[0]}, a class that the model does not know" if new else ""
 
 
 def _is_table(table: Mapping[str, Any]) -> bool:
-    """Tell whether a device's answer has all that is needed here; anybody may have written it."""
+    """Return whether an untrusted table summary has all the required fields, with valid types."""
     try:
         inputs, output = table["inputs"], table["output"]
         known = output["kind"] in ("classes", "number") and all(
-            each["kind"] in FAMILIES for each in inputs
+            column["kind"] in FAMILIES for column in inputs
         )
         empty = all(isinstance(name, str) for name in _empty(table))
         return known and empty and all(map(_is_column, [*inputs, output]))
@@ -200,13 +202,13 @@ _Shape = tuple[frozenset[tuple[str, str]], tuple[str, str]]
 def _shape(table: Mapping[str, Any]) -> _Shape:
     output = table["output"]
     return (
-        frozenset((each["name"], FAMILIES[each["kind"]]) for each in table["inputs"]),
+        frozenset((column["name"], FAMILIES[column["kind"]]) for column in table["inputs"]),
         (output["name"], output["kind"]),
     )
 
 
 def _named(table: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
-    return {each["name"]: each for each in table["inputs"]}
+    return {column["name"]: column for column in table["inputs"]}
 
 
 def _empty(table: Mapping[str, Any]) -> Sequence[str]:
@@ -220,18 +222,18 @@ def _difference(
     units: Mapping[str, str],
     output: tuple[str, str, str],
 ) -> str:
-    """Return what a table lacks, or an empty text. What it has beyond that is not learned from."""
+    """Describe how a table fails to match, or return "". Extra columns are ignored."""
     named = _named(table)
-    have = {name: FAMILIES[each["kind"]] for name, each in named.items()}
-    if lacking := sorted(columns.keys() - have.keys() - set(_empty(table))):
-        others = sorted(have.keys() - columns.keys()) or sorted(have)
+    families = {name: FAMILIES[column["kind"]] for name, column in named.items()}
+    if lacking := sorted(columns.keys() - families.keys() - set(_empty(table))):
+        others = sorted(families.keys() - columns.keys()) or sorted(families)
         more = ", …" if len(others) > _SHOWN else ""
         return f"has no column {', '.join(lacking)}; it has {', '.join(others[:_SHOWN])}{more}"
     for name, family in columns.items():
-        if name not in have:
+        if name not in families:
             continue
-        if have[name] != family:
-            return f"has {have[name]} in column {name}, others have {family}"
+        if families[name] != family:
+            return f"has {families[name]} in column {name}, others have {family}"
         unit = named[name].get("unit", "")
         if units.get(name, unit) != unit:
             return f"has column {name} in {unit or 'no unit'}, others in {units[name] or 'no unit'}"
@@ -251,7 +253,7 @@ def _output_difference(found: Mapping[str, Any], name: str, kind: str, unit: str
 def _input(name: str, columns: Sequence[Mapping[str, Any]]) -> Input:
     if columns[0]["kind"] == "words":
         return Input(name, "words", words=_all_words(columns, "words"))
-    kinds = {each["kind"] for each in columns}
+    kinds = {column["kind"] for column in columns}
     mean, scale = mean_and_scale(columns)
     return Input(name, kinds.pop() if len(kinds) == 1 else "number", _unit(columns), mean, scale)
 
@@ -264,32 +266,36 @@ def _output(columns: Sequence[Mapping[str, Any]]) -> Output:
 
 
 def _unit(columns: Sequence[Mapping[str, Any]]) -> str:
-    units = {each.get("unit", "") for each in columns}
+    units = {column.get("unit", "") for column in columns}
     return units.pop() if len(units) == 1 else ""
 
 
 def mean_and_scale(columns: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
-    """Return mean and standard deviation over all devices; 1 where all values are the same."""
-    count = sum(each["count"] for each in columns)
+    """Return the pooled mean and standard deviation; the scale of a constant column is 1."""
+    count = sum(column["count"] for column in columns)
     if not count:
         return 0.0, 1.0
     mean, spread = _spread(columns)
     if spread > (_SAME * mean) ** 2 * count:
         return mean, math.sqrt(spread / count)
-    told = all("spread" in each for each in columns)
-    return mean, 1.0 if told else max(1.0, _LOST * abs(mean))
+    has_spreads = all("spread" in column for column in columns)
+    return mean, 1.0 if has_spreads else max(1.0, _LOST * abs(mean))
 
 
 def _spread(columns: Sequence[Mapping[str, Any]]) -> tuple[float, float]:
-    """Return the mean over all devices, and the sum of the squared distances from it."""
-    there = [each for each in columns if each["count"]]
-    mean = math.fsum(each["sum"] for each in there) / (sum(each["count"] for each in there) or 1)
-    apart = ((_own_spread(each), each["sum"] / each["count"] - mean, each) for each in there)
-    return mean, math.fsum(own + each["count"] * far * far for own, far, each in apart)
+    """Return the pooled mean and the sum of squared deviations from it."""
+    nonempty = [column for column in columns if column["count"]]
+    mean = math.fsum(column["sum"] for column in nonempty) / (
+        sum(column["count"] for column in nonempty) or 1
+    )
+    terms = (
+        (_own_spread(column), column["sum"] / column["count"] - mean, column) for column in nonempty
+    )
+    return mean, math.fsum(own + column["count"] * offset * offset for own, offset, column in terms)
 
 
 def _own_spread(column: Mapping[str, Any]) -> float:
-    """Return a device's own sum; one with an older release told only the sum of the squares."""
+    """Return a device's sum of squared deviations; older releases report only raw squares."""
     if "spread" in column:
         return float(column["spread"])
     around_zero = column["sum"] ** 2 / column["count"]
@@ -298,13 +304,13 @@ def _own_spread(column: Mapping[str, Any]) -> float:
 
 
 def _all_words(columns: Sequence[Mapping[str, Any]], key: str) -> tuple[str, ...]:
-    """Return the words or classes of all tables, each in one spelling."""
-    exact = [bool(each.get("exact")) for each in columns]
-    return _sorted({*united([each[key] for each in columns], exact).values()})
+    """Return the sorted categories or classes of all tables, with one spelling for each."""
+    exact = [bool(column.get("exact")) for column in columns]
+    return _sorted({*united([column[key] for column in columns], exact).values()})
 
 
 def _sorted(words: set[str]) -> tuple[str, ...]:
-    """Sort numbers by size and other words by letter."""
+    """Sort numbers by value, followed by other words in alphabetical order."""
 
     def order(word: str) -> tuple[float, str]:
         try:

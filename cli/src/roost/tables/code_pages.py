@@ -1,7 +1,7 @@
-"""Which code page a text has that is not UTF-8: the one in which its letters make a language.
+"""Detecting the code page of non-UTF-8 text by checking which one yields a plausible language.
 
-Excel writes the page of its system. Often only a few words have letters beyond English, and
-detectors that count bytes find Chinese in German; but words belong to a language or they do not.
+Excel writes the system's code page. Often only a few words have non-ASCII letters, so detectors
+based on byte frequencies mistake German for Chinese. Scoring whole words is more reliable.
 """
 
 import codecs
@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-# The letters that languages have beyond English, the most frequent ones first.
+# The non-ASCII letters of each language, most frequent first.
 _WEST: Final = (
     *("äüöß", "éèàêçôîûùâëïœ", "óíáéñúü", "ãçéáóíêõâúà", "àèùòéì", "äöåé", "øåæéö", "éëïóöü"),
     *("áíóúéöæðþý", "àèéíòóúüç"),
@@ -40,15 +40,15 @@ _HAN: Final = (
 
 @dataclass(frozen=True, slots=True)
 class _Page:
-    """A code page, and what is written in it.
+    """A code page and the languages written in it.
 
     Attributes:
-        codec: Python's name.
-        name: As people know it.
+        codec: The Python codec name.
+        name: The common name, for messages.
         languages: The letters of each language.
-        chance: How much likelier than others it is before the text was seen.
-        leads: First bytes of other signs that are used, where a sign has two.
-        other: What such a sign is worth.
+        chance: The prior score, relative to other code pages.
+        leads: For a double-byte code page, the lead bytes of other common characters.
+        other: The score of those other characters.
     """
 
     codec: str
@@ -60,21 +60,20 @@ class _Page:
 
     @property
     def is_latin(self) -> bool:
-        """Whether English letters stand in its words."""
+        """Whether the code page's languages use the Latin script."""
         return self.languages[0] < "\u0250"
 
     def worth(self, sign: str, letters: str) -> float:
-        """Return how frequent a sign is in a language: 1 at most, -1 if it has no place there."""
-        place = letters.find(sign)
-        if place >= 0:
+        """Score a character by its frequency in a language: at most 1, or -1 if it is foreign."""
+        rank = letters.find(sign)
+        if rank >= 0:
             rare = 0.5 if self.is_latin or self.leads else 0.9
-            return 1 - rare * place / len(letters)
+            return 1 - rare * rank / len(letters)
         code = sign.encode(self.codec) if self.leads else b""
         return self.other if len(code) > 1 and code[0] in self.leads else -1.0
 
 
 _OLD: Final = -0.4
-#: By Python's name. Where two fit as well, the first one is taken.
 PAGES: Final = {
     page.codec: page
     for page in (
@@ -99,45 +98,46 @@ PAGES: Final = {
         _Page("koi8_r", "KOI8-R", _CYRILLIC, _OLD),
     )
 }
-#: Runs of letters and signs beyond ASCII.
+"""The code pages by Python codec name. Earlier entries win ties."""
 _WORD: Final = re.compile(r"[A-Za-z\u0080-\uffff]+")
+"""Matches runs of ASCII letters and non-ASCII characters."""
 _QUOTES: Final = "«»\u2013\u2014\u2018\u2019\u201a\u201c\u201d\u201e\u2039\u203a…•№\u00a0"
-#: What stands beside numbers and words of any language.
 _SIGNS: Final = _QUOTES + "°€£¥²³µ½¼¾§‰±×®©™ªº¿¡"
-#: What no word has: in languages with Latin letters, and in others.
+"""Symbols that appear next to numbers and words in any language."""
 _LATIN_RUN: Final = re.compile(r"[^\x00-\x7f]{4}|^[^\x00-\x7f]{2,3}$")
+"""Matches letter runs that are implausible in Latin scripts. `_ENGLISH` is for other scripts."""
 _ENGLISH: Final = re.compile("[A-Za-z]")
 
 
 def rank_pages(text: bytes, known: Collection[str]) -> list[str]:
-    """Return the code pages that a text may have, the likeliest first; at least one.
+    """Return the possible code pages of a text, most likely first; there is at least one.
 
     Args:
-        text: Some of its lines; the last one may be cut.
-        known: Names of columns, or other words that are probably in it.
+        text: Some lines of the text. The last one may be truncated.
+        known: Column names, or other words that the text probably contains.
     """
     scores: dict[str, float] = {}
     for codec, page in PAGES.items():
         try:
-            found = codecs.getincrementaldecoder(codec)().decode(text)
+            decoded = codecs.getincrementaldecoder(codec)().decode(text)
         except UnicodeDecodeError:
             continue
-        words = {word.strip(_QUOTES) for word in _WORD.findall(found)}
+        words = {word.strip(_QUOTES) for word in _WORD.findall(decoded)}
         words = {word for word in words if not _is_english(word)}
-        has_known = sum(word in found for word in known if not word.isascii())
+        has_known = sum(word in decoded for word in known if not word.isascii())
         likeness = max(_likeness(words, letters, page) for letters in page.languages)
         scores[codec] = has_known * 10 + likeness + page.chance
     return sorted(scores, key=lambda codec: -scores[codec])
 
 
 def _is_english(word: str) -> bool:
-    """Tell whether a word has no letters beyond English, at most a sign before or after it."""
+    """Return whether a word is ASCII, apart from symbols before or after it."""
     is_beside = len(word) == 1 or word[:1].isascii() or word[-1:].isascii()
     return word.isascii() or (is_beside and word.strip(_SIGNS).isascii())
 
 
 def _likeness(words: Collection[str], letters: str, page: _Page) -> float:
-    """Return how much words look like a language: 1 at most, also where there are none."""
+    """Score how well words match a language: at most 1, which is also the score of no words."""
     fits = [_fit(word, letters, page) for word in words]
     return sum(fits) / len(fits) if fits else 1.0
 
@@ -148,5 +148,7 @@ def _fit(word: str, letters: str, page: _Page) -> float:
     word = word.strip(_SIGNS) if page.is_latin else word
     if word not in (word.lower(), word.upper()) and not word.istitle():
         return -1.0
-    worth = [page.worth(sign, letters) for sign in word.lower() if not sign.isascii()]
-    return sum(worth) / len(worth) if worth and min(worth) > 0 else -1.0
+    scores = [
+        page.worth(character, letters) for character in word.lower() if not character.isascii()
+    ]
+    return sum(scores) / len(scores) if scores and min(scores) > 0 else -1.0

@@ -1,4 +1,4 @@
-"""What the columns of a table hold, found out from its cells."""
+"""Inferring the types of a table's columns from their cells."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from roost.tables.numbers import bare_limit, is_missing, number, signs, split_un
 from roost.tables.text import composed
 
 _SOME: Final = 5
-#: Cells of another kind that are kept, to be asked about all at once.
 _ODD: Final = 20
-#: Digits, as far as they tell how a number is written: no thousands begin with a zero.
+"""The number of mismatching cells to remember, so that one question can cover them all."""
 _ALIKE: Final = str.maketrans("23456789", "1" * 8)
+"""Reduces a number to its format. Zero stays distinct, as grouped thousands never start with it."""
 _form_of: Final = methodcaller("translate", _ALIKE)
 _PLAIN: Final = re.compile(r"-?[01]{1,9}([.,][01]{1,9})?")
-#: Cells of a column that are looked at one by one, before others are compared with them.
 _FIRST: Final = 30
-#: A column of numbers may have this share of other cells: a sensor's "ERR", not a column of words.
+"""The number of cells per column examined individually before others are matched by format."""
 _FEW: Final = 0.2
-#: It may have more of them if all say the same, and at least so many numbers do not.
+"""The fraction of other cells, such as a sensor's "ERR", that a numeric column may contain."""
 _MANY: Final = 20
+"""More are allowed if they repeat a few values and there are this many distinct numbers."""
 
 
 @dataclass(slots=True)
 class _Alike:
-    """Cells of a column with the same unit, or with none; or all that are no numbers."""
+    """Counts and examples of a column's cells that share a unit, have none, or are not numbers."""
 
     points: int = 0
     commas: int = 0
@@ -43,7 +43,7 @@ class _Alike:
 
 @dataclass(slots=True)
 class _Such:
-    """How many cells of a column are of a kind, and some that are not."""
+    """The number of a column's cells that have a given type, and examples of those that do not."""
 
     count: int = 0
     others: dict[str, int] = field(default_factory=dict)
@@ -58,7 +58,7 @@ class _Such:
 
 @dataclass(slots=True)
 class _Seen:
-    """What a column's cells could be so far."""
+    """The evidence about a column's type collected so far."""
 
     count: int = 0
     limits: int = 0
@@ -68,48 +68,48 @@ class _Seen:
     dated: _Such = field(default_factory=_Such)
     timed: _Such = field(default_factory=_Such)
     words: set[str] = field(default_factory=set)
-    #: One cell for each day whose meaning depends on the field order.
     dates: dict[str, str] = field(default_factory=dict)
+    """One cell for each day whose meaning depends on the field order."""
     hashes: array[int] = field(default_factory=lambda: array("q"))
 
     @property
     def is_text(self) -> bool:
-        """Whether the cells have more different values than a column of words."""
+        """Whether the column has too many distinct values to be categorical."""
         return len(self.hashes) > MOST_WORDS
 
     @property
     def is_yes_no(self) -> bool:
-        """Whether the cells say yes and no."""
+        """Whether the column is boolean."""
         return len(self.words) <= _ODD and is_yes_no(self.words)
 
     def see_different(self, cells: Iterable[str]) -> None:
-        """Count the different cells, until they are too many for words."""
+        """Count the distinct cells, stopping once there are too many for a categorical column."""
         if not self.is_text:
             self.hashes = array("q", {*self.hashes, *map(hash, cells)})
 
     @property
     def plain(self) -> _Alike | None:
-        """The numbers without a unit, once there are enough examples of cells; else None."""
-        found = self.numbers.get("")
-        shown = (self.dated.others, self.timed.others, found.some if found else {})
-        return found if min(map(len, shown)) >= _ODD else None
+        """The numbers without a unit, or None until enough example cells have been collected."""
+        unitless = self.numbers.get("")
+        examples = (self.dated.others, self.timed.others, unitless.some if unitless else {})
+        return unitless if min(map(len, examples)) >= _ODD else None
 
     def unit(self, decimal: str) -> tuple[str, int]:
-        """Return the unit that most numbers have, and how many that are."""
-        found = {
-            unit: each.commas if decimal == "," else each.points
-            for unit, each in self.numbers.items()
+        """Return the most common unit and how many numbers have it."""
+        counts = {
+            unit: group.commas if decimal == "," else group.points
+            for unit, group in self.numbers.items()
         }
-        return max(found.items(), key=lambda each: each[1], default=("", 0))
+        return max(counts.items(), key=lambda item: item[1], default=("", 0))
 
 
 class ColumnTypes:
-    """Looks at cells, some thousand rows at a time, until it knows each column's kind.
+    """Infers each column's type from blocks of a few thousand rows.
 
     Args:
-        width: How many columns there are.
-        comma_separated: Whether commas separate them: who writes such files writes points.
-        decimal: The sign before a fraction, if somebody said so.
+        width: The number of columns.
+        comma_separated: Whether the separator is a comma, which suggests a decimal point.
+        decimal: The decimal separator, if the user specified one.
     """
 
     def __init__(self, width: int, *, comma_separated: bool, decimal: str | None = None) -> None:
@@ -118,24 +118,24 @@ class ColumnTypes:
         self._said = decimal
         self._votes: dict[str, tuple[int, str]] = {}
         self._doubt: tuple[int, str] | None = None
-        #: How plain numbers are written, with whether that is one with a point, and with a comma.
         self._forms: dict[str, tuple[bool, bool]] = {}
+        """For each plain number format, whether it parses with a point and with a comma."""
 
     def see(self, columns: Sequence[Sequence[str]]) -> None:
-        """Take in some rows, column by column."""
-        for at, cells in enumerate(columns):
+        """Process a block of rows, given column by column."""
+        for index, cells in enumerate(columns):
             rest = cells
-            if not self._columns[at].plain:
-                self._see(at, Counter(cells[:_FIRST]))
+            if not self._columns[index].plain:
+                self._see(index, Counter(cells[:_FIRST]))
                 rest = cells[_FIRST:]
-            self._see(at, Counter(self._see_alike(at, rest)))
+            self._see(index, Counter(self._see_alike(index, rest)))
 
     def see_counts(self, at: int, cells: Counter[str]) -> None:
-        """Take in the distinct cells of one column, each with its number of rows."""
+        """Process the distinct cells of one column, each with its number of rows."""
         self._see(at, cells)
 
     def _see_alike(self, at: int, cells: Sequence[str]) -> Sequence[str]:
-        """Count the numbers that are written as others before; return the other cells."""
+        """Count the numbers whose format has been seen before, and return the other cells."""
         seen = self._columns[at]
         plain = seen.plain
         if plain is None:
@@ -191,7 +191,7 @@ class ColumnTypes:
             self._doubt = at, text
 
     def decimal(self, names: Sequence[str]) -> tuple[str, Question | None]:
-        """Return the sign before a fraction, empty while no cell has one, and any doubt."""
+        """Return the decimal separator (empty if no cell has one yet), and a question if unsure."""
         if self._said is not None:
             return self._said, None
         both = ("--decimal .", "--decimal ,")
@@ -215,7 +215,7 @@ class ColumnTypes:
         )
 
     def kind(self, at: int, decimal: str, *, as_words: bool = False) -> Kind:
-        """Return what a column holds; words for sure if somebody said so."""
+        """Return a column's type. `as_words` treats any non-empty column as categorical or text."""
         seen = self._columns[at]
         if not seen.count:
             return "empty"
@@ -231,34 +231,34 @@ class ColumnTypes:
         return "text" if seen.is_text else "words"
 
     def unit(self, at: int, decimal: str) -> str:
-        """Return the unit that stands beside each number of a column, or an empty text."""
+        """Return the most common unit in a column's numbers, or an empty string."""
         return self._columns[at].unit(decimal)[0]
 
     def limit(self, at: int, decimal: str) -> str:
-        """Return a limit that stands among the numbers of a column, such as <0.01; else nothing."""
+        """Return an example of a bound such as <0.01 in a numeric column, or an empty string."""
         seen = self._columns[at]
-        _, right = seen.unit(decimal)
-        others = seen.count - right - seen.limits
-        return seen.limit if right and others <= _FEW * seen.count else ""
+        _, numeric = seen.unit(decimal)
+        others = seen.count - numeric - seen.limits
+        return seen.limit if numeric and others <= _FEW * seen.count else ""
 
     def odd_cells(self, at: int, decimal: str) -> tuple[str, dict[str, int]]:
-        """Return what nearly all cells of a column are, such as dates, and some that are not."""
+        """Return the type of nearly all of a column's cells, such as dates, and some exceptions."""
         seen = self._columns[at]
-        if seen.is_yes_no:  # some of them as 1 and 0
+        if seen.is_yes_no:  # Some may be written as 1 and 0.
             return "", {}
-        for many, such in (("dates", seen.dated), ("times", seen.timed)):
-            if 0 < seen.count - such.count <= _FEW * seen.count:
-                return many, such.others
+        for family, matches in (("dates", seen.dated), ("times", seen.timed)):
+            if 0 < seen.count - matches.count <= _FEW * seen.count:
+                return family, matches.others
         unit, right = seen.unit(decimal)
-        alike = [seen.others, *(each for name, each in seen.numbers.items() if name != unit)]
-        odd = {cell: times for each in alike for cell, times in each.some.items()}
+        alike = [seen.others, *(group for name, group in seen.numbers.items() if name != unit)]
+        odd = {cell: times for group in alike for cell, times in group.some.items()}
         others = seen.count - right - seen.limits
         is_one_word = len(odd) <= _SOME and len(seen.hashes) - len(odd) >= _MANY
         if not unit and 2 * right > seen.count:  # some have a mark, such as 5.1 H
             others = (
                 seen.count
                 - seen.limits
-                - sum(max(each.points, each.commas) for each in seen.numbers.values())
+                - sum(max(group.points, group.commas) for group in seen.numbers.values())
             )
         is_few = others <= _FEW * seen.count or is_one_word
         return ("numbers", odd) if right and odd and is_few else ("", {})
@@ -268,24 +268,24 @@ class ColumnTypes:
         return [date for at in columns for date in sorted(self._columns[at].dates.values())]
 
     def date_orders(self, *columns: int) -> tuple[Order, ...]:
-        """Return what may come first in the dates of some columns; none if they differ."""
+        """Return the field orders that fit the dates of some columns; empty if they conflict."""
         return date_orders(self.ambiguous_dates(*columns))
 
     def no_days(self, at: int, order: Order) -> dict[str, int]:
-        """Return some dates of a column that are none in this order."""
-        found = (date for date in self.ambiguous_dates(at) if days(date, order) is None)
-        return dict.fromkeys(islice(found, _SOME), 1)
+        """Return examples of a column's dates that are invalid in the given field order."""
+        invalid = (date for date in self.ambiguous_dates(at) if days(date, order) is None)
+        return dict.fromkeys(islice(invalid, _SOME), 1)
 
 
 def _number_with_unit(text: str) -> tuple[bool, bool, str, str]:
-    """Return what `_number` does, the unit beside the number, and the number without it."""
+    """Return the two flags of `_number`, the number's unit, and the text without the unit."""
     point, comma = _number(text)
-    if point or comma or is_time(text):  # 8 pm is no number of pm
+    if point or comma or is_time(text):  # In 8 pm, pm is not a unit.
         return point, comma, "", text
     bare, unit = split_unit(text)
     return (*_number(bare), unit, bare) if unit else (False, False, "", text)
 
 
 def _number(text: str) -> tuple[bool, bool]:
-    """Tell whether a text is a number with a decimal point, and with a decimal comma."""
+    """Return whether a text parses with a decimal point, and whether with a decimal comma."""
     return number(text, ".") is not None, number(text, ",") is not None

@@ -1,6 +1,6 @@
-"""The rows of a Parquet, Feather or ORC file.
+"""Reading the rows of Parquet, Feather and ORC files.
 
-What reads them is installed only where it is wanted: pa.
+This requires pyarrow, an optional dependency.
 """
 
 from collections.abc import Iterable, Iterator
@@ -9,17 +9,17 @@ from typing import Any, Final
 
 from roost.tables.findings import Note, TableProblem
 
-#: By how such a file begins.
 _FORMATS: Final = {b"PAR1": "Parquet", b"ARRO": "Feather", b"ORC": "ORC"}
+"""The format names by magic bytes."""
 _ROWS: Final = 10_000
 
 
 def columnar_rows(path: Path, _sheet: str | None, _notes: list[Note]) -> Iterator[Iterable[Any]]:
-    """Yield the names of the columns, and then the rows.
+    """Yield the column names, then each row.
 
     Raises:
-        TableProblem: pyarrow is not installed, or the file is damaged.
-        OSError: it cannot be read.
+        TableProblem: If pyarrow is not installed, or the file is corrupt.
+        OSError: If the file cannot be read.
     """
     with path.open("rb") as file:
         start = file.read(4)
@@ -37,13 +37,13 @@ def columnar_rows(path: Path, _sheet: str | None, _notes: list[Note]) -> Iterato
         yield table.schema.names
         for batch in table.to_batches(batch_size=_ROWS, batch_readahead=1, use_threads=False):
             yield from zip(*map(_cells, batch.columns), strict=True)
-    except (pa.ArrowException, OSError) as problem:
-        told = f"{path.name} is damaged or cut off: save or download it again ({problem})"
-        raise TableProblem(told) from problem
+    except (pa.ArrowException, OSError) as error:
+        message = f"{path.name} is damaged or cut off: save or download it again ({error})"
+        raise TableProblem(message) from error
 
 
 def _cells(column: Any) -> list[Any]:
-    """Return a column's cells as Python has them, which knows no nanoseconds."""
+    """Convert a column to Python values, truncating nanoseconds, which Python cannot represent."""
     import pyarrow as pa  # noqa: PLC0415 - an extra
 
     kind = column.type
@@ -54,6 +54,6 @@ def _cells(column: Any) -> list[Any]:
     elif pa.types.is_time64(kind):
         column = column.cast(pa.time64("us"), safe=False)
     cells = column.to_pylist()
-    if pa.types.is_binary(kind) or pa.types.is_large_binary(kind):  # text, of some programs
+    if pa.types.is_binary(kind) or pa.types.is_large_binary(kind):  # Some writers use it for text.
         return [cell and cell.decode(errors="replace") for cell in cells]
     return list(cells)

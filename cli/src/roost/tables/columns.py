@@ -1,4 +1,4 @@
-"""What a column holds, and its values as numbers."""
+"""Column types and statistics, and the conversion of cells to numbers."""
 
 import math
 from array import array
@@ -16,7 +16,6 @@ from roost.tables.words import groups
 
 Kind = Literal["number", "yes/no", "date", "time", "words", "text", "empty"]
 
-#: What columns must have in common to be learned from together, by their kind.
 FAMILIES: Final = {
     "number": "numbers",
     "yes/no": "numbers",
@@ -25,49 +24,50 @@ FAMILIES: Final = {
     "words": "words",
     "text": "words",
 }
-#: Up to it float32 has each whole number.
+"""The family of each column type. Devices' columns are compatible if their families match."""
 _F32_WHOLE: Final = 1 << 24
-#: A person or a device writes no more digits than this; a program that computes writes all it has.
+"""Every integer up to this value is exact in float32."""
 _WRITTEN: Final = 12
-#: Of each block but the first one: values that come this close to each other are among them.
+"""People and sensors write at most this many digits; computed values have full precision."""
 _LOOK: Final = 200
-#: Of a column's different numbers; if more of them become one, they do not so by chance.
+"""The number of values checked for float32 collisions in each block after the first."""
 _MANY: Final = 0.01
+"""The fraction of distinct values above which float32 collisions are not coincidental."""
 
 _KINDS: Final[dict[str, Kind]] = {"numbers": "number", "dates": "date", "times": "time"}
-#: More different words than this in a column are text, of which nothing is learned.
 MOST_WORDS: Final = 1000
+"""A column with more distinct values than this is free text and is not used for training."""
 
 _YES: Final = ("true", "yes", "ja", "oui", "si", "sí", "wahr", "vrai", "t", "y")
 _NO: Final = ("false", "no", "nein", "non", "no", "no", "falsch", "faux", "f", "n")
 _PAIRS: Final = [frozenset(pair) for pair in zip(_YES, _NO, strict=True)]
-#: What a cell of a column of yes and no is worth, in lower case.
 YES_NO: Final = {**dict.fromkeys(_YES, 1.0), **dict.fromkeys(_NO, 0.0)}
+"""The numeric value of each lowercase boolean word."""
 
 _DIGITS: Final = {"1": 1.0, "0": 0.0}
 
 
 @dataclass(slots=True)
 class Column:
-    """A column, and what is known of it after its rows were read.
+    """A column's type, parsing options and statistics.
 
     Attributes:
-        name: As in the file.
-        kind: What it holds.
-        unit: Of its numbers, if the file says one.
-        in_cells: Whether that unit stands beside each number.
-        marked: Whether something beside a number is no part of it, as in 5.1 H.
-        others_missing: Whether a cell that is of another kind counts as missing.
-        none: Words that stand for a missing value; numbers and dates do in any way of writing them.
-        words: Each different word, with how often it was counted; its place is its number.
-        same: The word that stands for another one, which is the same in another spelling.
-        count: Rows that have a value.
-        missing: Rows that have none.
-        total: Sum of the values.
-        spread: Sum of the squares of their distances from the mean.
-        whole: Whether all values are whole numbers.
-        fine: Whether float32 would make one of values that are not the same.
-        edges: The least and greatest numbers, some of which may stand for a missing value.
+        name: The name in the file.
+        kind: The type of its values.
+        unit: The unit of its numbers, if the file gives one.
+        in_cells: Whether the unit is written next to each number.
+        marked: Whether numbers may carry a flag to ignore, as in 5.1 H.
+        others_missing: Whether cells of another type count as missing.
+        none: The missing-value markers. Numbers and dates match in any notation.
+        words: The count of each category. A category's position is its numeric code.
+        same: The canonical spelling of each category that is a spelling variant.
+        count: The number of rows with a value.
+        missing: The number of rows without a value.
+        total: The sum of the values.
+        spread: The sum of squared deviations from the mean.
+        whole: Whether all values are integers.
+        fine: Whether float32 would merge distinct values.
+        edges: The smallest and largest values, which may include sentinels for missing data.
     """
 
     name: str
@@ -99,74 +99,74 @@ class Column:
 
     @property
     def is_bare(self) -> bool:
-        """Whether each cell is a number alone, or missing."""
+        """Whether every cell is a plain number or missing."""
         others = self.in_cells or self.marked or self.others_missing
         return self.kind == "number" and not others
 
     def take_for(self, family: str, unit: str) -> None:
-        """Hold numbers, dates or times after all, and count each other cell as missing."""
+        """Force the type to numbers, dates or times, and treat all other cells as missing."""
         self.kind = _KINDS[family]
         self.others_missing = True
         if family == "numbers" and unit:
             self.unit, self.in_cells = unit, True
 
     def take(self, values: tuple[float, ...]) -> None:
-        """Count some values; NaN stands for a missing one."""
-        there, total = values, sum(values)
+        """Update the statistics with a batch of values, in which NaN means missing."""
+        present, total = values, sum(values)
         if math.isnan(total):
-            there = tuple(value for value in values if value == value)  # noqa: PLR0124 - NaN is not
-            total = sum(there)
-        self.missing += len(values) - len(there)
-        if not there:
+            present = tuple(value for value in values if value == value)  # noqa: PLR0124 - NaN test
+            total = sum(present)
+        self.missing += len(values) - len(present)
+        if not present:
             return
         if self.kind == "words":
             names = list(self.words)
-            for place, times in Counter(there).items():
-                self.words[names[int(place)]] += times
-        count = len(there)
+            for code, times in Counter(present).items():
+                self.words[names[int(code)]] += times
+        count = len(present)
         mean = total / count
-        apart = math.dist(there, (mean,) * count)
-        self.spread += apart * apart  # infinite if too large, where ** would fail
+        deviation = math.dist(present, (mean,) * count)
+        self.spread += deviation * deviation  # Overflows to infinity, whereas ** would raise.
         if self.count:
             distance = mean - self.total / self.count
             self.spread += distance * distance * self.count * count / (self.count + count)
         self.count += count
         self.total += total
-        self.edges.see(there)
-        self.whole = self.whole and all(map(float.is_integer, there))
+        self.edges.see(present)
+        self.whole = self.whole and all(map(float.is_integer, present))
         check_all = count == self.count or self.whole or self.kind in ("date", "time")
-        self.fine = self.fine or self._is_fine(there if check_all else there[:_LOOK])
+        self.fine = self.fine or self._is_fine(present if check_all else present[:_LOOK])
 
     def unite_words(self) -> None:
-        """Count words that differ in writing alone as the one that is there most often.
+        """Merge each category's spelling variants into the most frequent spelling.
 
-        If that leaves a single word, they are all there is to learn from, and stay what they are.
+        If only one category would remain, the variants are the only signal and stay separate.
         """
-        found = groups(self.words)
-        for group in found if len(found) > 1 else []:
-            most, *others = sorted(group, key=lambda word: -self.words[word])
+        variant_groups = groups(self.words)
+        for group in variant_groups if len(variant_groups) > 1 else []:
+            canonical, *others = sorted(group, key=lambda word: -self.words[word])
             for word in others:
-                self.same[word] = most
-                self.words[most] += self.words[word]
+                self.same[word] = canonical
+                self.words[canonical] += self.words[word]
                 self.words[word] = 0
 
     @property
     def exact(self) -> bool:
-        """Whether words are told apart here that differ in writing alone."""
-        there = [word for word in self.words if word not in self.same]
-        return len(groups(there)) < len(there)
+        """Whether some distinct categories differ only in spelling."""
+        categories = [word for word in self.words if word not in self.same]
+        return len(groups(categories)) < len(categories)
 
     def sums(self) -> dict[str, float]:
-        """Return what ``table.json`` says of the values, from which all devices' scale is found.
+        """Return the statistics for ``table.json``, from which the pooled scale is computed.
 
-        Older releases take the sum of squares, from which the spread cannot be told where values
-        are large and close to each other, as times are.
+        Older releases read the raw sum of squares, which loses the spread of large, closely spaced
+        values such as timestamps.
         """
         squares = self.spread + self.total * self.total / (self.count or 1)
         return {"sum": self.total, "squares": squares, "spread": self.spread}
 
     def _is_fine(self, values: Sequence[float]) -> bool:
-        """Tell whether some of these values differ, and would be one as float32."""
+        """Return whether float32 would merge some of these distinct values."""
         if self.kind == "words" or (self.whole and max(-self.least, self.most) <= _F32_WHOLE):
             return False
         different = [*set(values)]
@@ -180,12 +180,12 @@ class Column:
 
 
 def _is_written(value: float) -> bool:
-    """Tell whether a number has few digits, as those that people and devices write."""
+    """Return whether a number has few enough digits to come from a person or a sensor."""
     return float(f"{value:.{_WRITTEN}g}") == value
 
 
 def is_yes_no(words: Collection[str]) -> bool:
-    """Tell whether a column's words say yes and no: of one pair, or of several in full."""
+    """Return whether a column's values are boolean: one yes/no pair, or a mix with full words."""
     lower = {word.lower() for word in words}
     is_mixed = lower <= YES_NO.keys() | _DIGITS.keys() and any(len(word) > 1 for word in lower)
     return is_mixed or any(lower <= pair for pair in _PAIRS)
@@ -195,21 +195,23 @@ CellReader = Callable[[Sequence[str]], list[float] | None]
 
 
 def reader(column: Column, decimal: str, order: Order | None) -> CellReader:
-    """Return what makes numbers of a column's cells.
+    """Return a function that converts a column's cells to numbers.
 
-    It returns NaN where a value is missing, and None if some cell is of another kind.
+    The function uses NaN for missing values, and returns None if a cell has the wrong type.
 
     Args:
-        column: Its kind must be known; new words get the next numbers.
-        decimal: The sign before a fraction; empty if no cell has one.
-        order: What comes first in a date whose fields leave it open; None rejects such dates.
+        column: The column, whose type must be known. New categories get the next free codes.
+        decimal: The decimal separator; empty if no cell has one.
+        order: The first field of an ambiguous date; None rejects ambiguous dates.
     """
     read = _reader(column, decimal, order)
     if column.kind not in ("number", "date", "time"):
         return read
-    found = (read([word]) for each in column.none for word in (each, f"{each} {column.unit}"))
-    none = {value for values in found if values for value in values}
-    return (lambda cells: _without(read(cells), none)) if none else read
+    parsed = (
+        read([word]) for marker in column.none for word in (marker, f"{marker} {column.unit}")
+    )
+    sentinels = {value for values in parsed if values for value in values}
+    return (lambda cells: _without(read(cells), sentinels)) if sentinels else read
 
 
 def key_reader(column: Column, decimal: str) -> CellReader:
@@ -248,11 +250,11 @@ def _reader(column: Column, decimal: str, order: Order | None) -> CellReader:
 
 
 def _bare(cell: str, column: Column) -> str:
-    """Return a cell without its unit; one that lacks it is no number here."""
+    """Strip a cell's unit or flag. A cell that lacks the column's unit becomes unparsable."""
     if not column.in_cells:
         return bare_mark(cell) if column.marked else cell
-    number, found = split_unit(cell)
-    return number if found == column.unit or is_missing(cell) else "without unit"
+    number, unit = split_unit(cell)
+    return number if unit == column.unit or is_missing(cell) else "without unit"
 
 
 def _or_missing(value: float | None) -> float:
@@ -270,15 +272,15 @@ def _each(cells: Sequence[str], value_of: Callable[[str], float | None]) -> list
 
 
 def _word_numbers(column: Column, cells: Sequence[str]) -> list[float] | None:
-    places = {word: float(place) for place, word in enumerate(column.words)}
+    codes = {word: float(code) for code, word in enumerate(column.words)}
     known: dict[str, float] = {}
     for cell in dict.fromkeys(cells):
         word = composed(cell.strip())
         if is_missing(word):
             known[cell] = math.nan
             continue
-        known[cell] = places.setdefault(word, float(len(places)))
+        known[cell] = codes.setdefault(word, float(len(codes)))
         column.words.setdefault(word, 0)
-    if len(places) > MOST_WORDS:
+    if len(codes) > MOST_WORDS:
         return None
     return [known[cell] for cell in cells]

@@ -1,15 +1,14 @@
-"""Dates and times as people write them: days since 1970, and hours."""
+"""Parsing human-written dates into days since 1970, and times into hours."""
 
 import datetime as dt
 import re
 from collections.abc import Collection
 from typing import Final, Literal, NamedTuple
 
-#: What comes first in 03/04/26.
 Order = Literal["day", "month", "year"]
+"""The first field of an ambiguous date such as 03/04/26."""
 ORDERS: Final[tuple[Order, ...]] = ("day", "month", "year")
 
-#: Each month in English, German, French, Spanish, Italian, Portuguese and Dutch.
 _MONTHS: Final = (
     "january januar janvier enero gennaio janeiro januari",
     "february februar février fevrier febrero febbraio fevereiro februari",
@@ -24,6 +23,7 @@ _MONTHS: Final = (
     "november novembre noviembre novembro",
     "december dezember décembre decembre diciembre dicembre dezembro",
 )
+"""Each month in English, German, French, Spanish, Italian, Portuguese and Dutch."""
 _CLOCK: Final = r"(\d{1,3}):(\d{2})(?::(\d{2}(?:[.,]\d+)?))?(?:\s*([ap])\.?m\.?)?"
 _TIME: Final = re.compile(rf"{_CLOCK}|(\d{{1,2}})\s*([ap])\.?m\.?", re.IGNORECASE)
 _FIELD: Final = r"(\d{1,4}|[^\W\d_]{3,})(?:st|nd|rd|th)?"
@@ -33,39 +33,39 @@ _DATE: Final = re.compile(
     rf"(?:(?:T|,?\s+|(?<=/\d{{4}}):){_CLOCK}\s*(?:[A-Z]{{1,5}})?(?:[+-]\d{{1,2}}(?::?\d{{2}})?)?)?",
     re.IGNORECASE,
 )
-#: What Unix and Java print: Sun Mar  1 10:00:00 CET 2026.
 _PRINTED: Final = re.compile(
     r"[A-Z][a-z]{2} +([A-Z][a-z]{2} +\d{1,2}) +([\d:.]+)(?: +\S+)? +(\d{4})"
 )
-#: Between the fields of a date in Chinese, Japanese and Korean.
+"""Matches the format that Unix and Java print: Sun Mar  1 10:00:00 CET 2026."""
 _FIELDS: Final = str.maketrans({"年": "-", "月": "-", "日": " ", "년": "-", "월": "-", "일": " "})
-#: In Italy; where it may be a day as well, it is one.
+"""Translates the date field separators of Chinese, Japanese and Korean."""
 _DOTTED: Final = re.compile(r"([01]\d|2[0-3])\.([0-5]\d)\.([0-5]\d)")
+"""Matches Italian times such as 10.30.00. A cell that could also be a date is read as a date."""
 _DAYS: Final = re.compile(r"(\d+) days?,? +(?=\d+:)")
-#: SAS writes 01MAR2026:10:00:00.
 _JOINED: Final = re.compile(r"(\d{1,2})([A-Za-z]{3})(\d{4})(?::(.+))?")
-#: Such as 13h 32m, 1 h or 45 min; or PT13H32M00S, as LibreOffice keeps it.
+"""SAS writes 01MAR2026:10:00:00."""
 _LENGTH: Final = re.compile(
     r"(?:PT)?(?=\d)(?:(\d+)\s*h(?:(?:ou)?rs?)?\.?)?,?\s*(?:(\d+)\s*(?:m(?:in(?:ute)?s?)?\.?|(?<=h\d\d)$))?"
     r"(?:,?\s*(\d+)\s*s(?:ec(?:ond)?s?)?\.?)?",
     re.IGNORECASE,
 )
+"""Matches durations such as 13h 32m, 1 h or 45 min, and LibreOffice's PT13H32M00S."""
 _EPOCH: Final = dt.date(1970, 1, 1).toordinal()
 _HALF_DAY: Final = 12
 _WHOLE: Final = 4
 _PAIR: Final = 2
-#: Two digits of a year up to this one are of this century, as in C and POSIX.
 _PIVOT: Final = 68
+"""Two-digit years up to this one are in the 2000s, as in C and POSIX."""
 
 
 class _Date(NamedTuple):
-    """A date's fields as they stand there, and its time of day in hours.
+    """The unparsed fields of a date, and its time of day.
 
     Attributes:
-        fields: Year, month and day; or as they stand there if their order is open.
-        open: Whether it is.
-        sign: Between the fields of an open one.
-        time: Of the day.
+        fields: The year, month and day, or the fields as written if their order is ambiguous.
+        open: Whether the field order is ambiguous.
+        sign: The field separator of an ambiguous date.
+        time: The time of day in hours.
     """
 
     fields: tuple[str, str, str]
@@ -75,79 +75,79 @@ class _Date(NamedTuple):
 
 
 def is_date(cell: str) -> bool:
-    """Tell whether a cell is a date, with a time of day or without."""
+    """Return whether a cell is a date, with or without a time of day."""
     return _DATE.fullmatch(_usual(cell)) is not None and any(
         days(cell, order) is not None for order in ORDERS
     )
 
 
 def _usual(cell: str) -> str:
-    """Return a date with its fields in an order and between signs that are read."""
+    """Normalize East Asian, Unix and SAS dates to a form that `_DATE` matches."""
     if not cell.isascii():
         return re.sub(r"-\s+", "-", cell.translate(_FIELDS)).strip()
-    if cell[:1].isalpha() and (found := _PRINTED.fullmatch(cell)):
-        return f"{found[1]} {found[3]} {found[2]}"
-    if cell[:1].isdigit() and (found := _JOINED.fullmatch(cell)):
-        return " ".join(filter(None, found.groups()))
+    if cell[:1].isalpha() and (match := _PRINTED.fullmatch(cell)):
+        return f"{match[1]} {match[3]} {match[2]}"
+    if cell[:1].isdigit() and (match := _JOINED.fullmatch(cell)):
+        return " ".join(filter(None, match.groups()))
     return cell
 
 
 def is_length(cell: str) -> bool:
-    """Tell whether a cell says how long something took, in hours, minutes or seconds."""
+    """Return whether a cell is a duration in hours, minutes or seconds."""
     return hours(cell) is not None and not is_time(cell)
 
 
 def is_time(cell: str) -> bool:
-    """Tell whether a cell is a time alone, such as 08:15 or 8 pm."""
+    """Return whether a cell is a time without a date, such as 08:15 or 8 pm."""
     return _TIME.fullmatch(cell) is not None
 
 
 def hours(cell: str) -> float | None:
-    """Return a time or a length of time in hours, or None if the cell is none."""
+    """Parse a time or a duration into hours; return None if the cell is neither."""
     match = _TIME.fullmatch(cell)
     if match is None:
-        if found := _DAYS.match(cell):  # as pandas and Python write it
-            rest = hours(cell[found.end() :])
-            return None if rest is None else 24 * int(found[1]) + rest
+        if day_prefix := _DAYS.match(cell):  # as pandas and Python write it
+            rest = hours(cell[day_prefix.end() :])
+            return None if rest is None else 24 * int(day_prefix[1]) + rest
         length = _DOTTED.fullmatch(cell) or _LENGTH.fullmatch(cell)
         return length and _hours(length[1] or "0", length[2], length[3], None)
     return _hours(match[1] or match[5], match[2], match[3], match[4] or match[6])
 
 
 def days(cell: str, order: Order | None) -> float | None:
-    """Return a date as days since 1970, with the time of day as a fraction.
+    """Parse a date into days since 1970, with the time of day as a fraction.
 
     Args:
-        cell: What stands there.
-        order: What comes first where three numbers leave it open; None rejects such dates.
+        cell: The text of the cell.
+        order: The first field of an ambiguous date; None rejects ambiguous dates.
 
     Returns:
-        None if the cell is no date, or no day of the calendar in this order.
+        The number of days, or None if the cell is not a valid date in this field order.
     """
-    found = _read(cell)
-    if found is None or (found.open and order is None):
+    parsed = _read(cell)
+    if parsed is None or (parsed.open and order is None):
         return None
-    year, month, day = found.fields
-    if found.open and order == "day":
+    year, month, day = parsed.fields
+    if parsed.open and order == "day":
         year, day = day, year
-    elif found.open and order == "month":
+    elif parsed.open and order == "month":
         year, month, day = day, year, month
     if len(year) not in (_PAIR, _WHOLE) or max(len(month), len(day)) > _PAIR:
         return None
-    whole = int(year)
+    full_year = int(year)
     if len(year) == _PAIR:
-        whole += 2000 if whole <= _PIVOT else 1900
+        full_year += 2000 if full_year <= _PIVOT else 1900
     try:
-        date = dt.date(whole, int(month), int(day))
+        date = dt.date(full_year, int(month), int(day))
     except ValueError:
         return None
-    return date.toordinal() - _EPOCH + found.time / 24
+    return date.toordinal() - _EPOCH + parsed.time / 24
 
 
 def ambiguous_day(cell: str) -> str | None:
     """Return a date without its time of day, or None if its meaning needs no field order."""
-    found = _read(cell)
-    return found.sign.join(found.fields) if found and found.open else None
+    parsed = _read(cell)
+    return parsed.sign.join(parsed.fields) if parsed and parsed.open else None
 
 
 def is_order_guessed(cells: Collection[str]) -> bool:
@@ -156,21 +156,23 @@ def is_order_guessed(cells: Collection[str]) -> bool:
 
 
 def date_orders(cells: Collection[str]) -> tuple[Order, ...]:
-    """Return what may come first in a column's dates; one if that is sure, none if they differ.
+    """Return the field orders that fit a column's dates: one if certain, none if they conflict.
 
-    The year comes first in 26-04-03 alone, and only where nothing speaks against it: the years of a
-    table differ less than its days.
+    Year-first is considered only for dates like 26-04-03, and only if the data supports it: a
+    table has fewer distinct years than days.
     """
-    found = [date for cell in cells if (date := _read(cell)) and date.open]
-    if not found or any(date.sign == "." for date in found):  # nobody writes 12.31.2026
+    ambiguous = [date for cell in cells if (date := _read(cell)) and date.open]
+    if not ambiguous or any(date.sign == "." for date in ambiguous):  # nobody writes 12.31.2026
         return ("day",)
     fits = [
         order
         for order in ORDERS
-        if all(days("-".join(date.fields), order) is not None for date in found)
+        if all(days("-".join(date.fields), order) is not None for date in ambiguous)
     ]
-    first, _, last = (len(set(each)) for each in zip(*(date.fields for date in found), strict=True))
-    if len(fits) > 1 and "year" in fits and (first > last or found[0].sign == "/"):
+    first, _, last = (
+        len(set(values)) for values in zip(*(date.fields for date in ambiguous), strict=True)
+    )
+    if len(fits) > 1 and "year" in fits and (first > last or ambiguous[0].sign == "/"):
         fits.remove("year")
     return tuple(fits)
 
@@ -194,10 +196,12 @@ def _read(cell: str) -> _Date | None:
 
 
 def _named(name: str, day: str, year: str, time: float) -> _Date | None:
-    """Return a date whose month is a word: in full, or its first letters."""
+    """Build a date whose month is a name, either in full or as an unambiguous prefix."""
     name = name.lower()
     months = [
-        at for at, names in enumerate(_MONTHS, 1) if any(m.startswith(name) for m in names.split())
+        month
+        for month, names in enumerate(_MONTHS, 1)
+        if any(m.startswith(name) for m in names.split())
     ]
     if len(months) != 1 or not day.isdigit():
         return None

@@ -1,4 +1,4 @@
-"""Numbers at the edge of a column that may stand for a missing value, found by how they behave."""
+"""Detecting sentinel values: extreme numbers in a column that may mean "missing"."""
 
 from __future__ import annotations
 
@@ -12,44 +12,46 @@ from typing import Final
 
 __all__ = ["Edges"]
 
-#: Different values at each end that are counted. A column with fewer has steps, or is a scale.
 _KEPT: Final = 10
+"""The number of distinct values tracked at each end. A column with fewer is discrete."""
 _AGAIN: Final = 2
 _OFTEN: Final = 10
-#: So many of them may stand for a missing value at one end, as 97, 98 and 99 do.
 _MOST: Final = 3
-#: How much wider than all other values together the gap is that parts them.
+"""The maximum number of sentinels at one end, as with 97, 98 and 99."""
 _APART: Final = 1.5
-#: How surveys number an answer that is none, beside a scale from 0 or 1 on. Steps such as 1, 2, 5,
-#: 10, 100 have no such number.
+"""The minimum gap to a sentinel, as a multiple of the range of all other values."""
 _CODE: Final = re.compile(r"9+|9*[78]|-\d+")
-#: How much wider than a few other values the gap to a code is anywhere else.
+"""Matches survey codes for a non-answer, used with scales that start at 0 or 1.
+
+Steps such as 1, 2, 5, 10, 100 contain no such code.
+"""
 _FAR_CODE: Final = 5
-#: In standard deviations: how far a zero is from the mean of the others, and from the next one.
+"""In other discrete columns, the minimum gap to a code, as a multiple of the others' range."""
 _FAR, _GAP = 3.5, 1.2
+"""The standard deviations that separate a sentinel zero from the others' mean, and minimum."""
 
 _Counts = list[tuple[float, int]]
 
 
 @dataclass(slots=True)
 class Edges:
-    """The least and the greatest values of a column, in order, with how often each is there."""
+    """The smallest and largest values of a column, sorted, with their counts."""
 
     count: int = 0
     counts: Counter[float] = field(default_factory=Counter)
 
     @property
     def low(self) -> _Counts:
-        """The least values, the very least one first."""
+        """The smallest values, in ascending order."""
         return [*self.counts.items()][:_KEPT]
 
     @property
     def high(self) -> _Counts:
-        """The greatest values, the very greatest one first."""
+        """The largest values, in descending order."""
         return [*reversed(self.counts.items())][:_KEPT]
 
     def see(self, values: Sequence[float]) -> None:
-        """Take in some values, none of them missing."""
+        """Process a batch of values, none of which may be NaN."""
         self.count += len(values)
         if len(self.counts) == 2 * _KEPT:  # most values are between those kept
             low, high = islice(self.counts, _KEPT - 1, _KEPT + 1)
@@ -60,17 +62,17 @@ class Edges:
         self.counts = Counter({value: self.counts[value] for value in kept})
 
     def apart(self, total: float, spread: float) -> list[float]:
-        """Return the values that come again and again, and are far from all others.
+        """Return the likely sentinels: values that repeat and lie far from all others.
 
         Args:
             total: The sum of all values.
-            spread: The sum of the squares of their distances from the mean.
+            spread: The sum of squared deviations from the mean.
         """
-        found = self._groups() or self._zero(total, spread) or self._negative()
-        return [value for value, times in found.items() if times >= _AGAIN]
+        candidates = self._groups() or self._zero(total, spread) or self._negative()
+        return [value for value, times in candidates.items() if times >= _AGAIN]
 
     def _groups(self) -> dict[float, int]:
-        """Return the values at one end or both that a gap parts from others close together."""
+        """Return the values at either end that a wide gap separates from the rest."""
         cuts = sorted(product(range(_MOST + 1), repeat=2), key=sum, reverse=True)
         for below, above in cuts[:-1]:  # the last one leaves nothing out
             if max(below, above) >= len(self.low):
@@ -79,26 +81,28 @@ class Edges:
             low, high = self.low[:below], self.high[:above]
             gaps = [(low, least - low[-1][0])] if low else []
             gaps += [(high, high[-1][0] - most)] if high else []
-            if least < most and all(self._is_apart(*each, least, most) for each in gaps):
+            if least < most and all(
+                self._is_apart(*group_and_gap, least, most) for group_and_gap in gaps
+            ):
                 return dict(low + high)
         return {}
 
     def _is_apart(self, group: _Counts, gap: float, least: float, most: float) -> bool:
-        """Tell whether a gap parts a group from the others, which lie between two values."""
+        """Return whether a gap sets a group apart from the rest, which span `least` to `most`."""
         if max(times for _, times in group) < _AGAIN:
             return False
         if len(self.low) < _KEPT:
             last, rest = group[-1][0], most - least
             are_codes = all(_CODE.fullmatch(f"{v:g}".replace(".", "")) for v, _ in group)
-            # Beside a scale from 0 or 1 on a code may be as near as in 1, 2, 3, 4, 5, 9.
+            # With a scale that starts at 0 or 1, a code may be as close as in 1, 2, 3, 4, 5, 9.
             is_wide = gap > rest or (gap == rest and last > 0)
             return are_codes and (gap > _FAR_CODE * rest or (is_wide and least in (0, 1)))
-        # A machine that is off most of the time has a zero that is one.
+        # Zero is a real value for a machine that is off most of the time.
         is_off = any(value == 0 and 2 * times > self.count for value, times in group)
         return gap > _APART * (most - least) and not is_off
 
     def _zero(self, total: float, spread: float) -> dict[float, int]:
-        """Return a zero that nothing which is measured here could be, as of a pressure."""
+        """Return zero with its count if it is implausible as a measurement, as for a pressure."""
         if len(self.low) < _KEPT or self.low[0][0] != 0 or 2 * self.low[0][1] > self.count:
             return {}
         times = self.low[0][1]
@@ -110,7 +114,7 @@ class Edges:
         return {0.0: times} if is_far else {}
 
     def _negative(self) -> dict[float, int]:
-        """Return the only negative number of a column, if it comes far more often than the next."""
+        """Return a column's only negative value, if it is far more frequent than the next one."""
         if len(self.low) < _KEPT:
             return {}
         (least, times), (following, others), *_ = self.low

@@ -1,4 +1,4 @@
-"""A table's rows as what a model takes."""
+"""Encoding a table's rows as model inputs."""
 
 import math
 from collections.abc import Iterator, Sequence
@@ -18,49 +18,51 @@ from roost.tables.words import Known
 def encoded(
     path: Path, schema: Schema, answers: Answers, unknown: dict[str, str] | None = None
 ) -> tuple[Form, Iterator[tuple[Block, list[list[float]]]]]:
-    """Read a file for a model.
+    """Read a table and encode its rows for a model.
 
     Args:
         path: The file.
-        schema: The model's.
-        answers: What a person said about the file.
-        unknown: Gets, as rows are read, a word of each column that the model does not know.
+        schema: The model's schema.
+        answers: The user's options for reading the file.
+        unknown: Receives, as rows are read, an example of an unknown category for each column.
 
     Returns:
-        How the file is read, and some thousand rows at a time the cells of all columns as they
-        stand there, and the network's inputs, one list for each.
+        The detected format, and an iterator over blocks of a few thousand rows. Each item has the
+        raw cells of all columns, and one list of values per network input.
 
     Raises:
-        OpenQuestions: some of it can be read in more than one way.
-        TableProblem: it is no table, or lacks a column that the model takes.
-        OSError: it cannot be read.
+        OpenQuestions: If part of the file is ambiguous.
+        TableProblem: If the file is not a table, or lacks one of the model's input columns.
+        OSError: If the file cannot be read.
     """
-    numbers = frozenset(each.name for each in schema.inputs if each.kind != "words")
-    known = {each.name for each in schema.inputs}.union(*(each.words for each in schema.inputs))
+    numbers = frozenset(feature.name for feature in schema.inputs if feature.kind != "words")
+    known = {feature.name for feature in schema.inputs}.union(
+        *(feature.words for feature in schema.inputs)
+    )
     form = find_form(path, answers, thorough=True, only=numbers, known=known)
-    names = [form.name(at) for at in range(len(form.columns))]
-    lacking = [each.name for each in schema.inputs if each.name not in names]
+    names = [form.name(index) for index in range(len(form.columns))]
+    lacking = [feature.name for feature in schema.inputs if feature.name not in names]
     if lacking:
-        have = ", ".join(filter(None, names))
-        raise TableProblem(f"{path.name} has no column {', '.join(lacking)}; it has {have}")
+        available = ", ".join(filter(None, names))
+        raise TableProblem(f"{path.name} has no column {', '.join(lacking)}; it has {available}")
     if form.questions:
         raise OpenQuestions(path.name, form.questions)
-    columns = [_as_taken(form, names.index(each.name), each) for each in schema.inputs]
+    columns = [_as_taken(form, names.index(feature.name), feature) for feature in schema.inputs]
     taken = list(zip(schema.inputs, columns, strict=True))
     return form, _rows(form, answers, taken, {} if unknown is None else unknown)
 
 
 def _as_taken(form: Form, at: int, wanted: Input) -> tuple[int, Column]:
-    """Return a column's place, and how it is read: as the model takes it."""
+    """Check a column's type and unit against the model's input, and return it with its index."""
     column, file = form.columns[at], form.source.path.name
-    found, takes = FAMILIES.get(column.kind, ""), FAMILIES[wanted.kind]
-    if found not in ("", takes) and wanted.kind != "words":
+    actual, expected = FAMILIES.get(column.kind, ""), FAMILIES[wanted.kind]
+    if actual not in ("", expected) and wanted.kind != "words":
         raise TableProblem(
-            f"{file} has {found} in column {column.name!r}, where the model takes {takes}"
+            f"{file} has {actual} in column {column.name!r}, where the model takes {expected}"
         )
     if column.unit and wanted.unit and column.unit != wanted.unit:
-        told = f"{file} has column {column.name!r} in {column.unit}"
-        raise TableProblem(f"{told}, the model takes it in {wanted.unit}")
+        message = f"{file} has column {column.name!r} in {column.unit}"
+        raise TableProblem(f"{message}, the model takes it in {wanted.unit}")
     return at, column
 
 
@@ -82,14 +84,14 @@ def _rows(
 
 
 def _words(wanted: Input, cells: Sequence[str], unknown: dict[str, str]) -> list[list[float]]:
-    """Give each word an input of its own, 1 where the row has it."""
+    """One-hot encode a categorical column."""
     known = Known(wanted.words)
-    places = {cell: known.place(composed(cell.strip())) for cell in {*cells}}
-    new = (cell.strip() for cell, place in sorted(places.items()) if place is None)
+    code_by_cell = {cell: known.place(composed(cell.strip())) for cell in {*cells}}
+    new = (cell.strip() for cell, code in sorted(code_by_cell.items()) if code is None)
     if (word := next(filterfalse(is_missing, new), None)) is not None:
         unknown.setdefault(wanted.name, composed(word))
-    found = [places[cell] for cell in cells]
-    return [[float(place == each) for each in found] for place in range(len(wanted.words))]
+    codes = [code_by_cell[cell] for cell in cells]
+    return [[float(code == row_code) for row_code in codes] for code in range(len(wanted.words))]
 
 
 def _numbers(wanted: Input, column: Column, form: Form, cells: Sequence[str]) -> list[float]:

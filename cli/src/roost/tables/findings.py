@@ -1,25 +1,25 @@
-"""What is told of a table: what was done by itself, and what only its owner can answer."""
+"""Findings about a table: notes on automatic decisions, and questions for the data's owner."""
 
 import re
 from ast import literal_eval
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-#: An option, and its value in Python's quotes or as one word.
 _OPTION = re.compile(r"""--([a-z-]+)(?: (?:('(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*")|(?!--)(\S+)))?""")
+"""Matches a command-line option and its value, either Python-quoted or a single word."""
 
 
-class TableProblem(Exception):  # noqa: N818 - as its messages begin
-    """A file cannot be used as a table; the message says where it is wrong, and what helps."""
+class TableProblem(Exception):  # noqa: N818 - public name
+    """A file cannot be used as a table. The message gives the location and the fix."""
 
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """Something that was done, or is worth a look.
+    """A note about an automatic decision, or about something worth checking.
 
     Attributes:
-        text: What, in words.
-        option: What changes it; empty where nothing does.
+        text: The message.
+        option: The command-line option that overrides the decision; empty if there is none.
     """
 
     text: str
@@ -31,11 +31,11 @@ class Note:
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """Something that can be read in more than one way.
+    """An ambiguity in a table that the user must resolve.
 
     Attributes:
-        text: What is in doubt, with the values that raise the doubt.
-        options: Each answer, as the option that gives it.
+        text: A description of the ambiguity, with the values that cause it.
+        options: The possible answers, each written as command-line options.
     """
 
     text: str
@@ -45,19 +45,19 @@ class Question:
         return f"{self.text}; answer with {' or '.join(self.options)}"
 
     def answers(self) -> list[list[tuple[str, str | None]]]:
-        """Return each answer as names of options with their values; None for one without."""
+        """Parse each answer into (option name, value) pairs. A flag's value is None."""
         return [
             [
                 (name, literal_eval(quoted) if quoted else word or None)
-                for name, quoted, word in _OPTION.findall(each)
+                for name, quoted, word in _OPTION.findall(option)
             ]
-            for each in self.options
+            for option in self.options
         ]
 
 
 class OpenQuestions(TableProblem):
-    """A table was not taken, since some of it can be read in more than one way."""
+    """A table was not imported because part of it is ambiguous."""
 
     def __init__(self, file: str, questions: Sequence[Question]) -> None:
         self.questions = tuple(questions)
-        super().__init__(f"{file}: " + "\n".join(str(each) for each in questions))
+        super().__init__(f"{file}: " + "\n".join(str(question) for question in questions))

@@ -9,10 +9,10 @@ from typing import Final
 from roost.tables.dates import is_date
 from roost.tables.layout import FixedWidth, is_number
 
-#: The maximum number of title lines above the header.
 _MAX_TITLES: Final = 20
-#: The number of lines whose cells are checked for plausibility. Positions come from all lines.
+"""The maximum number of title lines above the header."""
 _CHECKED_LINES: Final = 1000
+"""The number of lines whose cells are checked for plausibility. Positions come from all lines."""
 _OCCUPIED: Final = bytes(byte not in b" \r\n" for byte in range(256))
 
 
@@ -52,8 +52,8 @@ def find_fixed_width(sample: Sequence[str], lines: Iterable[str]) -> FixedWidth 
             continue  # a row of data: the header above it is not aligned
         body = below | _occupied(line for _, line in headers[index + 1 :])
         starts = _column_starts(_spans(_occupied([header]), body), texts[index + 1 :])
-        if starts and _is_plausible(found := FixedWidth(starts, at), texts[index:]):
-            return found
+        if starts and _is_plausible(layout := FixedWidth(starts, at), texts[index:]):
+            return layout
     return None
 
 

@@ -1,12 +1,12 @@
-"""A table as a folder of private data: what training programs read.
+"""Importing a table into a private data folder, in the format that training programs read.
 
 ================ ==================================================================================
-``x.npy``        the features, a row for each sample: float32, or float64 where that would make
-                 one of different values. ``features.npy`` instead if some are words or missing:
-                 programs that know no ``table.json`` would misread them
-``y.npy``        the classes, as they are numbered in the table. ``label.npy`` instead if they are
-                 words, or if a number is to be predicted
-``table.json``   names, kinds, words and units of the columns, and the sums that scale them
+``x.npy``        the features, one row per sample: float32, or float64 if float32 would merge
+                 distinct values. Named ``features.npy`` if any are categorical or missing, since
+                 programs that ignore ``table.json`` would misread those
+``y.npy``        the classes, numbered as in the table. Named ``label.npy`` if they are words, or
+                 for regression
+``table.json``   the columns' names, types, categories and units, and statistics for scaling
 ================ ==================================================================================
 """
 
@@ -39,27 +39,29 @@ from roost.tables.workbook import as_text
 
 __all__ = ["Imported", "import_table"]
 
-#: What a table's folder may hold. The labels come last: without them nothing is learned, so an
-#: import that was cut off is never taken for a whole one.
 _FILES: Final = ("x.npy", "features.npy", "table.json", "y.npy", "label.npy")
+"""The files that a table's folder may contain.
+
+Training needs the labels, so they come last: an interrupted import never looks complete.
+"""
 _F32_MOST: Final = 3.4028234663852886e38
 _EXACT: Final = 1e-6
 _ENOUGH_TO_SUM: Final = 3
-#: Rows that are turned at a time, from columns into what the file has.
 _PIECE: Final = 500
+"""The number of rows transposed at a time, from columns to the file's row-major order."""
 
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """What became of a table.
+    """The result of importing a table.
 
     Attributes:
-        rows: How many samples there are.
-        features: The columns that are learned from.
-        label: What is predicted.
-        left_out: Columns that are not taken, each with the reason.
-        empty: Those of them in which no row has a value. A model of others may take them.
-        notes: What else is worth telling.
+        rows: The number of samples.
+        features: The columns used for training.
+        label: The column to predict.
+        left_out: The dropped columns, each with the reason.
+        empty: The dropped columns that have no values. A model may use them on other devices.
+        notes: Other findings to report.
     """
 
     rows: int
@@ -81,16 +83,16 @@ class Imported:
 
 
 def _described(column: Column) -> dict[str, Any]:
-    told: dict[str, Any] = {"name": column.name, "kind": column.kind}
+    description: dict[str, Any] = {"name": column.name, "kind": column.kind}
     if column.unit:
-        told["unit"] = column.unit
+        description["unit"] = column.unit
     if column.kind == "words":
-        told["words"] = [column.same.get(word, word) for word in column.words]
+        description["words"] = [column.same.get(word, word) for word in column.words]
         if column.exact:
-            told["exact"] = True
+            description["exact"] = True
     else:
-        told |= column.sums()
-    return told | {"count": column.count, "missing": column.missing}
+        description |= column.sums()
+    return description | {"count": column.count, "missing": column.missing}
 
 
 def import_table(
@@ -102,49 +104,49 @@ def import_table(
     predict: Predict | None = None,
     keep_totals: bool = False,
 ) -> Imported:
-    """Make the rows of a file the private data in a folder, replacing a table that is there.
+    """Import a file's rows as private data into a folder, replacing any table already there.
 
     Args:
         path: The file.
-        folder: Where the data goes.
-        label: Name of the column that is to be predicted.
-        answers: What a person said about the file.
-        predict: Whether the label is one of some classes or a number; None: by its values.
-        keep_totals: Whether a last row that is the sum of the others is data.
+        folder: The destination folder.
+        label: The name of the column to predict.
+        answers: The user's options for reading the file.
+        predict: Whether the label holds classes or a number; None decides by its values.
+        keep_totals: Whether to keep a last row that is the sum of the others.
 
     Raises:
-        OpenQuestions: something can be read in more than one way.
-        TableProblem: the file is no table, or has nothing to learn from.
-        OSError: the file cannot be read, or the folder not written.
+        OpenQuestions: If part of the file is ambiguous.
+        TableProblem: If the file is not a table, or has nothing to train on.
+        OSError: If the file cannot be read, or the folder cannot be written.
     """
     label = composed(label.strip())  # as the names in the file are read
     answers = replace(answers or Answers(), label=label)
-    about_file: list[Note] = []
+    file_notes: list[Note] = []
     folder.parent.mkdir(parents=True, exist_ok=True)
     with (
-        as_text(path, answers.sheet, about_file) as text,
-        TemporaryDirectory(prefix=".import-", dir=folder.parent) as made,
+        as_text(path, answers.sheet, file_notes) as text,
+        TemporaryDirectory(prefix=".import-", dir=folder.parent) as staging,
     ):
-        writer = _Writer(Path(made), label, answers, keep_totals=keep_totals)
+        writer = _Writer(Path(staging), label, answers, keep_totals=keep_totals)
         with closing(writer):
             read(text, answers, writer)
-            done = writer.finish(predict)
+            imported = writer.finish(predict)
         folder.mkdir(exist_ok=True)
-        new = [name for name in _FILES if (Path(made) / name).exists()]
+        new = [name for name in _FILES if (Path(staging) / name).exists()]
         for name in new:
-            _sync(Path(made) / name)
+            _sync(Path(staging) / name)
         for name in reversed(_FILES):
             (folder / name).unlink(missing_ok=True)
         for name in new:
-            (Path(made) / name).replace(folder / name)
+            (Path(staging) / name).replace(folder / name)
         _sync(folder)
         _sync(folder.parent)
-    return replace(done, notes=(*about_file, *done.notes))
+    return replace(imported, notes=(*file_notes, *imported.notes))
 
 
 def _sync(path: Path) -> None:
-    """Wait until a file, or a folder's list of files, survives the loss of power."""
-    if sys.platform == "win32":  # where nobody can open a folder
+    """Flush a file or a directory listing to disk, so that it survives a power loss."""
+    if sys.platform == "win32":  # Windows cannot open directories.
         return
     handle = os.open(path, os.O_RDONLY)
     try:
@@ -154,7 +156,7 @@ def _sync(path: Path) -> None:
 
 
 class _Writer:
-    """Puts the features into a file as they come; of the labels it keeps a number each."""
+    """Streams the features to a file, and keeps the labels in memory as numbers."""
 
     def __init__(self, folder: Path, wanted: str, answers: Answers, *, keep_totals: bool) -> None:
         self.folder, self.wanted, self.answers = folder, wanted, answers
@@ -164,13 +166,13 @@ class _Writer:
         self.file = ArrayFile(folder / "features.npy", self.kind, 1)
 
     def close(self) -> None:
-        """Close the file, also where it is not finished."""
+        """Close the file, even if it is incomplete."""
         self.file.close()
 
     def begin(self, form: Form) -> None:
         if self._form is None or self._form.sampled != form.sampled:
-            #: Why a column is left out, by its index, judged from all rows; empty if it is kept.
             self._verdicts: dict[int, str] = {}
+            """Why a column is left out, by its index, judged from all rows; empty if it is kept."""
             self._all_missing: set[int] = set()
             self._personal: set[int] = set()
         self._form = form
@@ -183,10 +185,10 @@ class _Writer:
         if self.label.kind == "text":
             at = form.columns.index(self.label)
             refuse_text(self.label, next(form.source.blocks(form.layout))[at], self.path.name)
-        #: The values of each possible row index, with the verdict from its first rows.
         self._indexes: dict[int, tuple[array[float], str]] = {}
-        places = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
-        if not places:
+        """The values of each possible row index, with the verdict from its first rows."""
+        indexes = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
+        if not indexes:
             reasons = "".join(f"; {name} is left out: {why}" for name, why in self.left_out.items())
             other = "usable" if reasons else "other"
             than = "besides" if reasons else "than"
@@ -194,7 +196,7 @@ class _Writer:
                 f"{self.path.name} has no {other} column {than} the label {self.wanted!r} to learn "
                 f"from{reasons}"
             )
-        self._places = [*places, next(at for at, c in enumerate(form.columns) if c is self.label)]
+        self._places = [*indexes, next(at for at, c in enumerate(form.columns) if c is self.label)]
         self.columns = [form.columns[at] for at in self._places]
         self.features = self.columns[:-1]
         self._repeats = {
@@ -227,8 +229,8 @@ class _Writer:
                 f"it has more than {MOST_WORDS:,} distinct values, like an identifier or free "
                 "text, and free text is not supported as a feature"
             )
-        elif what := self._verdict(form, at):
-            self.left_out[name] = what
+        elif reason := self._verdict(form, at):
+            self.left_out[name] = reason
         else:
             column.name = form.name(at)
             return True
@@ -247,7 +249,7 @@ class _Writer:
         return self._wanted.get(id(column))
 
     def take(self, columns: Sequence[array[float]]) -> None:
-        """Write all rows but the last one: whether that one is a sum shows when all are there."""
+        """Write all rows but the last, which is held back in case it is a totals row."""
         for at, (index, _) in self._indexes.items():
             index.extend(columns[at])
         for at, finder in self._repeats.items():
@@ -255,31 +257,31 @@ class _Writer:
             finder.see(compress(columns[at], labelled))
         values = [columns[at] for at in self._places]
         if self._held is not None:
-            for held, each in zip(self._held, values, strict=True):
-                each.insert(0, held)
-        self._held = [each.pop() for each in values]
+            for held, column_values in zip(self._held, values, strict=True):
+                column_values.insert(0, held)
+        self._held = [column_values.pop() for column_values in values]
         self._write(values)
 
     def _write(self, values: Sequence[array[float]]) -> None:
         if any(map(math.isnan, values[-1])):
             labelled = [not math.isnan(label) for label in values[-1]]
             self.unlabelled += labelled.count(False)
-            for each in values:
-                each[:] = array("d", compress(each, labelled))
+            for column_values in values:
+                column_values[:] = array("d", compress(column_values, labelled))
         rows: list[array[float]] = []
-        for column, each in zip(self.columns, values, strict=True):
-            numbers = tuple(each)
+        for column, column_values in zip(self.columns, values, strict=True):
+            numbers = tuple(column_values)
             column.take(numbers)
             rows.append(packed(self.kind, numbers))
         if self.kind == "f" and any(column.fine for column in self.features):
-            self.kind = "d"  # different values would be one as float32
+            self.kind = "d"  # float32 would merge distinct values.
             raise ReadAgain
         self.labels.extend(values[-1])
         width = len(self.features)
-        for at in range(0, len(values[-1]), _PIECE):
-            flat = array(self.kind, [0.0]) * (width * len(values[-1][at : at + _PIECE]))
-            for place, each in enumerate(rows[:-1]):
-                flat[place::width] = each[at : at + _PIECE]
+        for start in range(0, len(values[-1]), _PIECE):
+            flat = array(self.kind, [0.0]) * (width * len(values[-1][start : start + _PIECE]))
+            for offset, column_values in enumerate(rows[:-1]):
+                flat[offset::width] = column_values[start : start + _PIECE]
             self.file.write(flat)
 
     def end(self) -> None:
@@ -287,8 +289,8 @@ class _Writer:
         assert self._held is not None, "a file without rows is refused before"
         if not self.keep_totals and self._is_total(self._held):
             row = ", ".join(f"{value:g}" for value in self._held)
-            told = f"the last row ({row}) is the sum of those above it, and left out"
-            self.notes.append(Note(told, "--keep-totals"))
+            message = f"the last row ({row}) is the sum of those above it, and left out"
+            self.notes.append(Note(message, "--keep-totals"))
         else:
             self._write([array("d", [value]) for value in self._held])
         self._forget_new_words()
@@ -313,13 +315,13 @@ class _Writer:
         self.notes += [finder.note() for finder in self._repeats.values() if finder.found][:1]
         label = understand(self.label, self.labels, predict, self.path.name)
         if len(label.classes) == 1 and self.unlabelled:
-            told = f"each row that has a {self.wanted!r} says {next(iter(label.classes))!r}"
-            self.notes.append(Note(f"{told}: if an empty cell means no, write that there"))
+            message = f"each row that has a {self.wanted!r} says {next(iter(label.classes))!r}"
+            self.notes.append(Note(f"{message}: if an empty cell means no, write that there"))
         plain = all(c.kind != "words" and not c.missing for c in self.features)
         if plain:
             self.file.path.rename(self.folder / "x.npy")
         label.write(self.folder, self.labels)
-        done = Imported(
+        imported = Imported(
             len(self.labels),
             tuple(self.features),
             label,
@@ -327,9 +329,9 @@ class _Writer:
             tuple(self.empty),
             tuple(self.notes),
         )
-        text = json.dumps(done.description(), ensure_ascii=False, indent=1, allow_nan=False)
+        text = json.dumps(imported.description(), ensure_ascii=False, indent=1, allow_nan=False)
         (self.folder / "table.json").write_text(text, encoding="utf-8")
-        return done
+        return imported
 
     def _revise_columns(self) -> bool:
         """Judge the columns by all rows; return whether that changes which are left out."""
@@ -354,7 +356,7 @@ class _Writer:
         return changed
 
     def _is_total(self, row: Sequence[float]) -> bool:
-        """Tell whether a row is the sum of all rows before it, in two columns at least."""
+        """Return whether a row is the sum of all previous rows, in at least two columns."""
         if len(self.labels) < _ENOUGH_TO_SUM:
             return False
         pairs = [
@@ -365,16 +367,16 @@ class _Writer:
         return len(pairs) > 1 and all(math.isclose(a, b, rel_tol=_EXACT) for a, b in pairs)
 
     def _unite_words(self) -> None:
-        """Make one of words that differ in writing alone; a feature's keep their places."""
+        """Merge the spelling variants of categories. Features keep their numeric codes."""
         for column in self.columns:
             column.unite_words()
-        places = {word: float(place) for place, word in enumerate(self.label.words)}
-        moved = {places[word]: places[most] for word, most in self.label.same.items()}
+        codes = {word: float(code) for code, word in enumerate(self.label.words)}
+        moved = {codes[word]: codes[canonical] for word, canonical in self.label.same.items()}
         if moved:
             self.labels = array("d", (moved.get(label, label) for label in self.labels))
 
     def _forget_new_words(self) -> None:
-        """Drop the last words if only left out rows had them. Those before keep their places."""
+        """Drop trailing categories that only skipped rows had. The others keep their codes."""
         for column in self.columns:
             while column.words and not next(reversed(column.words.values())):
                 column.words.popitem()
@@ -383,10 +385,10 @@ class _Writer:
 def _find(form: Form, label: str) -> Column:
     names = [column.name for column in form.columns]
     path = form.source.path
-    twice = next((name for name, times in Counter(names).items() if name and times > 1), None)
-    if twice is not None:
-        raise TableProblem(f"{path.name}: column {twice!r} is there twice")
+    duplicate = next((name for name, times in Counter(names).items() if name and times > 1), None)
+    if duplicate is not None:
+        raise TableProblem(f"{path.name}: column {duplicate!r} is there twice")
     if label not in names:
-        have = ", ".join(filter(None, names))
-        raise TableProblem(f"{path.name} has no column {label!r} for the label; it has {have}")
+        available = ", ".join(filter(None, names))
+        raise TableProblem(f"{path.name} has no column {label!r} for the label; it has {available}")
     return form.columns[names.index(label)]

@@ -1,12 +1,12 @@
-"""What a file is that holds no table as text, and what makes one of it."""
+"""Recognizing unsupported file formats, and explaining how to convert them."""
 
 import re
 from typing import Final
 
 from roost.tables.findings import TableProblem
 
-#: Bytes of a file that tell its format.
 START: Final = 4096
+"""The number of leading bytes used to identify a file's format."""
 _BINARY: Final = (
     (rb"\x1f\x8b", "compressed with gzip: unpack it first"),
     (rb"BZh", "compressed with bzip2: unpack it first"),
@@ -56,22 +56,22 @@ _TEXTS: Final = (
 
 
 def check_start(start: bytes, file: str) -> None:
-    """Refuse a file in a format that is known and not read.
+    """Reject a file whose leading bytes identify an unsupported binary format.
 
     Raises:
-        TableProblem: it is one; the message says which.
+        TableProblem: If they do. The message names the format.
     """
-    for begins, what in _BINARY:
-        if re.match(begins, start):
-            raise TableProblem(f"{file} is {what}")
+    for pattern, description in _BINARY:
+        if re.match(pattern, start):
+            raise TableProblem(f"{file} is {description}")
 
 
 def check_text(text: str, file: str) -> None:
-    """Refuse a text that holds data in another form than rows.
+    """Reject text in a non-tabular format, such as XML or SQL.
 
     Raises:
-        TableProblem: it does; the message says in which.
+        TableProblem: If the text is in such a format. The message names it.
     """
-    for begins, what in _TEXTS:
-        if re.match(rf"\s*(?:{begins})", text, re.IGNORECASE | re.MULTILINE):
-            raise TableProblem(f"{file} is {what}")
+    for pattern, description in _TEXTS:
+        if re.match(rf"\s*(?:{pattern})", text, re.IGNORECASE | re.MULTILINE):
+            raise TableProblem(f"{file} is {description}")

@@ -24,7 +24,6 @@ _PERSON: Final = (
     "|pt|proband(?:en)?|teilnehmer|guardian|spouse|caregiver|interviewee|患者|пациент)"
 )
 _NUMBER: Final = "(?:id|no|nr|num|number|nummer|code|key|identifier)"
-#: These patterns match a header in lower case without spaces or punctuation.
 _PERSONAL_HEADER: Final = re.compile(
     rf"{_PERSON}(?:names?|initials|{_NUMBER})|(?:name|nom|nombre)(?:of|de[lrs]?|du)?{_PERSON}"
     f"|{_PERSON}?(?:[fl]name|name(?:full|first|last|middle|given|family)|"
@@ -33,6 +32,7 @@ _PERSONAL_HEADER: Final = re.compile(
     f"|(?:(?:tele|cell|mobile)?phone|telefon|ssn|mrn|iban|passport){_NUMBER}?"
     f"|(?:socialsecurity|nhs|insurance|medicalrecord|national|account|mobile){_NUMBER})"
 )
+"""These patterns match a header in lower case without spaces or punctuation."""
 _SUBJECT_HEADER: Final = re.compile(
     rf"{_PERSON}|(?:record|case|study|household|family){_NUMBER}|record|pseudonym|[ps]id|u?subjid"
 )
@@ -41,16 +41,16 @@ _CONTACT: Final = re.compile(
     r"[^@\s]+@[^@\s]+\.\w+|\+\d[\d ()./-]{7,}\d|\(?\d{3}\)?[ .-]\d{2,3}[ .-]\d{4}"
 )
 _CODE: Final = re.compile(r"(?=.*\d)[\w./#-]{4,}")
-#: A serial code such as `P003` or `MRN-632049`, or an initial with a surname such as `A.Meyer`.
 _PSEUDONYM: Final = re.compile(r"[^\W\d_]+[ _/#-]?\d{3,}|[A-Z]\. ?[A-Z][^\W\d_]{2,}")
+"""A serial code such as `P003` or `MRN-632049`, or an initial with a surname such as `A.Meyer`."""
 _YES_AND_NO: Final = frozenset({"yes", "no"})
-#: Columns with more categories than this are rarely plain categories.
 _MANY_CATEGORIES: Final = 20
+"""Columns with more categories than this are rarely plain categories."""
 _MAX_NAME_PARTS: Final = 4
-#: Columns with at most this many categories, such as yes and no, identify nobody.
 _FEW_CATEGORIES: Final = 2
-#: The number of distinct identifiers that later rows are compared with; this bounds memory.
+"""Columns with at most this many categories, such as yes and no, identify nobody."""
 _MAX_TRACKED: Final = 100_000
+"""The number of distinct identifiers that later rows are compared with; this bounds memory."""
 
 
 def is_id_header(name: str) -> bool:
@@ -122,7 +122,7 @@ class RepeatFinder:
         return self._repeats and len(self._seen) > _FEW_CATEGORIES
 
     def see(self, keys: Iterable[float]) -> None:
-        """Take in the identifiers of some rows; NaN is a missing one."""
+        """Process the identifiers of some rows, in which NaN means missing."""
         if self.found:
             return
         present = [*filterfalse(math.isnan, keys)]

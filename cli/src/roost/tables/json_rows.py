@@ -1,4 +1,4 @@
-"""The rows of a JSON file: an object on each line, a list of objects, or pandas' columns."""
+"""Reading rows from JSON: JSON Lines, a list of objects, or pandas' row and column layouts."""
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
@@ -9,11 +9,11 @@ from roost.tables.findings import Note, TableProblem
 
 
 def json_rows(path: Path, _sheet: str | None, _notes: list[Note]) -> Iterator[Iterable[Any]]:
-    """Yield the names of the columns, and then the rows. What an object lacks is a missing value.
+    """Yield the column names, then each row. A key that an object lacks is a missing value.
 
     Raises:
-        TableProblem: it holds no rows, or is cut off.
-        OSError: it cannot be read.
+        TableProblem: If the file does not contain rows, or is corrupt or truncated.
+        OSError: If the file cannot be read.
     """
     names = dict.fromkeys(name for record in _records(path) for name in record)
     yield names
@@ -22,7 +22,7 @@ def json_rows(path: Path, _sheet: str | None, _notes: list[Note]) -> Iterator[It
 
 
 def _records(path: Path) -> Iterator[dict[str, Any]]:
-    """Yield each row by its columns' names, those within another one as `outer.inner`."""
+    """Yield each row as a dict by column name, flattening nested keys to `outer.inner`."""
     for number, record in _objects(path):
         if not isinstance(record, Mapping):
             raise TableProblem(f"{path.name}: row {number} is no JSON object: save it as CSV")
@@ -39,13 +39,15 @@ def _objects(path: Path) -> Iterator[tuple[int, Any]]:
         try:
             if second.strip():
                 yield from (
-                    (at, json.loads(line)) for at, line in enumerate(file, 1) if line.strip()
+                    (number, json.loads(line))
+                    for number, line in enumerate(file, 1)
+                    if line.strip()
                 )
             else:
                 yield from enumerate(_rows(first or json.load(file)), 1)
-        except ValueError as problem:
-            told = f"{path.name} is damaged or cut off: save it again ({problem})"
-            raise TableProblem(told) from problem
+        except ValueError as error:
+            message = f"{path.name} is damaged or cut off: save it again ({error})"
+            raise TableProblem(message) from error
 
 
 def _rows(document: Any) -> Iterable[Any]:
@@ -53,12 +55,12 @@ def _rows(document: Any) -> Iterable[Any]:
     if isinstance(document, list):
         return document
     columns = list(document.values())
-    if columns and all(map(str.isdigit, document)):  # pandas' rows, by their numbers
+    if columns and all(map(str.isdigit, document)):  # pandas' rows, keyed by row number.
         return columns
     if columns and all(
-        isinstance(each, Mapping) and each.keys() == columns[0].keys() for each in columns
+        isinstance(column, Mapping) and column.keys() == columns[0].keys() for column in columns
     ):
-        return [{name: each[row] for name, each in document.items()} for row in columns[0]]
+        return [{name: column[row] for name, column in document.items()} for row in columns[0]]
     return [document]
 
 

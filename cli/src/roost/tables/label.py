@@ -1,4 +1,4 @@
-"""The column that is to be predicted: one of some classes, or a number."""
+"""The label column, and whether it calls for classification or regression."""
 
 import itertools
 import math
@@ -26,12 +26,12 @@ _PIECE: Final = 100_000
 
 @dataclass(frozen=True, slots=True)
 class Label:
-    """What is predicted.
+    """The column to predict, with its classes.
 
     Attributes:
         column: The column.
-        classes: Each class as people read it, with the number it has in the column and how many
-            rows are of it; empty if a number is predicted.
+        classes: For each class name, its numeric value in the column and its row count. Empty
+            for regression.
     """
 
     column: Column
@@ -39,7 +39,7 @@ class Label:
 
     @property
     def numbered(self) -> bool:
-        """Whether the classes are whole numbers from 0 in the table itself."""
+        """Whether the table itself encodes the classes as non-negative integers."""
         return (
             bool(self.classes)
             and self.column.kind == "number"
@@ -51,27 +51,27 @@ class Label:
 
     @property
     def outputs(self) -> int:
-        """Outputs that a network needs which knows the classes by number alone."""
+        """The number of outputs needed by a network that knows the classes only by number."""
         if not self.numbered:
             return len(self.classes) or 1
         return 1 + int(max(value for value, _ in self.classes.values()))
 
     def description(self) -> dict[str, Any]:
-        """Return what ``table.json`` says of it."""
-        told: dict[str, Any] = {"name": self.column.name}
+        """Return the label's entry for ``table.json``."""
+        entry: dict[str, Any] = {"name": self.column.name}
         if self.column.unit:
-            told["unit"] = self.column.unit
+            entry["unit"] = self.column.unit
         if not self.classes:
-            return told | {"kind": "number", **self.column.sums(), "count": self.column.count}
-        told |= {"kind": "classes", "classes": list(self.classes)}
+            return entry | {"kind": "number", **self.column.sums(), "count": self.column.count}
+        entry |= {"kind": "classes", "classes": list(self.classes)}
         if self.column.exact:
-            told["exact"] = True
+            entry["exact"] = True
         if self.numbered:
-            told["numbers"] = [int(value) for value, _ in self.classes.values()]
-        return told
+            entry["numbers"] = [int(value) for value, _ in self.classes.values()]
+        return entry
 
     def write(self, folder: Path, labels: Sequence[float]) -> None:
-        """Write a number for each row: that of the table, or else the class's place."""
+        """Write each row's label: the table's own number if it has one, else the class index."""
         if not self.classes:
             kind = "d" if self.column.fine else "f"
             file = ArrayFile(folder / "label.npy", kind, 0)
@@ -82,24 +82,24 @@ class Label:
             values = (value for value, _ in self.classes.values())
             numbers = {v: int(v) if self.numbered else at for at, v in enumerate(values)}
             for at in range(0, len(labels), _PIECE):
-                file.write(packed("q", [numbers[each] for each in labels[at : at + _PIECE]]))
+                file.write(packed("q", [numbers[label] for label in labels[at : at + _PIECE]]))
         file.close()
 
 
 def understand(
     column: Column, labels: Sequence[float], predict: Predict | None, file: str
 ) -> Label:
-    """Find out what is to be predicted.
+    """Decide between classification and regression, and collect the classes.
 
     Args:
-        column: The column; all its rows are counted.
+        column: The label column, with statistics over all rows.
         labels: Its values.
-        predict: What a person said.
-        file: Its name, for messages.
+        predict: The user's choice, if any.
+        file: The file name, for messages.
 
     Raises:
-        OpenQuestions: it may be either.
-        TableProblem: it is neither.
+        OpenQuestions: If the label could be either.
+        TableProblem: If regression is requested for a label that holds words.
     """
     if predict is None and column.kind in ("date", "time"):
         predict = "number"
@@ -107,12 +107,12 @@ def understand(
         predict = "number"
     counts = Counter(labels) if predict != "number" else Counter[float]()
     if predict is None and column.kind == "number" and _like_numbers(counts, len(labels)):
-        some = ", ".join(f"{value:.15g}" for value in itertools.islice(counts, 3))
+        examples = ", ".join(f"{value:.15g}" for value in itertools.islice(counts, 3))
         raise OpenQuestions(
             file,
             [
                 Question(
-                    f"the label {column.name!r} looks like a number to predict ({some} …: "
+                    f"the label {column.name!r} looks like a number to predict ({examples} …: "
                     f"{len(counts)} different ones in {len(labels)} rows)",
                     ("--predict number", "--predict classes"),
                 )
@@ -123,8 +123,8 @@ def understand(
     if predict == "number":
         return Label(column, {})
     if column.kind == "number" and max(-column.least, column.most) > _MOST_DIGITS:
-        told = f"the label {column.name!r} has numbers of more than 15 digits"
-        raise OpenQuestions(file, [Question(told, (f"--words {column.name!r}",))])
+        message = f"the label {column.name!r} has numbers of more than 15 digits"
+        raise OpenQuestions(file, [Question(message, (f"--words {column.name!r}",))])
     names = _names(column, counts)
     return Label(
         column, {name: (value, counts[value]) for name, value in sorted(names, key=_order)}
@@ -132,13 +132,13 @@ def understand(
 
 
 def refuse_text(column: Column, cells: Iterable[str], file: str) -> NoReturn:
-    """Say why a label that has another text in nearly every row cannot be learned.
+    """Reject a label that has a different text in nearly every row, and explain why.
 
     Raises:
-        TableProblem: always.
+        TableProblem: Always.
     """
-    if why := why_no_number(cells):
-        raise TableProblem(f"{file}: the label {column.name!r} holds words, not numbers: {why}")
+    if reason := why_no_number(cells):
+        raise TableProblem(f"{file}: the label {column.name!r} holds words, not numbers: {reason}")
     raise TableProblem(
         f"{file}: the label {column.name!r} has another text in nearly every row; "
         "name a column with a few classes"
@@ -146,27 +146,27 @@ def refuse_text(column: Column, cells: Iterable[str], file: str) -> NoReturn:
 
 
 def _check_words(column: Column, predict: Predict | None, rows: int, file: str) -> None:
-    """Refuse words where a number is wanted, and ask where it probably is."""
-    why = why_no_number(column.words)
+    """Reject a categorical label for regression, and ask if it looks like malformed numbers."""
+    reason = why_no_number(column.words)
     if predict == "number":
-        why = why or ", ".join(map(repr, itertools.islice(column.words, 3)))
-        raise TableProblem(f"{file}: the label {column.name!r} holds words, not numbers: {why}")
-    if why and _are_many(len(column.words), rows):
-        told = f"the label {column.name!r} looks like a number to predict, but {why}"
-        raise OpenQuestions(file, [Question(told, ("--predict classes",))])
+        reason = reason or ", ".join(map(repr, itertools.islice(column.words, 3)))
+        raise TableProblem(f"{file}: the label {column.name!r} holds words, not numbers: {reason}")
+    if reason and _are_many(len(column.words), rows):
+        message = f"the label {column.name!r} looks like a number to predict, but {reason}"
+        raise OpenQuestions(file, [Question(message, ("--predict classes",))])
 
 
 def _names(column: Column, counts: Counter[float]) -> list[tuple[str, float]]:
     if column.kind == "words":
         words = enumerate(column.words)
-        return [(word, float(place)) for place, word in words if word not in column.same]
+        return [(word, float(code)) for code, word in words if word not in column.same]
     if column.kind == "yes/no":
         return [("yes" if value else "no", value) for value in counts]
     return [(f"{value:.15g}", value) for value in counts]
 
 
 def _order(named: tuple[str, float]) -> tuple[float, str]:
-    """Sort numbers by size and words by letter: alike on every device."""
+    """Return a sort key for numbers by value and words alphabetically, the same on every device."""
     name = named[0]
     try:
         return float(name), ""
@@ -175,7 +175,7 @@ def _order(named: tuple[str, float]) -> tuple[float, str]:
 
 
 def _like_numbers(counts: Counter[float], rows: int) -> bool:
-    """Tell whether whole numbers are too many and too far apart to be classes."""
+    """Return whether integer labels are too numerous and too spread out to be classes."""
     least, most = min(counts), max(counts)
     if least in (0, 1) and most - least + 1 == len(counts):
         return False
@@ -183,5 +183,5 @@ def _like_numbers(counts: Counter[float], rows: int) -> bool:
 
 
 def _are_many(different: int, rows: int) -> bool:
-    """Tell whether a label has more different values than classes have."""
+    """Return whether a label has too many distinct values to be classes."""
     return different * (_ENOUGH_EACH if different > _FEW else 2) > rows

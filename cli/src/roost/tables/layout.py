@@ -1,4 +1,4 @@
-"""How a table lies in its text: what separates cells, where the names stand, where data begins."""
+"""Detecting a text table's layout: its separator, its header, and where the data starts."""
 
 import csv
 import io
@@ -15,20 +15,20 @@ from roost.tables.findings import TableProblem
 from roost.tables.numbers import is_missing, number, split_unit
 from roost.tables.text import composed
 
-#: What may separate cells, by the name that a person gives it.
 SEPARATORS: Final = {"comma": ",", "semicolon": ";", "tab": "\t", "bar": "|", "space": " "}
-#: Letters in a cell, at most.
+"""The supported separators, by the names that users specify."""
 LONGEST_CELL: Final = 1 << 20
+"""The maximum number of characters in a cell."""
 _ENOUGH: Final = 0.5
-#: Columns that 0 and 1 may number, or be the first row of data of.
 _TOO_FEW: Final = 2
-#: Below a name: of a number without a unit, or a line drawn.
+"""With this few columns, a row such as 0, 1 could be either column numbers or data."""
 _NO_UNIT: Final = re.compile(r"[-:=\u2013\u2014]+")
+"""Matches dashes or a rule under a column name, which mean that it has no unit."""
 _DIGITS: Final = re.compile(r"-?\d{1,15}(?:\.\d{1,15})?")
-#: What Campbell's loggers write first, in a line about the device.
 _LOGGERS: Final = ("TOA5", "TOACI1")
-#: The maximum number of lines between the column names and the data, such as units.
+"""The first cell of the device line that Campbell data loggers write above the header."""
 _MAX_HEADER_LINES: Final = 3
+"""The maximum number of lines between the column names and the data, such as units."""
 _QUOTED: Final = re.compile(r'"((?:[^"]|"")*)"')
 
 
@@ -60,14 +60,14 @@ class FixedWidth:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where the cells of a table are.
+    """The position of a table's cells in its file.
 
     Attributes:
-        separator: Between two cells.
-        names: Each column's name as it stands there; numbers from 1 where there are none.
-        units: Each column's unit, if a line below the names tells units; else empty.
-        skipped: Rows before the first row of data, titles and names included.
-        doubtful: Whether the first row may be names or data.
+        separator: The character between cells.
+        names: Each column's name as written; numbers from 1 if there is no header.
+        units: Each column's unit from a line below the header; empty if there is none.
+        skipped: The number of rows before the data, including titles and the header.
+        doubtful: Whether the first row could be either a header or data.
         fixed: The column positions, or None if cells are split at the separator.
         literal_quotes: Whether quotes are ordinary characters that never join cells or lines.
     """
@@ -103,8 +103,8 @@ def _unquoted(cell: str) -> str:
 
 
 def find_separator(text: str) -> str:
-    """Return what separates the cells of a text: what cuts most rows alike, and numbers whole."""
-    best, found = (0.0, 0.0, 0), ","
+    """Return the separator that splits the most rows evenly without breaking up numbers."""
+    best, best_separator = (0.0, 0.0, 0), ","
     quoting = (False, True) if '"' in text else (False,)
     for literal, separator in product(quoting, SEPARATORS.values()):
         if literal and separator not in "\t|":  # these are often written without quoting
@@ -116,22 +116,22 @@ def find_separator(text: str) -> str:
         widths = Counter(len(row) for row in rows if len(row) > 1)
         if not widths:
             continue
-        width, often = max(widths.items(), key=lambda each: (each[1], each[0]))
+        width, row_count = max(widths.items(), key=lambda item: (item[1], item[0]))
         cells = [cell for row in rows if len(row) == width for cell in row]
         others = set(SEPARATORS.values()) - {separator, " "}
-        whole = sum(1 for cell in cells if others.isdisjoint(cell) or is_number(cell))
-        share = often / len(rows)
+        intact = sum(1 for cell in cells if others.isdisjoint(cell) or is_number(cell))
+        share = row_count / len(rows)
         if separator == " ":
-            share /= 2  # words hold spaces, too
-        score = (round(share * whole / len(cells), 3), share, width)
+            share /= 2  # Spaces also occur within values.
+        score = (round(share * intact / len(cells), 3), share, width)
         if score > best:
-            best, found = score, separator
-    return found
+            best, best_separator = score, separator
+    return best_separator
 
 
 def is_number(cell: str) -> bool:
-    """Tell whether a cell is a number in any way of writing one, also with its unit."""
-    if _DIGITS.fullmatch(cell):  # as nearly all are
+    """Return whether a cell is a number in any notation, with or without a unit."""
+    if _DIGITS.fullmatch(cell):  # Fast path for the common case.
         return True
     bare = split_unit(cell)[0]
     return number(bare, ".") is not None or number(bare, ",") is not None
@@ -140,20 +140,20 @@ def is_number(cell: str) -> bool:
 def find_header(
     rows: Sequence[Sequence[str]], separator: str, header: bool | None, *, quoted: bool = False
 ) -> Layout:
-    """Find the names of the columns in a table's first rows.
+    """Locate the header and the start of the data in a table's first rows.
 
-    Data begins with the first row that has numbers, dates or yes and no where most rows have them.
-    The names are the fullest row above it; what stands above the names are titles, what stands
-    below them are units.
+    Data starts at the first row with numbers, dates or booleans in the columns where most rows
+    have them. The header is the fullest row above that. Rows above the header are titles, and rows
+    below it are units.
 
     Args:
-        rows: The first rows; blank ones count.
-        separator: What they were cut by.
-        header: Whether there are names, if somebody said so.
-        quoted: Whether they stand in quotes.
+        rows: The first rows, including blank ones.
+        separator: The separator that they were split at.
+        header: Whether there is a header, if the user specified that.
+        quoted: Whether the first line starts with a quote.
 
     Raises:
-        TableProblem: there are fewer names than columns.
+        TableProblem: If there are fewer names than columns.
     """
     width = max(Counter(len(row) for row in rows if any(row)).items(), key=lambda e: (e[1], e[0]))[
         0
@@ -169,7 +169,7 @@ def find_header(
         data = next(
             (at for at, row in enumerate(rows) if _is_data(row, width, values, is_value)), first + 1
         )
-    else:  # words alone: the first full row names them
+    else:  # Only words: the first full row is the header.
         data = 1 + max(range(first, len(rows)), key=lambda at: (_filled(rows[at], width), -at))
     if header is False or (header is None and data == first):
         data = _first_row(rows, range(first, data), width, values)
@@ -199,7 +199,7 @@ def find_header(
     units = tuple("" if _NO_UNIT.fullmatch(unit) else unit for unit in units)
     if len({*names} - {""}) < sum(map(bool, names)):
         joined = zip(names, units, *more, strict=True)  # pandas' names of several levels
-        names, units = tuple(" ".join(filter(None, each)) for each in joined), ("",) * width
+        names, units = tuple(" ".join(filter(None, levels)) for levels in joined), ("",) * width
     return Layout(separator, names, units, data)
 
 
@@ -263,10 +263,10 @@ def _spaced_names(names: Sequence[str], width: int) -> tuple[Sequence[str], int]
 def _whole(
     names: Sequence[str], rows: Sequence[Sequence[str]], width: int, *, quoted: bool
 ) -> Sequence[str]:
-    """Return the names of the columns, with none for the names of rows, as R leaves them out.
+    """Return the column names, adding a blank one for the row-name column that R leaves unnamed.
 
     Raises:
-        TableProblem: names are lacking, and it does not show which.
+        TableProblem: If names are missing and it is unclear which.
     """
     full = [row for row in rows if len(row) == width]
     if len(names) >= width or not full or not all(row[-1] for row in full):
@@ -283,36 +283,36 @@ def _whole(
 def _is_data(
     row: Sequence[str], width: int, values: Sequence[int], is_value: Callable[[str], bool]
 ) -> bool:
-    """Tell whether a row has values where most rows have them; a title with a number has fewer."""
+    """Return whether a row has values in most value columns, unlike a title with a number."""
     cells = [row[at] for at in values if at < len(row)]
     is_whole = len(row) >= width or 2 * len(cells) > len(values)
     return is_whole and _most(cells, is_value)
 
 
 def _like_names(row: Sequence[str], width: int) -> tuple[bool, bool, int]:
-    """Return how well a row names the columns: no comment, no wider than data, and full."""
+    """Score a row as a header: not a comment, not wider than the data, and fully filled."""
     filled = sum(map(bool, row))
     return not row[:1] or not row[0].startswith("#"), filled <= width, min(width, filled)
 
 
 def names_column(rows: Sequence[Sequence[str]], name: str) -> bool:
-    """Tell whether the first row, which looks like data, names a column after all.
+    """Return whether the first row, though it looks like data, is a header containing `name`.
 
-    A word does if numbers stand below it. A number does if the row counts the columns from 0, as
-    pandas does where they have no names.
+    A word is a column name if there are numbers below it. A number is one if the row counts the
+    columns from 0, as pandas does for unnamed columns.
     """
     first, *below = ([cell.strip() for cell in row] for row in rows if any(row))
     if not name or name not in first:
         return False
     if is_number(name):
-        counted = first if first[0] else first[1:]  # above the numbers of rows there is nothing
+        counted = first if first[0] else first[1:]  # The cell above the row index is blank.
         return len(counted) > _TOO_FEW and counted == [str(at) for at in range(len(counted))]
     at = first.index(name)
     return _most([row[at] for row in below if at < len(row)], is_number)
 
 
 def _most(cells: Sequence[str], is_value: Callable[[str], bool]) -> bool:
-    """Tell whether most cells that are filled are such a value."""
+    """Return whether most non-missing cells satisfy `is_value`."""
     filled = [cell for cell in cells if not is_missing(cell)]
     return sum(map(is_value, filled)) > _ENOUGH * len(filled)
 

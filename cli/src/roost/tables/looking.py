@@ -1,4 +1,4 @@
-"""A first look at a table: its columns, what is in doubt, and which column may be the label."""
+"""Previewing a table: its columns, its ambiguities, and the likely label."""
 
 import re
 from dataclasses import dataclass, replace
@@ -16,24 +16,25 @@ from roost.tables.row_numbers import about_rows
 from roost.tables.text import composed
 from roost.tables.workbook import as_text
 
-#: What people call the column that is to be predicted, the surest first.
 _LABELS: Final = (
     "label", "target", "class", "outcome", "result", "diagnosis", "species", "survived",
     "klasse", "ergebnis", "classe", "clase",
 )  # fmt: skip
+"""Common names for a label column, most reliable first."""
 _REMARKS: Final = re.compile(r"(remark|comment|note|bemerkung|kommentar|notiz)(s|e|en)?")
 
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """What a table would become.
+    """A preview of a table's import.
 
     Attributes:
-        columns: All of them, in the file's order; nothing is counted in these.
-        candidates: Names of those that can be the label.
-        label: The one that was named, or else the likeliest; None: there is none, or no names yet.
-        questions: What its owner must answer first.
-        imported: What an import gives; None while there are questions, or no label.
+        columns: All columns in file order, without statistics.
+        candidates: The names of the columns that could be the label.
+        label: The requested label or else the likeliest; None if there is no candidate, or the
+            header is still in doubt.
+        questions: The ambiguities that the owner must resolve first.
+        imported: The result of a trial import; None if there are questions or there is no label.
     """
 
     columns: tuple[Column, ...] = ()
@@ -46,20 +47,20 @@ class Look:
 def look_at(
     path: Path, answers: Answers, *, predict: Predict | None = None, keep_totals: bool = False
 ) -> Look:
-    """Read a table as `import_table` does, and keep nothing; `answers` may name the label.
+    """Do a dry run of `import_table`, storing nothing. `answers` may name the label.
 
     Raises:
-        TableProblem: the file is no table, or has nothing to learn from.
-        OSError: it cannot be read.
+        TableProblem: If the file is not a table, or has nothing to train on.
+        OSError: If the file cannot be read.
     """
     answers = replace(answers, label=composed(answers.label.strip()))
     try:
         with as_text(path, answers.sheet) as text:
             form = checked_form(text, answers)
             candidates = _candidates(form, answers)
-    except OpenQuestions as asked:
-        return Look(questions=asked.questions)
-    # Naming a label would answer whether the first line has names.
+    except OpenQuestions as error:
+        return Look(questions=error.questions)
+    # Choosing a label would implicitly decide that the first line is a header.
     label = answers.label or (None if form.layout.doubtful else _likeliest(form, candidates))
     look = Look(form.columns, candidates, label, form.questions)
     if label is None or form.questions:
@@ -67,12 +68,12 @@ def look_at(
     try:
         with TemporaryDirectory(prefix="roost-look-") as folder:
             into = Path(folder, "data")
-            done = import_table(
+            imported = import_table(
                 path, into, label, answers, predict=predict, keep_totals=keep_totals
             )
-    except OpenQuestions as asked:
-        return replace(look, questions=asked.questions)
-    return replace(look, imported=done)
+    except OpenQuestions as error:
+        return replace(look, questions=error.questions)
+    return replace(look, imported=imported)
 
 
 def _candidates(form: Form, answers: Answers) -> tuple[str, ...]:
@@ -85,12 +86,12 @@ def _candidates(form: Form, answers: Answers) -> tuple[str, ...]:
 
 
 def _likeliest(form: Form, names: tuple[str, ...]) -> str | None:
-    """Return the column that is called like a label, or else the last likely one."""
+    """Return the column with a typical label name, or else the last plausible column."""
     plain = {name.casefold(): name for name in names}
-    moments = {each.name for each in form.columns if each.kind in ("date", "time")}
+    temporal = {column.name for column in form.columns if column.kind in ("date", "time")}
 
     def is_likely(name: str) -> bool:
-        return not (name in moments or is_id_header(name) or _REMARKS.fullmatch(name.casefold()))
+        return not (name in temporal or is_id_header(name) or _REMARKS.fullmatch(name.casefold()))
 
     last = max(reversed(names), key=is_likely, default=None)
-    return next((plain[each] for each in _LABELS if each in plain), last)
+    return next((plain[name] for name in _LABELS if name in plain), last)

@@ -1,4 +1,4 @@
-"""What is worth a look in a table that was read."""
+"""Warnings about possible problems in an imported table."""
 
 import datetime as dt
 import math
@@ -15,30 +15,32 @@ from roost.tables.numbers import why_no_number
 from roost.tables.text import DAMAGED
 from roost.tables.words import groups
 
-#: What `Form.name` calls a column without a name.
 _UNNAMED: Final = re.compile(r"column \d+")
+"""Matches the placeholder that `Form.name` gives an unnamed column."""
 _MANY_WORDS: Final = 20
 _MANY_CLASSES: Final = 10
 _EXACT: Final = 1e-9
-#: A year, a month, a day, and perhaps the time of day.
 _DAY: Final = re.compile(
     r"(?:19|20)\d\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])(?:(?:[01]\d|2[0-4])(?:[0-5]\d){0,2})?"
 )
+"""Matches a compact date such as 20260301, optionally followed by the time of day."""
 _DATE_HEADER: Final = re.compile(r"(?i)(?<![a-z])(?:date|day|time|dob|fecha)(?![a-z])|datum")
-#: The years 1927 to 2064 as spreadsheets store them: days since 1899-12-30.
 _SERIAL_DAYS: Final = (10_000, 60_000)
-#: What loggers write where they have no value.
+"""The years 1927 to 2064 as spreadsheets store them: days since 1899-12-30."""
 _NO_VALUE: Final = (-99.0, -999.0, -999.9, -9999.0, -99999.0)
+"""Sentinels that data loggers write for a missing value."""
 
 
 def notes_of(features: Sequence[Column], label: Column, encoding: str) -> Iterator[Note]:
-    """Yield what may have been misread, or teaches nothing, with the option that changes it."""
+    """Yield notes on possibly misread or useless columns, each with any option that fixes it."""
     columns = (*features, label)
     if page := PAGES.get(encoding):
-        texts = (text for each in columns for text in (each.name, *each.words))
-        if shown := next((text for text in texts if not text.isascii()), None):
-            yield Note(f"not UTF-8, so read as {page.name}, a guess: {shown!r}", "--encoding NAME")
-    texts = (text for each in columns for text in (each.name, *each.words))
+        texts = (text for column in columns for text in (column.name, *column.words))
+        if example := next((text for text in texts if not text.isascii()), None):
+            yield Note(
+                f"not UTF-8, so read as {page.name}, a guess: {example!r}", "--encoding NAME"
+            )
+    texts = (text for column in columns for text in (column.name, *column.words))
     if broken := next((text for text in texts if DAMAGED in text or "\0" in text), None):
         yield Note(f"a letter is damaged in {broken!r}", "--encoding NAME")
     for column in columns:
@@ -54,12 +56,12 @@ def notes_of(features: Sequence[Column], label: Column, encoding: str) -> Iterat
 
 
 def _spellings(column: Column) -> Iterator[Note]:
-    """Yield what became of words that differ in writing alone."""
+    """Yield a note on how a column's spelling variants were treated."""
     where = f"in column {column.name!r}"
     if column.same:
-        word, most = next(iter(column.same.items()))
+        word, canonical = next(iter(column.same.items()))
         more = f", and {len(column.same) - 1} more so" if len(column.same) > 1 else ""
-        yield Note(f"{word!r} counts as {most!r} {where}{more}", "--exact-words")
+        yield Note(f"{word!r} counts as {canonical!r} {where}{more}", "--exact-words")
     elif alike := next((group for group in groups(column.words) if len(group) > 1), None):
         yield Note(f"{alike[0]!r} and {alike[1]!r} are two words {where}")
 
@@ -69,37 +71,39 @@ def _about(column: Column) -> Iterator[Note]:
     if _numbers_rows(column):
         yield Note(f"column {name!r} only counts the rows", leave_out)
     elif is_id_header(name) or is_personal_header(name):
-        told = f"column {name!r} looks like an identifier, of which nothing can be learned"
-        yield Note(told, leave_out)
+        message = f"column {name!r} looks like an identifier, of which nothing can be learned"
+        yield Note(message, leave_out)
     elif _UNNAMED.match(name) and column.kind == "number" and column.whole:
         yield Note(f"{name!r} has no name in the file, and may number the rows", leave_out)
     elif _mostly_digits(column.words):
         some = ", ".join(map(repr, islice(column.words, 2)))
         yield Note(f"in column {name!r}, {some} are taken as words", leave_out)
     if column.kind == "number" and _are_days(column):
-        told = f"dates such as {column.least:.0f} in column {name!r} are taken as plain numbers"
-        yield Note(told, leave_out)
+        message = f"dates such as {column.least:.0f} in column {name!r} are taken as plain numbers"
+        yield Note(message, leave_out)
     if column.kind == "number" and _are_serial_dates(column):
-        told = (
+        message = (
             f"numbers such as {column.least:.0f} in column {name!r} may be spreadsheet dates; "
             "format them as dates to match the tables of other devices"
         )
-        yield Note(told)
+        yield Note(message)
     if column.missing:
         fill = "no word" if column.kind == "words" else "the mean of all devices"
         some, whose = ("value is", "its") if column.missing == 1 else ("values are", "their")
-        told = f"{column.missing} {some} missing in column {name!r}: {fill} takes {whose} place"
-        yield Note(told)
+        message = f"{column.missing} {some} missing in column {name!r}: {fill} takes {whose} place"
+        yield Note(message)
 
 
 def _header_doubts(columns: Sequence[Column]) -> Iterator[Note]:
     """Yield signs that a row of data was read as part of the header, or the reverse."""
-    if column := next((each for each in columns if each.words and each.unit), None):
+    if column := next(
+        (candidate for candidate in columns if candidate.words and candidate.unit), None
+    ):
         yield Note(
             f"the line below the header is read as units, but has {column.unit!r} in column "
             f"{column.name!r}, which holds categories; if it is data, move it further down"
         )
-    if all(each.words.get(each.name) for each in columns):
+    if all(candidate.words.get(candidate.name) for candidate in columns):
         name = columns[-1].name
         yield Note(
             f"the header seems to be repeated among the rows: column {name!r} holds {name!r}",
@@ -118,24 +122,24 @@ def _exposure(column: Column, option: str = "") -> Iterator[Note]:
 
 
 def _no_values(columns: Collection[Column]) -> Iterator[Note]:
-    """Yield each number or date that may stand for a missing value, with all its columns."""
-    found: dict[tuple[float, str], list[Column]] = {}
+    """Yield a note for each likely missing-value sentinel, listing all columns that have it."""
+    columns_by_value: dict[tuple[float, str], list[Column]] = {}
     for column in columns:
         is_measured = column.kind in ("number", "date")
-        apart = column.edges.apart(column.total, column.spread) if is_measured else []
-        if column.kind == "number" and column.least in _NO_VALUE and column.least not in apart:
-            apart.append(column.least)
-        for value in apart:
-            found.setdefault((value, _written(column, value)), []).append(column)
-    for (value, text), there in found.items():
-        names = [each.name for each in there]
+        sentinels = column.edges.apart(column.total, column.spread) if is_measured else []
+        if column.kind == "number" and column.least in _NO_VALUE and column.least not in sentinels:
+            sentinels.append(column.least)
+        for value in sentinels:
+            columns_by_value.setdefault((value, _written(column, value)), []).append(column)
+    for (value, text), affected in columns_by_value.items():
+        names = [column.name for column in affected]
         where = f"column{'s' if len(names) > 1 else ''} {', '.join(map(repr, names))}"
-        told = f"say so if {text} in {where} stands for a missing value"
-        others = (each for each in columns if each.name not in names and each.kind != "words")
-        if any(each.least <= value <= each.most for each in others):  # where it is a number
-            yield Note(told, " ".join(f"--missing {f'{name}={text}'!r}" for name in names))
+        message = f"say so if {text} in {where} stands for a missing value"
+        others = (other for other in columns if other.name not in names and other.kind != "words")
+        if any(other.least <= value <= other.most for other in others):  # It is valid elsewhere.
+            yield Note(message, " ".join(f"--missing {f'{name}={text}'!r}" for name in names))
         else:
-            yield Note(told, f"--missing {text}")
+            yield Note(message, f"--missing {text}")
 
 
 def _written(column: Column, value: float) -> str:
@@ -145,16 +149,16 @@ def _written(column: Column, value: float) -> str:
 
 
 def _numbers_rows(column: Column) -> bool:
-    """Tell whether a column has each number from 0 or 1 on, as a row number does."""
+    """Return whether a column holds consecutive integers from 0 or 1, like a row number."""
     if column.kind != "number" or not column.whole or column.count < _MANY_WORDS:
         return False
-    counted = (column.count**3 - column.count) / 12  # the spread of numbers that follow each other
-    is_counted = math.isclose(column.spread, counted, rel_tol=_EXACT)
+    expected = (column.count**3 - column.count) / 12  # The spread of consecutive integers.
+    is_counted = math.isclose(column.spread, expected, rel_tol=_EXACT)
     return is_counted and (column.least, column.most - column.count) in ((0, -1), (1, 0))
 
 
 def _are_days(column: Column) -> bool:
-    """Tell whether numbers are days without signs between their fields."""
+    """Return whether a column's numbers look like dates without separators, such as 20260301."""
     values = column.edges.counts
     return len(values) > 1 and all(map(_DAY.fullmatch, (f"{value:.15g}" for value in values)))
 
@@ -166,5 +170,5 @@ def _are_serial_dates(column: Column) -> bool:
 
 
 def _mostly_digits(words: Collection[str]) -> bool:
-    """Tell whether words look like numbers, times or dates in a form that is not recognised."""
+    """Return whether most categories look like numbers, times or dates in an unknown format."""
     return sum(1 for word in words if word.lstrip("(<>~=\"'")[:1].isdigit()) * 2 > len(words)

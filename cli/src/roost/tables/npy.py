@@ -1,4 +1,4 @@
-"""Arrays as ``.npy`` files, written piece by piece and without NumPy, which small boards lack."""
+"""Writing ``.npy`` files incrementally and without NumPy, which small devices lack."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ _TYPES: Final = {"f": "<f4", "d": "<f8", "i": "<i4", "q": "<i8"}
 
 
 def packed(kind: str, numbers: Sequence[float]) -> array[float]:
-    """Return numbers as an array, in a third of the time that ``array`` takes."""
+    """Convert numbers to an array, in a third of the time that ``array`` takes."""
     try:
         return array(kind, struct.Struct(f"{len(numbers)}{kind}").pack(*numbers))
-    except OverflowError:  # one is too large for float32, where it becomes infinite
+    except OverflowError:  # A value is too large for float32; ``array`` makes it infinite.
         return array(kind, numbers)
 
 
 class ArrayFile:
-    """An array whose number of rows is known when it is closed.
+    """A writer for an array whose number of rows is not known until it is closed.
 
     Args:
-        path: The file; one that is there is overwritten.
-        kind: ``f``, ``d``, ``i`` or ``q``: float32, float64, int32 or int64.
-        columns: Numbers in a row; 0 makes an array of one dimension.
+        path: The file, which is overwritten if it exists.
+        kind: ``f``, ``d``, ``i`` or ``q``, for float32, float64, int32 or int64.
+        columns: The number of values per row; 0 creates a one-dimensional array.
     """
 
     def __init__(self, path: Path, kind: str, columns: int) -> None:
@@ -47,7 +47,7 @@ class ArrayFile:
         self.rows += len(numbers) // (self._columns or 1)
 
     def close(self) -> None:
-        """Write the header, which says how many rows there are; once is enough."""
+        """Write the header with the final row count and close the file. Safe to call twice."""
         if self._file.closed:
             return
         shape = f"({self.rows}, {self._columns})" if self._columns else f"({self.rows},)"

@@ -19,8 +19,8 @@ from roost.tables.looking import look_at
 from roost.tables.reading import Answers
 from roost.tables.schema import Input, Output, Schema, Source
 
-#: The key of the description in a model's metadata.
 COLUMNS_KEY: Final = "columns"
+"""The key of the description in a model's metadata."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,8 +118,8 @@ class PublicColumns:
             return cls(
                 tuple(map(_parse_column, fields["features"])), _parse_column(fields["label"])
             )
-        except (ValueError, KeyError, TypeError, AttributeError) as problem:
-            raise TableProblem(f"not a description of columns: {problem}") from problem
+        except (ValueError, KeyError, TypeError, AttributeError) as error:
+            raise TableProblem(f"not a description of columns: {error}") from error
 
 
 def _parse_column(fields: dict[str, Any]) -> PublicColumn:

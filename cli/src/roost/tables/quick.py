@@ -1,6 +1,6 @@
-"""Quick ways to read a table's text: by pyarrow where that is installed, or as numbers alone.
+"""Fast parsers for text tables, using pyarrow if installed or else handling only numbers.
 
-They take over only what they read as the rest of this package does, and leave all else to that.
+They accept only input that they parse exactly like the general parser, and leave the rest to it.
 """
 
 from __future__ import annotations
@@ -20,33 +20,33 @@ from roost.tables.source import ROWS
 
 __all__ = ["Cells", "quick_cutter"]
 
-#: Bytes of a file that takes longer to read than pyarrow or NumPy to start.
 WORTH: Final = 1 << 23
+"""The file size in bytes above which importing pyarrow or NumPy pays off."""
 _NONE: Final = sorted({*MISSING, *map(str.upper, MISSING), *map(str.title, MISSING), "NaN"})
-#: Each other value of JSON has one of these: true, false, null, arrays, objects and strings.
 _NOT_IN_NUMBERS: Final = 'ul[{"'
+"""Characters that reveal a non-numeric JSON value: a boolean, null, array, object or string."""
 
-#: Rows that pyarrow takes at a time.
 _MANY_ROWS: Final = 10_000
+"""The number of rows that pyarrow parses at a time."""
 
-#: A column's cells, or the numbers that they hold.
 Cells: TypeAlias = "Sequence[str] | array[float]"
-#: Returns the columns of plain lines, or None if they are to be read in the usual way.
+"""A column's raw cells, or its parsed numbers."""
 Cutter: TypeAlias = Callable[[str], Sequence[Cells] | None]
-#: The same for lines of so many numbers, with decimal points and commas between them.
+"""A parser that splits plain lines into columns, or returns None to defer to the general one."""
 _Way: TypeAlias = Callable[[str, int], Sequence[Cells] | None]
+"""Like `Cutter`, for comma-separated lines with a given number of decimal-point numbers."""
 
 
 def quick_cutter(
     file: Path, layout: Layout, numbers: Collection[int], decimal: str
 ) -> tuple[Cutter | None, int]:
-    """Return what is quickest for a file, None if nothing is, and how many rows it takes at a time.
+    """Return the fastest applicable parser for a file, or None, and its block size in rows.
 
     Args:
-        file: Where the lines are from.
-        layout: Of the file.
-        numbers: Places of columns that hold numbers, with nothing beside them.
-        decimal: The sign before a fraction; empty if no cell has one.
+        file: The file to parse.
+        layout: The file's layout.
+        numbers: The indexes of the columns that hold only plain numbers.
+        decimal: The decimal separator; empty if no cell has one.
     """
     is_large = file.stat().st_size >= WORTH
     if is_large:
@@ -63,42 +63,42 @@ def quick_cutter(
 
 
 def _as_numbers(layout: Layout, decimal: str, *ways: _Way) -> Cutter:
-    """Return what reads lines of numbers alone, in the first of some ways that can."""
+    """Return a parser for purely numeric lines that tries each of `ways` in turn."""
     foreign = {".", ","} - {decimal, layout.separator}
-    usual = str.maketrans({",": ".", layout.separator: ","})
+    to_standard = str.maketrans({",": ".", layout.separator: ","})
 
     def read(text: str) -> Sequence[Cells] | None:
         if any(sign in text for sign in foreign):
             return None
         if layout.separator != ",":
-            text = text.translate(usual)
+            text = text.translate(to_standard)
         return next(filter(None, (way(text, len(layout.names)) for way in ways)), None)
 
     return read
 
 
 def _read_json(text: str, width: int) -> Sequence[Cells] | None:
-    """Read lines as one array of JSON, which makes no string of each cell first."""
+    """Parse lines as one JSON array, which avoids creating a string for each cell."""
     if any(sign in text for sign in _NOT_IN_NUMBERS):
         return None
     try:
-        found = json.loads("[" + text.replace("\n", ",null,") + ",null]", parse_int=float)
+        values = json.loads("[" + text.replace("\n", ",null,") + ",null]", parse_int=float)
     except ValueError:
         return None
-    # The end of a line is None. If all are where they should be, all lines are as wide.
+    # None marks each line end. If all are in the expected positions, all lines have equal width.
     rows = text.count("\n") + 1
-    if len(found) != (width + 1) * rows or found[width :: width + 1].count(None) != rows:
+    if len(values) != (width + 1) * rows or values[width :: width + 1].count(None) != rows:
         return None
-    del found[width :: width + 1]
-    numbers = packed("d", found)
-    return [numbers[at::width] for at in range(width)] if math.isfinite(sum(found)) else None
+    del values[width :: width + 1]
+    numbers = packed("d", values)
+    return [numbers[at::width] for at in range(width)] if math.isfinite(sum(values)) else None
 
 
 def _by_pyarrow(layout: Layout, numbers: Collection[int], decimal: str) -> Cutter:
-    """Return what lets pyarrow cut the lines, and read the numbers in them.
+    """Return a parser that uses pyarrow to split lines and parse their numbers.
 
     Raises:
-        ImportError: it is not installed.
+        ImportError: If pyarrow is not installed.
     """
     import pyarrow as pa  # noqa: PLC0415 - an extra
     from pyarrow import compute, csv  # noqa: PLC0415 - an extra
@@ -113,12 +113,12 @@ def _by_pyarrow(layout: Layout, numbers: Collection[int], decimal: str) -> Cutte
     def values(column: Any) -> Cells | None:
         if column.type != pa.float64():
             return list(column.to_pylist())
-        if not math.isfinite(compute.sum(column).as_py() or 0.0):  # as of 1e999
+        if not math.isfinite(compute.sum(column).as_py() or 0.0):  # For example 1e999.
             return None
-        there = column.fill_null(math.nan) if column.null_count else column
-        found = array("d")
-        found.frombytes(memoryview(there.buffers()[1])[8 * there.offset :][: 8 * len(there)])
-        return found
+        filled = column.fill_null(math.nan) if column.null_count else column
+        result = array("d")
+        result.frombytes(memoryview(filled.buffers()[1])[8 * filled.offset :][: 8 * len(filled)])
+        return result
 
     def read(text: str) -> Sequence[Cells] | None:
         if not decimal and "." in text:
@@ -129,8 +129,8 @@ def _by_pyarrow(layout: Layout, numbers: Collection[int], decimal: str) -> Cutte
             table = csv.read_csv(pa.py_buffer(data), options, parse, convert)
         except pa.ArrowInvalid:
             return None
-        found = (values(column.combine_chunks()) for column in table.columns)
-        columns = [column for column in found if column is not None]
+        parsed = (values(column.combine_chunks()) for column in table.columns)
+        columns = [column for column in parsed if column is not None]
         return columns if len(columns) == len(names) else None
 
     return read

@@ -51,43 +51,43 @@ __all__ = [
     "without",
 ]
 
-#: What may be said of <0.01 among numbers: it is 0.01, no value, or a word.
 Limits = Literal["value", "missing", "words"]
+"""How to treat a bound such as <0.01 among numbers: as 0.01, as missing, or as a category."""
 LIMITS: Final[tuple[Limits, ...]] = ("value", "missing", "words")
-#: What a sink needs of a column: its values, keys that are equal for equal cells, or nothing.
 Wanted = Literal["values", "keys"] | None
+"""What a sink needs of a column: its values, keys that are equal for equal cells, or nothing."""
 
 _START: Final = 1 << 18
-#: More words than this are not named one by one in an answer, nor columns.
 _NAMED: Final = 8
+"""The maximum number of values or columns that a question lists individually."""
 _SAMPLE: Final = 1000
-#: More distinct cells than this end the check of a categorical column early.
 _MAX_COUNTED: Final = 2 * MOST_WORDS
-#: Are taken at a time: so many rows, or numbers of 8 bytes each.
+"""More distinct cells than this end the check of a categorical column early."""
 _ROWS: Final = 10_000
+"""A batch for a sink has at most this many rows, and at most `_NUMBERS` 8-byte values."""
 _NUMBERS: Final = 2_000_000
 
 
 @dataclass(frozen=True, slots=True)
 class Answers:
-    """What a person said about a file; None and empty: find it out.
+    """The user's options for reading a file. None or empty means automatic detection.
 
     Attributes:
-        encoding: Of the text, by Python's name.
-        separator: Between cells: a key of ``SEPARATORS``, or the sign itself.
-        decimal: The sign before a fraction, ``.`` or ``,``.
-        header: Whether the file has a line with names.
-        label: Name of one of the columns, which can tell that there is such a line.
-        dates: What comes first in 03/04/26: ``day``, ``month`` or ``year``.
-        missing: More words that stand for no value, such as a sensor's ``ERR``; ``flow=0`` does so
-            in the column ``flow`` alone.
-        others_missing: Whether all else that stands among numbers, dates or times is no value.
-        drop_marks: Whether 5.1 H and 5.1* are 5.1 where most numbers have nothing beside them.
-        limits: What a limit such as ``<0.01`` is worth among numbers: a key of ``LIMITS``.
-        words: Names of columns that hold words, whatever they look like.
-        exact_words: Whether words that differ in letter case or spaces alone are two.
-        leave_out: Names of columns that are not taken.
-        sheet: Of a workbook.
+        encoding: The text encoding, as a Python codec name.
+        separator: The cell separator: a key of ``SEPARATORS``, or the character itself.
+        decimal: The decimal separator, ``.`` or ``,``.
+        header: Whether the file has a header line.
+        label: The name of the label column, which also helps to detect the header.
+        dates: The first field of a date such as 03/04/26: ``day``, ``month`` or ``year``.
+        missing: Additional missing-value markers, such as a sensor's ``ERR``. ``flow=0`` applies
+            only to the column ``flow``.
+        others_missing: Whether any other value among numbers, dates or times counts as missing.
+        drop_marks: Whether to read 5.1 H and 5.1* as 5.1 in a column of mostly plain numbers.
+        limits: How to treat a bound such as ``<0.01`` among numbers: one of ``LIMITS``.
+        words: The names of columns to treat as categorical, whatever they look like.
+        exact_words: Whether categories that differ only in case or spacing stay distinct.
+        leave_out: The names of columns to drop.
+        sheet: The sheet to read from a workbook.
     """
 
     encoding: str | None = None
@@ -106,22 +106,22 @@ class Answers:
     sheet: str | None = None
 
     def none_in(self, name: str) -> frozenset[str]:
-        """Return the words that stand for no value in a column."""
-        own = f"{name}="
-        return self.missing | {w.removeprefix(own) for w in self.missing if w.startswith(own)}
+        """Return the missing-value markers that apply to a column."""
+        prefix = f"{name}="
+        return self.missing | {w.removeprefix(prefix) for w in self.missing if w.startswith(prefix)}
 
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """How a file is to be read.
+    """The detected format of a file: everything needed to parse it.
 
     Attributes:
         source: The file.
-        layout: Where its cells are.
-        decimal: The sign before a fraction; empty if no cell has one.
-        dates: What stands first in a date; None if no date depends on that.
-        columns: Its columns, nothing counted yet.
-        questions: What its owner must answer first.
+        layout: The position of its cells.
+        decimal: The decimal separator; empty if no cell has one.
+        dates: The first field of ambiguous dates; None if there are none.
+        columns: The columns, without statistics yet.
+        questions: The ambiguities that the owner must resolve first.
         sampled: Whether the form was inferred from the first rows only.
     """
 
@@ -134,7 +134,7 @@ class Form:
     sampled: bool
 
     def name(self, at: int) -> str:
-        """Return what a column is called; one without a name by its place, as no other one is."""
+        """Return a column's name, or a unique placeholder based on its position if it has none."""
         name = self.columns[at].name or f"column {at + 1}"
         if not self.columns[at].name:
             while any(column.name == name for column in self.columns):
@@ -147,20 +147,20 @@ class ReadAgain(Exception):  # noqa: N818 - no error
 
 
 class Sink(Protocol):
-    """What takes the values in, some thousand rows at a time."""
+    """A consumer of parsed values, which arrive in batches of a few thousand rows."""
 
     def begin(self, form: Form) -> None:
-        """Start, or start again: the last form did not hold for the whole file."""
+        """Start, or restart because the previous form did not hold for the whole file."""
         ...
 
     def wants(self, column: Column) -> Wanted:
-        """Return what is needed of a column."""
+        """Return whether the sink needs a column's values, its keys, or nothing."""
         ...
 
     def take(self, columns: Sequence[array[float]]) -> None:
-        """Take the same rows of each column; NaN stands for a missing value.
+        """Consume a batch of rows, given by column, in which NaN means missing.
 
-        Columns that are not wanted are empty. All may be changed.
+        Unwanted columns are empty. The sink may modify the arrays.
         """
         ...
 
@@ -193,22 +193,22 @@ def find_form(
     only: frozenset[str] | None = None,
     known: Collection[str] = (),
 ) -> Form:
-    """Find out how a file is to be read.
+    """Detect a file's format and column types.
 
     Args:
         path: The file.
-        answers: What a person said about it.
-        thorough: Whether to look at all rows, not only at the first ones.
-        only: Names of the columns whose numbers and dates are needed; None: all. Of others
-            nothing is asked.
-        known: Words that are probably in it, beside the label's name; they tell its encoding.
+        answers: The user's options for reading it.
+        thorough: Whether to examine all rows instead of only the first.
+        only: The columns whose numbers and dates are needed; None means all. Other columns raise
+            no questions.
+        known: Words that the file probably contains besides the label, to help detect its encoding.
 
     Raises:
-        TableProblem: it is no table.
-        OSError: it cannot be read.
+        TableProblem: If the file is not a table.
+        OSError: If the file cannot be read.
     """
     source = Source(path, answers.encoding or find_encoding(path, {answers.label, *known}))
-    if answers.encoding or source.encoding != "utf-8":  # which was found by reading all of it
+    if answers.encoding or source.encoding != "utf-8":  # Detecting UTF-8 already read every byte.
         check_encoding(path, source.encoding)
     text = source.start(_START)
     if not text.strip():
@@ -221,12 +221,12 @@ def find_form(
 
 
 def _layout(source: Source, text: str, answers: Answers, *, literal_quotes: bool = False) -> Layout:
-    """Find out where the cells are in a file that begins with `text`."""
-    said = answers.separator
-    separator = SEPARATORS.get(said, said) if said else find_separator(text)
+    """Detect the layout of a file that begins with `text`."""
+    requested = answers.separator
+    separator = SEPARATORS.get(requested, requested) if requested else find_separator(text)
     first_line = text.lstrip().splitlines()[0]
     # Commas that are absent from the first line may be part of the values.
-    may_align = separator == " " or (not said and separator == "," and "," not in first_line)
+    may_align = separator == " " or (not requested and separator == "," and "," not in first_line)
     fixed = source.fixed_width(text) if may_align else None
     quoted = first_line.startswith('"')
     try:
@@ -239,8 +239,8 @@ def _layout(source: Source, text: str, answers: Answers, *, literal_quotes: bool
         layout = find_header(rows, separator, answers.header, quoted=quoted)
         if layout.doubtful and names_column(rows, answers.label):
             layout = find_header(rows, separator, header=True, quoted=quoted)
-    except (csv.Error, TableProblem) as problem:
-        raise TableProblem(f"{source.path.name}: {problem}") from problem
+    except (csv.Error, TableProblem) as error:
+        raise TableProblem(f"{source.path.name}: {error}") from error
     return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
 
 
@@ -252,18 +252,18 @@ def _survey(
     start = next(blocks, None)
     if start is None:
         raise TableProblem(f"{source.path.name} has a header and no rows")
-    left = sys.maxsize if thorough else _SAMPLE
+    remaining = sys.maxsize if thorough else _SAMPLE
     for block in itertools.chain([start], blocks):
-        types.see(without([cells[:left] for cells in block], layout.names, answers))
-        left -= len(block[0])
-        if left <= 0:
+        types.see(without([cells[:remaining] for cells in block], layout.names, answers))
+        remaining -= len(block[0])
+        if remaining <= 0:
             break
     decimal, doubt = types.decimal(layout.names)
     questions = [doubt] if doubt else []
     if layout.doubtful:
         line = ", ".join(cells[0] for cells in start)
-        told = f"the first line ({line}) looks like data, not like the names of columns"
-        questions.insert(0, Question(told, ("--no-header", "--header")))
+        message = f"the first line ({line}) looks like data, not like the names of columns"
+        questions.insert(0, Question(message, ("--no-header", "--header")))
     columns = tuple(
         _column(types, at, decimal, name, unit, answers)
         for at, (name, unit) in enumerate(zip(layout.names, layout.units, strict=True))
@@ -284,7 +284,7 @@ def _survey(
         or any(column.others_missing or column.marked for column in columns)
         or (answers.dates is None and is_order_guessed(types.ambiguous_dates(*dated)))
     )
-    sampled = left <= 0
+    sampled = remaining <= 0
     if is_open and sampled:
         return _survey(source, layout, answers, only, thorough=True)
     return Form(source, layout, decimal, order, columns, tuple(questions), sampled)
@@ -299,18 +299,18 @@ def _new_types(layout: Layout, answers: Answers) -> ColumnTypes:
 def _date_order(
     types: ColumnTypes, columns: Mapping[int, str], said: Order | None
 ) -> tuple[Order | None, list[Question]]:
-    """Find what comes first in the dates of a file: the same in all columns."""
+    """Determine the date field order, which must be the same for all columns of a file."""
     if not types.ambiguous_dates(*columns):
         return said, []
     fits = types.date_orders(*columns)
     order: Order = said or (fits or ("day",))[0]
     if said is None and len(fits) > 1:
         name = next(name for at, name in columns.items() if len(types.date_orders(at)) > 1)
-        told = f"a date in column {name!r} can begin with the {' or the '.join(fits)}"
-        return order, [Question(told, tuple(f"--dates {each}" for each in fits))]
+        message = f"a date in column {name!r} can begin with the {' or the '.join(fits)}"
+        return order, [Question(message, tuple(f"--dates {candidate}" for candidate in fits))]
     odd = {name: types.no_days(at, order) for at, name in columns.items()}
     begin = f"dates that begin with the {order}"
-    odd = {name: each for name, each in odd.items() if each}
+    odd = {name: cells for name, cells in odd.items() if cells}
     if not odd:
         return order, []
     others = (
@@ -325,9 +325,9 @@ def _column(
     types: ColumnTypes, at: int, decimal: str, name: str, unit: str, answers: Answers
 ) -> Column:
     kind = types.kind(at, decimal, as_words=name in answers.words)
-    beside = types.unit(at, decimal) if kind == "number" else ""
-    unit = beside or ("" if is_missing(unit) else unit)
-    return Column(name, kind, unit, in_cells=bool(beside), none=answers.none_in(name))
+    cell_unit = types.unit(at, decimal) if kind == "number" else ""
+    unit = cell_unit or ("" if is_missing(unit) else unit)
+    return Column(name, kind, unit, in_cells=bool(cell_unit), none=answers.none_in(name))
 
 
 def _about_others(
@@ -339,19 +339,21 @@ def _about_others(
     *,
     may_lack: bool,
 ) -> Iterator[Question]:
-    """Yield what must be asked of cells that are no numbers, dates or times where most others are.
+    """Yield questions about stray cells in columns of mostly numbers, dates or times.
 
-    One question for all columns of a kind, so that an answer settles them all.
+    Columns of the same type share one question, so that a single answer settles them all.
     """
-    limits = {columns[at].name: found for at in taken if (found := types.limit(at, decimal))}
+    limits = {columns[at].name: example for at in taken if (example := types.limit(at, decimal))}
     if limits and answers.limits is None:
-        told = f"{_columns(limits)} limits such as {next(iter(limits.values()))!r} beside numbers"
-        yield Question(told, tuple(f"--limits {each}" for each in LIMITS))
+        message = (
+            f"{_columns(limits)} limits such as {next(iter(limits.values()))!r} beside numbers"
+        )
+        yield Question(message, tuple(f"--limits {choice}" for choice in LIMITS))
     marked: dict[str, Collection[str]] = {}
     kinds: dict[str, dict[str, Collection[str]]] = {}
     for at in taken:
         column = columns[at]
-        what, odd = types.odd_cells(at, decimal)
+        family, odd = types.odd_cells(at, decimal)
         marks = [] if types.unit(at, decimal) else [c for c in odd if bare_mark(c) != c]
         if marks and answers.drop_marks:
             column.kind, column.marked = "number", True
@@ -359,19 +361,19 @@ def _about_others(
             marked[column.name] = marks
         if others := odd.keys() - marks:
             if answers.others_missing:
-                column.take_for(what, types.unit(at, decimal))
+                column.take_for(family, types.unit(at, decimal))
             else:
-                kinds.setdefault(what, {})[column.name] = [c for c in odd if c in others]
-    # A model takes its columns as they are, and there is no table without its label.
+                kinds.setdefault(family, {})[column.name] = [c for c in odd if c in others]
+    # An existing model fixes its columns' types, and the label cannot be left out.
     ways = ("--words", "--leave-out") if may_lack else ()
     if marked:
         yield _mixed("numbers", marked, ways, answers.label, "--drop-marks")
-    for what, cells in kinds.items():
-        yield _mixed(what, cells, ways, answers.label)
+    for family, cells in kinds.items():
+        yield _mixed(family, cells, ways, answers.label)
 
 
 def _columns(names: Collection[str]) -> str:
-    """Return the names of columns in a sentence, with its verb."""
+    """Format column names as the subject and verb of a sentence."""
     shown = ", ".join(map(repr, islice(names, _NAMED)))
     if len(names) == 1:
         return f"column {shown} holds"
@@ -382,29 +384,29 @@ def _columns(names: Collection[str]) -> str:
 def _mixed(
     what: str, odd: Mapping[str, Collection[str]], ways: Sequence[str], label: str, *options: str
 ) -> Question:
-    """Return one question about all cells that are not what nearly all others of a column are.
+    """Build one question about all cells whose type differs from the rest of their column.
 
     Args:
-        what: Those others, such as dates.
-        odd: The cells, by the column's name.
-        ways: Options that take a column, and settle it.
-        label: Name of the column that cannot be left out.
-        options: What also settles it.
+        what: The majority type, such as dates.
+        odd: The stray cells, by column name.
+        ways: The options that resolve the question when given a column name.
+        label: The name of the label column, which cannot be left out.
+        options: Additional answers.
     """
-    cells = dict.fromkeys(cell for each in odd.values() for cell in each)
+    cells = dict.fromkeys(cell for stray in odd.values() for cell in stray)
     few = len(cells) <= _NAMED
     shown = ", ".join(map(repr, islice(cells, _NAMED))) + ("" if few else " …")
     missing = " ".join(f"--missing {cell!r}" for cell in cells) if few else "--others-missing"
-    told = f"{_columns(odd)} {what}, but also {shown}"
+    message = f"{_columns(odd)} {what}, but also {shown}"
     ways = [
         way for way in ways if len(odd) <= _NAMED and (way != "--leave-out" or label not in odd)
     ]
     others = (" ".join(f"{way} {name!r}" for name in odd) for way in ways)
-    return Question(told, (*options, missing, *others))
+    return Question(message, (*options, missing, *others))
 
 
 def without(columns: Block, names: Sequence[str], answers: Answers) -> Block:
-    """Return the cells with those emptied that stand for a missing value, and limits as said."""
+    """Blank out the user's missing-value markers, and apply their choice for bounds."""
     limits = answers.limits
     if limits == "value":
         columns = [[bare_limit(cell) for cell in cells] for cells in columns]
@@ -424,9 +426,9 @@ def read(path: Path, answers: Answers, sink: Sink) -> Form:
     """Read a file into a sink.
 
     Raises:
-        OpenQuestions: some of it can be read in more than one way, and nobody said which is right.
-        TableProblem: it is no table.
-        OSError: it cannot be read.
+        OpenQuestions: If part of the file is ambiguous and `answers` does not resolve it.
+        TableProblem: If the file is not a table.
+        OSError: If the file cannot be read.
     """
     form = checked_form(path, answers, sink)
     if form.questions:
@@ -438,8 +440,8 @@ def checked_form(path: Path, answers: Answers, sink: Sink | None = None) -> Form
     """Return a form that holds for all rows; unless it has questions, `sink` has received them.
 
     Raises:
-        TableProblem: it is no table.
-        OSError: it cannot be read.
+        TableProblem: If the file is not a table.
+        OSError: If the file cannot be read.
     """
     sink = sink or _Discard()
     with suppress(TableProblem):  # the first rows alone are no reason to reject the file
@@ -475,7 +477,7 @@ def _blocks(form: Form, answers: Answers) -> Iterator[Sequence[Cells]]:
 
 
 def _pour(form: Form, answers: Answers, sink: Sink) -> bool:
-    """Read all rows; tell whether the form held to the end."""
+    """Pass all rows to a sink once, and return whether the form held for all of them."""
     readers = [_reader_for(form, column, sink.wants(column)) for column in form.columns]
     # Readers of numbers, dates and times reject a cell of another type; these need their own check.
     counts = {
@@ -484,7 +486,7 @@ def _pour(form: Form, answers: Answers, sink: Sink) -> bool:
         if form.sampled and column.kind in ("words", "yes/no", "empty")
         if column.name not in answers.leave_out
     }
-    most = max(1, min(_ROWS, _NUMBERS // len(readers)))
+    batch_size = max(1, min(_ROWS, _NUMBERS // len(readers)))
     columns, rows = [array("d") for _ in readers], 0
     for block in _blocks(form, answers):
         if not _count_cells(counts, block):
@@ -492,17 +494,17 @@ def _pour(form: Form, answers: Answers, sink: Sink) -> bool:
         for column, read_cells, cells in zip(columns, readers, block, strict=True):
             if read_cells is None:
                 continue
-            found = cells if isinstance(cells, array) else read_cells(cells)
-            if found is None:
+            values = cells if isinstance(cells, array) else read_cells(cells)
+            if values is None:
                 return False
-            column.extend(found if isinstance(found, array) else packed("d", found))
+            column.extend(values if isinstance(values, array) else packed("d", values))
         rows = max(map(len, columns))
-        if rows >= most:  # always as many, as sums depend on what is summed at a time
-            rest = [each[most:] for each in columns]
-            for each in columns:
-                del each[most:]
+        if rows >= batch_size:  # Keep it constant: floating-point sums depend on the batching.
+            rest = [buffer[batch_size:] for buffer in columns]
+            for buffer in columns:
+                del buffer[batch_size:]
             sink.take(columns)
-            columns, rows = rest, rows - most
+            columns, rows = rest, rows - batch_size
     if not _types_hold(form, answers, counts):
         return False
     if rows:

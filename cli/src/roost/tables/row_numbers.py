@@ -1,7 +1,7 @@
-"""Columns that say which row it is, as pandas and R write them beside the data: they teach nothing.
+"""Detecting row index columns, as written by pandas and R, which must not be used as features.
 
-A table that was filtered, shuffled or split keeps the numbers of the rows that are left. Where the
-original was sorted, they tell the class, and on the next table they mean something else.
+A filtered, shuffled or split table keeps its original row numbers. If the original was sorted,
+they leak the class, and they mean something else in any other table.
 """
 
 import math
@@ -18,9 +18,11 @@ from roost.tables.reading import Form
 
 _ROWS: Final = 10_000
 _ENOUGH: Final = 3
-#: What an index without a name is called: by pandas in Parquet, and by pandas and R's readr after
-#: they read their own CSV again.
 _INDEX: Final = re.compile(r"__index_level_\d+__|Unnamed: 0(\.\d+)*|\.\.\.1")
+"""Matches the names given to an unnamed index.
+
+pandas uses them in Parquet, and pandas and R's readr when they read their own CSV back.
+"""
 
 
 def may_be_index(form: Form, at: int) -> bool:
@@ -31,9 +33,9 @@ def may_be_index(form: Form, at: int) -> bool:
 
 
 def about_rows(form: Form, at: int, values: Sequence[float] | None = None) -> str:
-    """Return what a column without a name of its own says of the rows; empty if it is data.
+    """Return the reason to drop an unnamed column as a row index; empty if it is data.
 
-    An index of dates is data. So are names, unless nothing stands above them.
+    An index of dates counts as data. So do row names, unless their header cell is blank.
 
     Args:
         form: The file's form.
@@ -70,10 +72,10 @@ def _first_values(form: Form, at: int) -> list[float]:
 
 
 def _is_left(numbers: Sequence[float]) -> bool:
-    """Tell whether these are row numbers of another table.
+    """Return whether numbers look like row numbers left over from another table.
 
-    Many differ, also where rows were drawn twice or tables were mixed; or tables were put one below
-    the other, so that the numbers grow and begin anew.
+    Either many are distinct, even after resampling or mixing tables, or they mostly increase and
+    occasionally restart, as after concatenating tables.
     """
     falls = sum(map(operator.ge, numbers, islice(numbers, 1, None)))
     if falls * _ENOUGH < len(numbers):

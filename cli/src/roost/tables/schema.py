@@ -1,4 +1,4 @@
-"""What a model for tables takes and gives, by the names of columns."""
+"""The schema of a tabular model: its input columns and its output column."""
 
 import json
 from dataclasses import dataclass
@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from roost.tables.findings import TableProblem
 
-#: The name of a category in fewer rows than this stays on its device (``description.h``).
 MIN_CATEGORY_ROWS: Final = 5
+"""The name of a category in fewer rows than this stays on its device (``description.h``)."""
 
 
 class Source(StrEnum):
@@ -24,15 +24,15 @@ class Source(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Input:
-    """A column that a model learns from.
+    """An input column of a model.
 
     Attributes:
         name: The column's name.
-        kind: What it holds: number, yes/no, date, time or words.
-        unit: Of its numbers, if known.
-        mean: Is taken away from each number; a missing one counts as the mean.
-        scale: What remains is divided by it.
-        words: Each gets an input of its own, 1 where the row has it; a missing or new one has none.
+        kind: Its type: number, yes/no, date, time or words.
+        unit: The unit of its numbers, if known.
+        mean: The value subtracted from each number. It also replaces missing values.
+        scale: The divisor applied after subtracting the mean.
+        words: The categories, one-hot encoded. A missing or unknown one is encoded as all zeros.
     """
 
     name: str
@@ -44,7 +44,7 @@ class Input:
 
     @property
     def width(self) -> int:
-        """How many inputs of the network it takes."""
+        """The number of network inputs that the column occupies."""
         return len(self.words) if self.kind == "words" else 1
 
 
@@ -54,10 +54,10 @@ class Output:
 
     Attributes:
         name: The column's name.
-        classes: One of these; empty for a number.
-        unit: Of the number, if known.
-        mean: Is added to what the network gives, after that was multiplied by the scale.
-        scale: See there.
+        classes: The possible classes; empty for regression.
+        unit: The unit of the predicted number, if known.
+        mean: The offset added to the network's scaled output.
+        scale: The factor applied to the network's output before adding the mean.
     """
 
     name: str
@@ -69,7 +69,7 @@ class Output:
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """A model's inputs in order, and its output. It travels in the model's metadata."""
+    """A model's ordered inputs and its output, stored in the model's metadata."""
 
     inputs: tuple[Input, ...]
     output: Output
@@ -77,23 +77,23 @@ class Schema:
 
     @property
     def sizes(self) -> tuple[int, int]:
-        """Inputs and outputs of the network."""
-        return sum(each.width for each in self.inputs), len(self.output.classes) or 1
+        """The number of network inputs and outputs."""
+        return sum(column.width for column in self.inputs), len(self.output.classes) or 1
 
     def to_json(self) -> str:
-        """Return the schema as a text, alike on every machine."""
+        """Serialize the schema as JSON, identical on every machine."""
         inputs = [
-            {"name": each.name, "kind": each.kind, "words": each.words}
-            if each.kind == "words"
-            else {"name": each.name, "kind": each.kind, **_scaled(each)}
-            for each in self.inputs
+            {"name": column.name, "kind": column.kind, "words": column.words}
+            if column.kind == "words"
+            else {"name": column.name, "kind": column.kind, **_scaled(column)}
+            for column in self.inputs
         ]
         out = self.output
         output = {"name": out.name, **({"classes": out.classes} if out.classes else _scaled(out))}
-        told = {"v": 1, "inputs": inputs, "output": output}
+        fields = {"v": 1, "inputs": inputs, "output": output}
         if self.source is not None:
-            told["source"] = self.source
-        return json.dumps(told, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+            fields["source"] = self.source
+        return json.dumps(fields, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
 
 def _scaled(each: Input | Output) -> dict[str, Any]:
@@ -102,18 +102,20 @@ def _scaled(each: Input | Output) -> dict[str, Any]:
 
 
 def schema_from_json(text: str) -> Schema:
-    """Read what ``Schema.to_json`` wrote.
+    """Parse the output of ``Schema.to_json``.
 
     Raises:
-        TableProblem: it is something else, or of a newer Roost.
+        TableProblem: If the text is not a schema, or comes from a newer release.
     """
     try:
-        told = json.loads(text)
-        if told["v"] != 1:
-            raise TableProblem(f"the schema has version {told['v']}; this Roost knows version 1")
-        inputs = [{**each, "words": tuple(each.get("words", ()))} for each in told["inputs"]]
-        output = {**told["output"], "classes": tuple(told["output"].get("classes", ()))}
-        source = Source(told["source"]) if "source" in told else None
-        return Schema(tuple(Input(**each) for each in inputs), Output(**output), source)
-    except (ValueError, KeyError, TypeError, AttributeError) as problem:
-        raise TableProblem(f"this is no schema of a table: {problem}") from problem
+        fields = json.loads(text)
+        if fields["v"] != 1:
+            raise TableProblem(f"the schema has version {fields['v']}; this Roost knows version 1")
+        inputs = [
+            {**column, "words": tuple(column.get("words", ()))} for column in fields["inputs"]
+        ]
+        output = {**fields["output"], "classes": tuple(fields["output"].get("classes", ()))}
+        source = Source(fields["source"]) if "source" in fields else None
+        return Schema(tuple(Input(**column) for column in inputs), Output(**output), source)
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise TableProblem(f"this is no schema of a table: {error}") from error

@@ -1,4 +1,4 @@
-"""What a sheet's XML says beside the values: formulas never worked out, hidden rows."""
+"""Inspecting an Excel sheet's XML for uncalculated formulas and hidden rows."""
 
 import re
 from collections.abc import Iterator
@@ -12,39 +12,39 @@ from roost.tables.findings import Note, TableProblem
 _BOOK: Final = "xl/workbook.xml"
 _LINKS: Final = "xl/_rels/workbook.xml.rels"
 _PIECE: Final = 1 << 20
-#: A cell with a formula: where it is, its type, and its value if there is one.
 _FORMULA: Final = re.compile(
     rb'<c r="([A-Z]+\d+)"([^>]*)><f\b(?:[^>]*/>|[^>]*>[^<]*</f>)(?:<v>([^<]*)</v>|<v ?/>)?</c>'
 )
+"""Matches a formula cell, capturing its reference, its attributes and any cached value."""
 _HIDDEN: Final = re.compile(rb'<row [^>]*\bhidden="(?:1|true)"[^>/]*>')
 
 
 def look_at_cells(path: Path, sheet: str, notes: list[Note]) -> None:
-    """Refuse formulas that no spreadsheet program worked out, and note hidden rows.
+    """Reject formulas that were never calculated, and add a note about hidden rows.
 
     Args:
-        path: A workbook; only Excel's `.xlsx` tells.
-        sheet: Name of its sheet.
-        notes: Gets what is worth telling.
+        path: A workbook. Only Excel's `.xlsx` format is inspected.
+        sheet: The sheet's name.
+        notes: Receives the findings.
 
     Raises:
-        TableProblem: formulas have no values.
-        BadZipFile: the file is damaged.
+        TableProblem: If formulas have no cached values.
+        BadZipFile: If the file is corrupt.
     """
     with ZipFile(path) as archive:
         part = _part(archive, sheet)
         if part not in archive.namelist():
             return
         hidden, values, first = 0, set[bytes](), b""
-        for piece in _cells(archive, part):
-            hidden += len(_HIDDEN.findall(piece))
-            for cell, about, value in _FORMULA.findall(piece):
-                if not value and b't="str"' not in about:  # which may be an empty text
+        for chunk in _cells(archive, part):
+            hidden += len(_HIDDEN.findall(chunk))
+            for cell, attributes, value in _FORMULA.findall(chunk):
+                if not value and b't="str"' not in attributes:  # A string result may be empty.
                     raise _not_worked_out(path, cell)
                 first = first or cell
                 values.add(value)
-        is_due = b'fullCalcOnLoad="1"' in archive.read(_BOOK)
-    if values == {b"0"} and is_due:  # as XlsxWriter writes each formula
+        needs_recalc = b'fullCalcOnLoad="1"' in archive.read(_BOOK)
+    if values == {b"0"} and needs_recalc:  # XlsxWriter stores 0 for every formula.
         raise _not_worked_out(path, first)
     if hidden:
         rows = "1 hidden row is" if hidden == 1 else f"{hidden} hidden rows are"
@@ -60,24 +60,24 @@ def _not_worked_out(path: Path, cell: bytes) -> TableProblem:
 
 
 def _part(archive: ZipFile, sheet: str) -> str:
-    """Return the place of a sheet's XML in the archive; empty if it cannot be found."""
+    """Return the path of a sheet's XML in the archive; empty if it cannot be found."""
     try:
-        book, links = (ET.fromstring(archive.read(each)) for each in (_BOOK, _LINKS))  # noqa: S314 - expat limits what entities become
+        book, links = (ET.fromstring(archive.read(name)) for name in (_BOOK, _LINKS))  # noqa: S314 - expat limits what entities become
     except (BadZipFile, KeyError, ET.ParseError):
         return ""
     ids = (
         value
-        for each in book.iter()
-        for key, value in each.items()
-        if each.get("name") == sheet and key.endswith("}id")
+        for element in book.iter()
+        for key, value in element.items()
+        if element.get("name") == sheet and key.endswith("}id")
     )
-    wanted = next(ids, None)
-    targets = {each.get("Id"): each.get("Target", "") for each in links}
-    return str(PurePosixPath("/xl", targets.get(wanted, "")))[1:]
+    relation_id = next(ids, None)
+    targets = {element.get("Id"): element.get("Target", "") for element in links}
+    return str(PurePosixPath("/xl", targets.get(relation_id, "")))[1:]
 
 
 def _cells(archive: ZipFile, part: str) -> Iterator[bytes]:
-    """Yield the XML of whole cells, some thousand at a time."""
+    """Yield a sheet's XML in chunks that end at cell boundaries."""
     with archive.open(part) as file:
         rest = b""
         while piece := file.read(_PIECE):

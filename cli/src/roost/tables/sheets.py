@@ -1,6 +1,6 @@
-"""The rows of a spreadsheet of Excel or LibreOffice, as they are seen there.
+"""Reading the rows of an Excel or LibreOffice sheet as they appear in the application.
 
-What reads it is installed only where it is wanted: python-calamine.
+This requires python-calamine, an optional dependency.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from python_calamine import CalamineSheet, CalamineWorkbook
 
 _ZIP: Final = b"PK"
-#: What a zip archive is, by a file in it.
 _KINDS: Final = (
     ("xl/", ""),
     ("content.xml", ""),
@@ -29,10 +28,11 @@ _KINDS: Final = (
     ("[Content_Types].xml", "no Excel workbook: save its table as CSV"),
     ("", "a zip archive: unpack it first"),
 )
-#: Columns and rows of a table, at least; what has less is a note.
+"""Member name prefixes that identify a zip archive, each with its error; empty for a workbook."""
 _SMALLEST: Final = 2
-#: In the list of contents of an old container: a new workbook is in it, shut with a password.
+"""The minimum number of columns and rows in a table; a smaller sheet is just a note."""
 _SHUT: Final = "EncryptedPackage".encode("utf-16-le")
+"""The directory entry of a legacy container that holds a password-protected workbook."""
 
 
 def sheet_rows(path: Path, sheet: str | None, notes: list[Note]) -> Iterator[Iterable[Any]]:
@@ -40,13 +40,13 @@ def sheet_rows(path: Path, sheet: str | None, notes: list[Note]) -> Iterator[Ite
 
     Args:
         path: The workbook.
-        sheet: Name of the sheet; None: the only one that is shown and has cells.
-        notes: Gets what is worth telling.
+        sheet: The sheet's name; None selects the only visible sheet that has cells.
+        notes: Receives findings about the sheet.
 
     Raises:
-        TableProblem: python-calamine is not installed, or the file is damaged or no workbook.
-        OpenQuestions: several sheets have cells.
-        OSError: it cannot be read.
+        TableProblem: If python-calamine is missing, or the file is corrupt or not a workbook.
+        OpenQuestions: If several sheets have cells.
+        OSError: If the file cannot be read.
     """
     with path.open("rb") as file:
         is_zip = file.read(2) == _ZIP
@@ -62,43 +62,51 @@ def sheet_rows(path: Path, sheet: str | None, notes: list[Note]) -> Iterator[Ite
             "what reads it: pip install -U python-calamine"
         )
     try:
-        with path.open("rb") as file:  # by its content, whatever its name ends with
+        with path.open("rb") as file:  # Detect the format by content, not by extension.
             book = calamine.load_workbook(file)
             visible = calamine.SheetVisibleEnum.Visible
-            shown = [each.name for each in book.sheets_metadata if each.visible == visible]
-            chosen = _chosen(path.name, book, shown, sheet)
-            found = book.get_sheet_by_name(chosen)
-        merged = found.merged_cell_ranges or []
+            visible_names = [
+                metadata.name for metadata in book.sheets_metadata if metadata.visible == visible
+            ]
+            chosen = _chosen(path.name, book, visible_names, sheet)
+            worksheet = book.get_sheet_by_name(chosen)
+        merged = worksheet.merged_cell_ranges or []
         if is_zip:
             look_at_cells(path, chosen, notes)
             merged = merged or merged_cells(path, chosen)
-    except (calamine.CalamineError, BadZipFile, ParseError, zlib.error) as problem:
-        raise _refusal(path, problem) from problem
-    yield from _unmerged(found, merged) if merged else found.iter_rows()
+    except (calamine.CalamineError, BadZipFile, ParseError, zlib.error) as error:
+        raise _refusal(path, error) from error
+    yield from _unmerged(worksheet, merged) if merged else worksheet.iter_rows()
 
 
 def _check_contents(path: Path) -> None:
-    """Refuse a zip archive that is no workbook."""
+    """Reject a zip archive that is not a workbook."""
     try:
         with ZipFile(path) as archive:
             names = archive.namelist()
-    except BadZipFile as problem:
-        raise _refusal(path, problem) from problem
-    what = next(what for start, what in _KINDS if any(name.startswith(start) for name in names))
-    if what:
-        raise TableProblem(f"{path.name} is {what}")
+    except BadZipFile as error:
+        raise _refusal(path, error) from error
+    description = next(
+        description
+        for start, description in _KINDS
+        if any(name.startswith(start) for name in names)
+    )
+    if description:
+        raise TableProblem(f"{path.name} is {description}")
 
 
 def _refusal(path: Path, problem: Exception) -> TableProblem:
-    """Return what hinders the reading of a workbook, with what helps."""
+    """Build an error that explains why a workbook cannot be read, and how to fix it."""
     if "password" in str(problem) or _SHUT in path.read_bytes():
-        what = "has a password: save it without one, or its sheet as CSV"
+        reason = "has a password: save it without one, or its sheet as CSV"
     elif "Cell limit" in str(problem):
-        what = "has too many cells, most of them empty: delete what stands far below or beside the "
-        what += "table, or save its sheet as CSV"
+        reason = (
+            "has too many cells, most of them empty: delete what stands far below or beside the "
+        )
+        reason += "table, or save its sheet as CSV"
     else:
-        what = f"is no workbook, or damaged or cut off: save or download it again ({problem})"
-    return TableProblem(f"{path.name} {what}")
+        reason = f"is no workbook, or damaged or cut off: save or download it again ({problem})"
+    return TableProblem(f"{path.name} {reason}")
 
 
 def _chosen(file: str, book: CalamineWorkbook, shown: list[str], wanted: str | None) -> str:
@@ -114,9 +122,9 @@ def _chosen(file: str, book: CalamineWorkbook, shown: list[str], wanted: str | N
         name for name, size in sizes.items() if any(size)
     ]
     if len(filled) > 1:
-        told = f"the workbook has {len(filled)} sheets: {', '.join(filled)}"
+        message = f"the workbook has {len(filled)} sheets: {', '.join(filled)}"
         options = tuple(f"--sheet {name!r}" for name in filled)
-        raise OpenQuestions(file, [Question(told, options)])
+        raise OpenQuestions(file, [Question(message, options)])
     return next(iter(filled or shown or names))
 
 
@@ -125,10 +133,10 @@ def _size(sheet: CalamineSheet) -> tuple[int, int]:
 
 
 def _unmerged(sheet: CalamineSheet, merged: Ranges) -> Iterator[list[Any]]:
-    """Yield a sheet's rows, each cell of a merged one with its value, as people read it.
+    """Yield a sheet's rows, copying the value of a merged range to the cells that it covers.
 
-    Above the data only those beside it get it, as one name above several columns that have the
-    same names below it, or none. A title above all columns stays one cell.
+    In the data, values are copied down a column. In the header, they are copied only across, for a
+    group name above columns whose own names repeat or are blank. A full-width title stays one cell.
     """
     first = (sheet.start or (0, 0))[1]
     ranges = {(top, left - first): (end, right - first) for (top, left), (end, right) in merged}
@@ -150,5 +158,5 @@ def _unmerged(sheet: CalamineSheet, merged: Ranges) -> Iterator[list[Any]]:
 
 
 def _names(row: list[Any]) -> bool:
-    """Tell whether a row alone names all columns."""
+    """Return whether a row has a distinct, non-empty name for every column."""
     return "" not in row and len(set(row)) == len(row)

@@ -1,4 +1,4 @@
-"""A file's rows, some hundred or thousand at a time, whatever the size of the file."""
+"""Streaming a file's rows in blocks, so that memory use does not depend on the file's size."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ from roost.tables.layout import LONGEST_CELL, FixedWidth, Layout, literal_rows
 
 __all__ = ["ROWS", "Block", "Source", "StrayQuotesError", "cut"]
 
-#: Of a block, at most; as text they take some 80 bytes each.
 _CELLS: Final = 200_000
-#: Of a block; the cells of more do not stay in the processor's cache, and take twice the time.
+"""The maximum number of cells in a block; each takes about 80 bytes as a string."""
 ROWS: Final = 500
-#: What csv says of quotes, and what that means.
+"""The default rows per block. Larger blocks overflow the CPU cache and take twice as long."""
 _TOLD: Final = (
     ("end of data", "a quote is not closed, or the file is cut off"),
     ("expected after", 'a quote within quotes must be written twice, as ""'),
 )
+"""Fragments of the csv module's quoting errors, each with a clearer message."""
 
 
-#: Some rows that follow each other, blank ones left out: the cells of each column.
 Block = Sequence[Sequence[str]]
+"""Consecutive non-blank rows, stored as the cells of each column."""
 T = TypeVar("T")
 
 
@@ -61,18 +61,17 @@ class Source:
     def blocks(
         self, layout: Layout, quick: Callable[[str], T | None] | None = None, most: int = ROWS
     ) -> Iterator[Block | T]:
-        """Yield the rows of data.
+        """Yield the data rows in blocks.
 
         Args:
-            layout: Where the cells are.
-            quick: Makes something else of many plain lines, as `_plain` returns them, in less time;
-                returns None if it cannot.
-            most: Rows of a block.
+            layout: The position of the cells.
+            quick: A faster parser for plain lines, as returned by `_plain`. It returns None to
+                defer to the general parser.
+            most: The maximum number of rows per block.
 
         Raises:
-            TableProblem: a row has fewer or more cells than there are columns, or the file is not
-                cut into cells as such a file is.
-            StrayQuotesError: the file must be read with `Layout.literal_quotes`.
+            TableProblem: If a row has the wrong number of cells, or the file is malformed.
+            StrayQuotesError: If the file must be read with `Layout.literal_quotes`.
         """
         step = max(1, min(most, _CELLS // len(layout.names)))
         quotes_checked = False
@@ -93,11 +92,11 @@ class Source:
                         block = _columns(parsed, layout)
                     if block:
                         yield block
-            except csv.Error as problem:
+            except csv.Error as error:
                 # With other separators, an unclosed quote suggests a truncated file.
-                if layout.separator in "\t|" or "end of data" not in str(problem):
+                if layout.separator in "\t|" or "end of data" not in str(error):
                     self._check_quotes(layout)
-                raise self._refusal(layout) from problem
+                raise self._refusal(layout) from error
 
     def _check_quotes(self, layout: Layout) -> None:
         """Raise `StrayQuotesError` if every line is a complete row when quotes are ignored."""
@@ -117,7 +116,7 @@ class Source:
         return self.path.open(newline="", encoding=self.encoding, errors="replace")
 
     def _refusal(self, layout: Layout) -> TableProblem:
-        """Return what is wrong with the first row that cannot be read, and its last line."""
+        """Reread the file and build an error for the first malformed row, with its line number."""
         with self._open() as file:
             rows = _reader(file, layout)
             line = layout.skipped
@@ -126,13 +125,15 @@ class Source:
                 for row in rows:
                     line += 1
                     _fitted(row, len(layout.names))
-            except csv.Error as problem:
-                told = next((told for said, told in _TOLD if said in str(problem)), str(problem))
-                is_short = isinstance(problem, _OddRow) and len(row) < len(layout.names)
-                told += "; the file may be cut off" if is_short and not next(file, "") else ""
-                if isinstance(problem, _OddRow) and layout.separator == " ":
-                    told += "; align the columns, or put values with spaces in double quotes"
-                return TableProblem(f"{self.path.name}, line {_lines_read(rows, line)}: {told}")
+            except csv.Error as error:
+                message = next(
+                    (message for fragment, message in _TOLD if fragment in str(error)), str(error)
+                )
+                is_short = isinstance(error, _OddRow) and len(row) < len(layout.names)
+                message += "; the file may be cut off" if is_short and not next(file, "") else ""
+                if isinstance(error, _OddRow) and layout.separator == " ":
+                    message += "; align the columns, or put values with spaces in double quotes"
+                return TableProblem(f"{self.path.name}, line {_lines_read(rows, line)}: {message}")
         return TableProblem(f"{self.path.name} changed while it was read")
 
 
@@ -156,9 +157,9 @@ def _skip(rows: Iterator[list[str]], count: int) -> None:
 
 
 def _plain(lines: Sequence[str], layout: Layout) -> str:
-    """Return lines as one text if all that they hold is cells and separators, else nothing."""
+    """Join lines that need no quote, blank-line or length handling; otherwise return ""."""
     text = "".join(lines)
-    if "\r" in text:  # which is found sooner than two signs
+    if "\r" in text:  # Searching for one character is faster than for two.
         text = text.replace("\r\n", "\n")
     text = text.removesuffix("\n")
     sizes = {*map(len, lines)}
@@ -169,12 +170,12 @@ def _plain(lines: Sequence[str], layout: Layout) -> str:
 
 
 def cut(text: str, layout: Layout) -> list[str] | None:
-    """Return the cells of plain lines, row by row, as csv does, which takes five times as long.
+    """Split plain lines into a flat list of cells, five times faster than the csv module.
 
-    None if some line has more or fewer of them than there are columns.
+    Return None if a line has the wrong number of cells.
     """
     width, end = len(layout.names), f"{layout.separator}\n{layout.separator}"
-    # The end of a line becomes a cell. If all are where they should be, all lines are as wide.
+    # Each line end becomes a cell. If all are in the expected positions, the widths are equal.
     cells = text.replace("\n", end).split(layout.separator)
     ends = text.count("\n")
     are_alike = len(cells) + 1 == (width + 1) * (ends + 1)
@@ -185,7 +186,7 @@ def cut(text: str, layout: Layout) -> list[str] | None:
 
 
 def _columns(rows: list[list[str]], layout: Layout) -> Block:
-    """Return the cells of the rows that have some."""
+    """Transpose the non-blank rows into columns."""
     width = len(layout.names)
     if set(map(len, rows)) != {width}:
         rows = [_fitted(row, width) for row in rows]

@@ -1,4 +1,4 @@
-"""Which encoding a file's text has."""
+"""Detecting the text encoding of a file."""
 
 import codecs
 import unicodedata
@@ -10,32 +10,32 @@ from roost.tables.code_pages import rank_pages
 from roost.tables.findings import TableProblem
 from roost.tables.formats import START, check_start
 
-#: What is read for a byte that the encoding does not have.
 DAMAGED: Final = "\ufffd"
+"""The replacement character, which stands for bytes that cannot be decoded."""
 
 _MARKS: Final = (
     (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # before UTF-16, whose mark is its beginning
+    (codecs.BOM_UTF32_LE, "utf-32"),  # Before UTF-16, whose BOM is a prefix of this one.
     (codecs.BOM_UTF32_BE, "utf-32"),
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
 _PIECE: Final = 1 << 17
-#: Bytes of lines with letters beyond English that a guess takes.
 _TELLING: Final = 1 << 15
+"""The number of bytes of non-ASCII lines to sample when guessing a code page."""
 _MANY: Final = 0.1
 
 
 def find_encoding(path: Path, known: Collection[str] = ()) -> str:
-    """Return the encoding of a text file: by its mark, else UTF-8 if all of it is, else a guess.
+    """Return a file's encoding: from its BOM, else UTF-8 if it is valid, else a guess.
 
     Args:
         path: The file.
-        known: Names of columns, or other words that should be in it.
+        known: Column names, or other words that the file should contain.
 
     Raises:
-        TableProblem: it is no text.
-        OSError: it cannot be read.
+        TableProblem: If the file is not text.
+        OSError: If the file cannot be read.
     """
     with path.open("rb") as file:
         start = file.read(START)
@@ -47,14 +47,16 @@ def find_encoding(path: Path, known: Collection[str] = ()) -> str:
         if wide:
             return wide
         if b"\0" in start:
-            told = f"{path.name} is no text: it holds binary zeros"
-            raise TableProblem(f"{told}. Save its table as CSV, or copy it again if it was cut off")
+            message = f"{path.name} is no text: it holds binary zeros"
+            raise TableProblem(
+                f"{message}. Save its table as CSV, or copy it again if it was cut off"
+            )
         decoder = codecs.getincrementaldecoder("utf-8")()
-        piece = start
+        chunk = start
         try:
-            while piece:
-                decoder.decode(piece)
-                piece = file.read(_PIECE)
+            while chunk:
+                decoder.decode(chunk)
+                chunk = file.read(_PIECE)
             decoder.decode(b"", final=True)
         except UnicodeDecodeError:
             return "utf-8" if _is_damaged(path) else _guessed(path, known)
@@ -62,13 +64,13 @@ def find_encoding(path: Path, known: Collection[str] = ()) -> str:
 
 
 def _guessed(path: Path, known: Collection[str]) -> str:
-    """Return the code page that the lines with letters beyond English speak for."""
-    telling: list[bytes] = []
+    """Guess a file's code page from its non-ASCII lines."""
+    sample: list[bytes] = []
     with path.open("rb") as file:
         lines = (line for piece in file for line in piece.split(b"\r") if not line.isascii())
-        while sum(map(len, telling)) < _TELLING and (line := next(lines, b"")):
-            telling.append(line[:_TELLING])
-    pages = rank_pages(b"\n".join(telling), [composed(word) for word in known])
+        while sum(map(len, sample)) < _TELLING and (line := next(lines, b"")):
+            sample.append(line[:_TELLING])
+    pages = rank_pages(b"\n".join(sample), [composed(word) for word in known])
     return next((page for page in pages if _is_text_of(path, page)), pages[0])
 
 
@@ -91,31 +93,31 @@ def _is_damaged(path: Path) -> bool:
 
 
 def check_encoding(path: Path, encoding: str) -> None:
-    """Refuse an encoding that a file contradicts.
+    """Check that a file can be decoded with an encoding.
 
     Raises:
-        TableProblem: no encoding is called so, or some bytes mean nothing in it.
-        OSError: it cannot be read.
+        TableProblem: If the encoding is unknown, or some bytes are invalid in it.
+        OSError: If the file cannot be read.
     """
     try:
         with path.open("rb") as file:
             decoder = codecs.getincrementaldecoder(encoding)()
-            while piece := file.read(_PIECE):
-                decoder.decode(piece)
-    except LookupError as problem:
-        raise TableProblem(f"{path.name}: no encoding is called {encoding!r}") from problem
-    except UnicodeDecodeError as problem:
-        what = f"{path.name} is not {encoding}: name its encoding with --encoding"
-        raise TableProblem(what) from problem
+            while chunk := file.read(_PIECE):
+                decoder.decode(chunk)
+    except LookupError as error:
+        raise TableProblem(f"{path.name}: no encoding is called {encoding!r}") from error
+    except UnicodeDecodeError as error:
+        message = f"{path.name} is not {encoding}: name its encoding with --encoding"
+        raise TableProblem(message) from error
 
 
 def composed(text: str) -> str:
-    """Return a text with each accent in its letter, as most systems write it."""
+    """Normalize text to NFC, which composes letters with their accents as most systems do."""
     return text if text.isascii() else unicodedata.normalize("NFC", text)
 
 
 def _wide(start: bytes) -> str:
-    """Return UTF-16's name if only every other byte is zero, as in separators and digits."""
+    """Detect UTF-16 without a BOM by zeros in only odd or only even bytes; else return ""."""
     half = len(start) // 2
     if not half:
         return ""

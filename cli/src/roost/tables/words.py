@@ -1,4 +1,4 @@
-"""When two words are one that was written in two ways.
+"""Matching categories that differ only in spelling.
 
 The training guest compares a device's words with a model's by the same rules (``alike.c``).
 """
@@ -8,21 +8,21 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
-#: Latin letters among Chinese and Japanese ones are often wide.
 _WIDE: Final = {code: code - 0xFEE0 for code in range(0xFF01, 0xFF5F)}
-#: Also without the marks that nobody sees.
+"""Translates full-width Latin letters, which are common in Chinese and Japanese text, to ASCII."""
 _USUAL: Final = _WIDE | {0xAD: None, 0x200B: None, 0xFEFF: None}
-#: A table may have numbers where others have words.
+"""Like `_WIDE`, but also removes invisible characters."""
 _YES_NO: Final = {"0": "no", "1": "yes", "no": "0", "yes": "1"}
-#: In RE2 syntax: the characters that `str.split` splits at, and those that `key_of` removes.
+"""Equivalent boolean spellings, since some tables use digits where others use words."""
 _SPACE: Final = r"\t-\r\x1c-\x1f\x{85}\p{Z}"
+"""In RE2 syntax: the characters that `str.split` splits at, and those that `key_of` removes."""
 _INVISIBLE: Final = r"\x{ad}\x{200b}\x{feff}"
 
 
 def key_of(word: str) -> str:
-    """Return what words have in common that differ in writing alone.
+    """Return a normalized key that is the same for all spelling variants of a word.
 
-    That is letter case, spaces, how letters are composed, and a full stop at the end.
+    It ignores case, spacing, Unicode composition and a trailing full stop.
     """
     if not word.isascii():
         word = unicodedata.normalize("NFC", word).translate(_USUAL)
@@ -30,22 +30,22 @@ def key_of(word: str) -> str:
 
 
 def groups(words: Iterable[str]) -> list[list[str]]:
-    """Return the words that are one each, in their order."""
-    found: dict[str, list[str]] = {}
+    """Group words that are spelling variants of each other, preserving their order."""
+    by_key: dict[str, list[str]] = {}
     for word in dict.fromkeys(words):
-        found.setdefault(key_of(word), []).append(word)
-    return [*found.values()]
+        by_key.setdefault(key_of(word), []).append(word)
+    return [*by_key.values()]
 
 
 class Known:
-    """The words that a model knows, found in other spellings, too."""
+    """A lookup of a model's categories that also accepts their spelling variants."""
 
     def __init__(self, words: Sequence[str]) -> None:
         self._places = {word: place for place, word in enumerate(words)}
         self._keys = {key_of(group[0]): group for group in groups(words)}
 
     def place(self, word: str) -> int | None:
-        """Return the place of a word; None if it is new, or could be several."""
+        """Return a category's index, or None if it is unknown or ambiguous."""
         if word in self._places:
             return self._places[word]
         alike = self._keys.get(key_of(word), [_YES_NO.get(word, "")])
@@ -89,24 +89,26 @@ def _escaped(text: str) -> str:
 
 
 def united(tables: Sequence[Collection[str]], exact: Sequence[bool]) -> dict[str, str]:
-    """Return for each word of some tables the one that stands for it in all of them.
-
-    That is the spelling that most tables have.
+    """Map each category in the tables to its canonical spelling, the one that most tables use.
 
     Args:
-        tables: The words of each table.
-        exact: Whether a table tells words apart that differ in writing alone. Then all do.
+        tables: The categories of each table.
+        exact: For each table, whether it keeps spelling variants distinct. Variants that one table
+            distinguishes stay distinct in all.
     """
-    often = Counter(word for words in tables for word in {*words})
-    found = groups(sorted(often))
-    same: dict[str, str] = {}
-    for group in found:
-        apart = any(
+    table_counts = Counter(word for words in tables for word in {*words})
+    variant_groups = groups(sorted(table_counts))
+    canonical: dict[str, str] = {}
+    for group in variant_groups:
+        keep_distinct = any(
             is_exact and len({*group} & {*words}) > 1
             for words, is_exact in zip(tables, exact, strict=True)
         )
-        most = max(group, key=lambda word: often[word])
-        same |= {word: word if apart or len(found) == 1 else most for word in group}
-    if same.keys() <= _YES_NO.keys() and same.keys() & {"no", "yes"}:
-        same |= {word: _YES_NO[word] for word in same.keys() & {"0", "1"}}
-    return same
+        most_common = max(group, key=lambda word: table_counts[word])
+        canonical |= {
+            word: word if keep_distinct or len(variant_groups) == 1 else most_common
+            for word in group
+        }
+    if canonical.keys() <= _YES_NO.keys() and canonical.keys() & {"no", "yes"}:
+        canonical |= {word: _YES_NO[word] for word in canonical.keys() & {"0", "1"}}
+    return canonical

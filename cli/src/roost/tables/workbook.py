@@ -1,4 +1,4 @@
-"""Tables that are no text, such as a workbook's sheet or a Parquet file, written out as text."""
+"""Converting other table formats, such as workbooks, Parquet and JSON, to CSV."""
 
 import csv
 import datetime as dt
@@ -15,46 +15,46 @@ from roost.tables.formats import START
 from roost.tables.json_rows import json_rows
 from roost.tables.sheets import sheet_rows
 
-#: What reads a file, by how it begins.
 _READERS: Final = (
     (rb"PK\x03\x04|\xd0\xcf\x11\xe0", sheet_rows),
     (rb"PAR1|ARROW1|ORC", columnar_rows),
     (rb'(?:\xef\xbb\xbf)?\s*(?:\{\s*"|\[\s*\{\s*")', json_rows),
 )
+"""The reader for each pattern of leading bytes."""
 
 
 @contextmanager
 def as_text(
     path: Path, sheet: str | None = None, notes: list[Note] | None = None
 ) -> Iterator[Path]:
-    """Yield a file with the table as text, of the same name: the file itself if it is text.
+    """Provide a table as a text file: the file itself, or a temporary CSV with the same name.
 
     Args:
         path: The file.
-        sheet: Which sheet of a workbook; None: the only one that is shown and has cells.
-        notes: Gets what is worth telling of the file.
+        sheet: For a workbook, the sheet; None selects the only visible sheet that has cells.
+        notes: Receives findings about the file.
 
     Raises:
-        TableProblem: what reads such a file is not installed, or the file is damaged.
-        OpenQuestions: several sheets have cells.
-        OSError: it cannot be read.
+        TableProblem: If the required reader is not installed, or the file is corrupt.
+        OpenQuestions: If several sheets have cells.
+        OSError: If the file cannot be read.
     """
     with path.open("rb") as file:
         start = file.read(START)
-    rows = next((read for begins, read in _READERS if re.match(begins, start)), None)
-    if rows is None:
+    read_rows = next((read for pattern, read in _READERS if re.match(pattern, start)), None)
+    if read_rows is None:
         yield path
         return
     with TemporaryDirectory(prefix="roost-table-") as folder:
         text = Path(folder) / path.name
         with text.open("w", newline="", encoding="utf-8") as out:
-            found = rows(path, sheet, [] if notes is None else notes)
-            csv.writer(out).writerows(map(_shown, row) for row in found)
+            rows = read_rows(path, sheet, [] if notes is None else notes)
+            csv.writer(out).writerows(map(_shown, row) for row in rows)
         yield text
 
 
 def _shown(cell: Any) -> str:
-    """Return a cell as text that is read as the same value again."""
+    """Format a cell as text that parses back to the same value."""
     if cell is None:
         return ""
     if isinstance(cell, bool):
