@@ -1,4 +1,4 @@
-"""Why participants delivered no update, from the states of their tasks."""
+"""Explaining why participants delivered no update, based on their tasks' states."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -13,16 +13,16 @@ from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.wire.ids import ID_PATTERN
-from roost.wire.names import some as some  # noqa: PLC0414 - programs have it from here
+from roost.wire.names import some as some  # noqa: PLC0414 - re-exported for existing callers
 
 _NO_FAULT = ("accepted", "missing", "masked", "not_asked")
-#: Participants whose tasks are looked up; a round may have invited thousands.
 _LOOKED_UP = 20
+"""The maximum number of participants' tasks to look up; a round may invite thousands."""
 _NAMED = 8
-#: Of a task that was cut off, or that still runs.
 _TOO_LONG = (FailureReason.TIME_LIMIT, TaskStatus.EXPIRED, None)
-#: As `roost.train` names what a script prints.
+"""The reasons of a task that timed out, or None for one that is still running."""
 _PRINTED = "printed"
+"""The progress key under which `roost.train` reports a script's last output."""
 _MISFIT_HINT = (
     "  a likely cause is data that does not fit the model. For tables, compare the columns that "
     "`roost data import` and `roost model init` printed, and give both the same options, such as "
@@ -31,34 +31,34 @@ _MISFIT_HINT = (
 
 
 def kind(verdict: str) -> str:
-    """The name of a verdict, without the words that may follow it."""
+    """Return a verdict's name, without the explanation that may follow it."""
     return verdict.partition(":")[0]
 
 
 def fault_lines(wire: Wire, report: RoundComplete | RoundState) -> list[str]:
-    """A few lines about the participants that failed, for people.
+    """Return a few human-readable lines about the participants that failed.
 
-    Each reason is given once, and not at all if the report's own message gives it.
+    Each reason appears once, and is omitted if the report's message already contains it.
 
     Args:
-        wire: to the broker that keeps the states of tasks.
-        report: the round's outcome, or its state.
+        wire: The connection to the broker that retains the task states.
+        report: The round's outcome or state.
     """
     faults = faults_of(report)
-    known = _task_states(wire, report, list(faults)[:_LOOKED_UP])
-    alike: dict[tuple[str, ...], list[str]] = {}
-    for who, why in faults.items():
-        more = _more(known[who], why) if who in known else []
-        alike.setdefault((why, *more), []).append(who)
+    states = _task_states(wire, report, list(faults)[:_LOOKED_UP])
+    by_reason: dict[tuple[str, ...], list[str]] = {}
+    for device, reason in faults.items():
+        details = _more(states[device], reason) if device in states else []
+        by_reason.setdefault((reason, *details), []).append(device)
     lines = []
-    for (why, *more), names in alike.items():
-        line = f"{some(names, _NAMED)}: {why}"
-        if more or line not in (report.message or ""):
-            lines += [f"  {line}", *(f"    {text}" for text in more)]
-    if _is_private_guest_round(report) and any(map(_failed_without_details, known.values())):
+    for (reason, *details), names in by_reason.items():
+        line = f"{some(names, _NAMED)}: {reason}"
+        if details or line not in (report.message or ""):
+            lines += [f"  {line}", *(f"    {text}" for text in details)]
+    if _is_private_guest_round(report) and any(map(_failed_without_details, states.values())):
         lines.append(_MISFIT_HINT)
-    if known:
-        task_id = next(iter(known.values())).task_id
+    if states:
+        task_id = next(iter(states.values())).task_id
         lines.append(f"  `roost task show {task_id}` shows the details of such a task")
     return lines
 
@@ -75,53 +75,57 @@ def _failed_without_details(state: TaskState) -> bool:
 
 
 def faults_of(report: RoundComplete | RoundState) -> Mapping[str, str]:
-    """Participants that failed, each with the reason the coordinator gives."""
-    said = report.verdicts if isinstance(report, RoundComplete) else report.failed
-    return {who: why for who, why in sorted(said.items()) if kind(why) not in _NO_FAULT}
+    """Return the participants that failed, each with the coordinator's reason."""
+    reasons = report.verdicts if isinstance(report, RoundComplete) else report.failed
+    return {
+        device: reason
+        for device, reason in sorted(reasons.items())
+        if kind(reason) not in _NO_FAULT
+    }
 
 
 def _task_states(
     wire: Wire, report: RoundComplete | RoundState, names: Iterable[str]
 ) -> dict[str, TaskState]:
-    """The tasks of these participants that ended without success."""
-    ids = {who: task_of(report, who) for who in names if re.fullmatch(ID_PATTERN, who)}
+    """Return the states of these participants' tasks that ended unsuccessfully."""
+    ids = {device: task_of(report, device) for device in names if re.fullmatch(ID_PATTERN, device)}
     return {
-        who: state
-        for who, state in states_of(wire, ids).items()
+        device: state
+        for device, state in states_of(wire, ids).items()
         if state.state.final and state.state is not TaskStatus.SUCCEEDED
     }
 
 
 def _more(state: TaskState, said: str) -> list[str]:
-    """The task's message and what its program complained of, if `said` does not hold them yet."""
+    """Return the task's message and its program's error, unless `said` already contains them."""
     cause = complaint(state.stderr_tail or "")
-    # "it ended with exit code 2" is nothing new beside the reason and the program's own words.
-    known = cause and state.reason == FailureReason.EXIT_CODE
-    message = "" if known else state.message or ""
-    told = [message, "" if cause in message else cause, still_ran(state) or ""]
-    return [text.strip() for text in dict.fromkeys(told) if text.strip() not in said]
+    # "it ended with exit code 2" adds nothing to the reason and the program's own error.
+    is_redundant = cause and state.reason == FailureReason.EXIT_CODE
+    message = "" if is_redundant else state.message or ""
+    details = [message, "" if cause in message else cause, still_ran(state) or ""]
+    return [text.strip() for text in dict.fromkeys(details) if text.strip() not in said]
 
 
 def still_ran(state: TaskState) -> str | None:
-    """What a program printed last whose time was up, since it may hang; None for other ends."""
+    """Describe the last output of a program that timed out and may be hanging; else None."""
     if not state.attempt or state.reason not in _TOO_LONG or state.state is TaskStatus.SUCCEEDED:
         return None
     printed = (state.progress or {}).get(_PRINTED)
-    said = f"It printed last: {printed}" if printed else "It printed nothing"
-    return f"{said}. If it should be done by then, it hangs there"
+    last_output = f"It printed last: {printed}" if printed else "It printed nothing"
+    return f"{last_output}. If it should be done by then, it hangs there"
 
 
 def task_fault(state: TaskState) -> str:
-    """Why a task ended without success, and all that is kept of its program's standard error."""
-    why = state.message or state.reason or state.state.value
+    """Explain why a task failed, including all of its retained standard error."""
+    reason = state.message or state.reason or state.state.value
     stderr = readable(state.stderr_tail or "").strip()
     if not stderr:
-        return why
-    # "exit code 1: ValueError: …" says nothing beside the traceback that ends so.
+        return reason
+    # "exit code 1: ValueError: …" adds nothing to a traceback that ends with that error.
     cause = complaint(stderr)
     if stderr.splitlines()[-1].strip() not in cause:
-        stderr = f"{stderr}\n{cause}"  # people read the end first
-    told = state.reason == FailureReason.EXIT_CODE and why.endswith(cause)
-    if not told:
-        return f"{why}\n{stderr}"
+        stderr = f"{stderr}\n{cause}"  # People read the end first.
+    is_redundant = state.reason == FailureReason.EXIT_CODE and reason.endswith(cause)
+    if not is_redundant:
+        return f"{reason}\n{stderr}"
     return f"\n{stderr}" if "\n" in stderr else stderr

@@ -1,4 +1,4 @@
-"""Following a round, an experiment or a task until it has ended."""
+"""Watching a round, an experiment or a task until it ends."""
 
 import math
 import time
@@ -24,12 +24,12 @@ from roost.wire.ids import DERIVED_SEPARATOR, derive
 _FOLLOW_EVERY_S = 30.0
 _LOOK_S = 0.2
 _WATCHED = 100
-#: The last news of a group's tasks come together with its end, in any order.
 _STRAGGLERS_S = 2.0
+"""How long to wait after a group ends for its members' final states, which may arrive later."""
 
 
 def subscribe_round(wire: Wire, round_id: str) -> None:
-    """Let everything about a round arrive in the inbox."""
+    """Subscribe to the topics that `round_changes` reads."""
     wire.subscribe(
         rounds.ROUND_STATE.format(round_id=round_id),
         rounds.ROUND_COMPLETE.format(round_id=round_id),
@@ -47,19 +47,19 @@ def round_changes(
     tell: Tell = quietly,
     on_task: Callable[[TaskState], None] | None = None,
 ) -> Iterator[RoundState | RoundComplete]:
-    """Yield each new state of a subscribed round, and its outcome last.
+    """Yield each new state of a subscribed round, and finally its outcome.
 
     Args:
-        wire: subscribed to it.
-        round_id: which round.
-        answer_s: how long to wait for its first state.
-        order: starts it; repeated until its state arrives, which is harmless.
-        tell: gets what keeps a service from its part in it, such as a full disk.
-        on_task: gets each new state of the tasks that it waits for first.
+        wire: A connection prepared with `subscribe_round`.
+        round_id: The round's ID.
+        answer_s: The timeout for the first state.
+        order: Publishes the idempotent start request; retried until a state arrives.
+        tell: Receives service faults that block the round, such as a full disk.
+        on_task: Receives each new state of the first tasks that the round waits for.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        RoostError: the coordinator refused the order.
+        WaitedTooLong: If no state arrives in time.
+        RoostError: If the coordinator rejects the request.
     """
     news = News(wire, f"round {round_id}", answer_s, FOR_ROUNDS, order=order, tell=tell)
     watched = set[str]()
@@ -72,18 +72,20 @@ def round_changes(
             news.answered = True
             news.troubles.await_also(state.missing)
             if on_task is not None and len(watched) < _WATCHED and {*state.missing} - watched:
-                ids = (derive(round_id, who) for who in state.missing if who not in watched)
-                wire.subscribe(*(tasks.STATE.format(task_id=each) for each in ids))
+                ids = (
+                    derive(round_id, device) for device in state.missing if device not in watched
+                )
+                wire.subscribe(*(tasks.STATE.format(task_id=task_id) for task_id in ids))
                 watched.update(state.missing)
             yield state
         elif on_task is not None and (task := read(tasks.STATE, received, TaskState)):
             on_task(task)
-        elif refused := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
-            news.hear_refusal(round_id, refused.last_refusal, was_there=received.retain)
+        elif coordinator := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
+            news.hear_refusal(round_id, coordinator.last_refusal, was_there=received.retain)
 
 
 def subscribe_experiment(wire: Wire, experiment_id: str) -> None:
-    """Let an experiment and the rounds of all experiments arrive in the inbox."""
+    """Subscribe to an experiment's state and to the outcomes of all rounds."""
     wire.subscribe(
         rounds.EXPERIMENT_STATE.format(experiment_id=experiment_id),
         rounds.ROUND_COMPLETE.filter,
@@ -101,33 +103,37 @@ def experiment_changes(
     quiet_s: float | None = None,
     tell: Tell = quietly,
 ) -> Iterator[ExperimentState | RoundComplete]:
-    """Yield each new state of a subscribed experiment and the outcomes of its rounds.
+    """Yield each new state of a subscribed experiment, and the outcomes of its rounds.
 
-    The last one is the experiment's final state. What a broker sends again after a broken
-    connection is left out.
+    The last item is the experiment's final state. Outcomes that the broker redelivers after a
+    reconnect are skipped.
 
     Args:
-        wire: subscribed to it.
-        experiment_id: which experiment.
-        answer_s: how long to wait for its first state.
-        order: starts it; repeated until its state arrives, which is harmless.
-        quiet_s: how long to wait for each further state.
-        tell: gets what keeps a service from its part in it, such as a full disk.
+        wire: A connection prepared with `subscribe_experiment`.
+        experiment_id: The experiment's ID.
+        answer_s: The timeout for the first state.
+        order: Publishes the idempotent start request; retried until a state arrives.
+        quiet_s: The timeout for each later message; None waits indefinitely.
+        tell: Receives service faults that block the experiment, such as a full disk.
 
     Raises:
-        WaitedTooLong: no sign of it came.
-        RoostError: the coordinator refused the order.
+        WaitedTooLong: If no state arrives in time.
+        RoostError: If the coordinator rejects the request.
     """
     about = f"experiment {experiment_id}"
     news = News(wire, about, answer_s, FOR_ROUNDS, order=order, quiet_s=quiet_s, tell=tell)
-    told: set[str] = set()
+    seen: set[str] = set()
     while True:
         received = news.next()
         if complete := read(rounds.ROUND_COMPLETE, received, RoundComplete):
-            is_its = complete.round_id.startswith(f"{experiment_id}:")
-            # Nobody ordered the measuring of the last version: the model's evaluation has it.
-            if is_its and not complete.round_id.endswith(".last") and complete.round_id not in told:
-                told.add(complete.round_id)
+            is_ours = complete.round_id.startswith(f"{experiment_id}:")
+            # Skip the last version's automatic evaluation, which the model's metrics show.
+            if (
+                is_ours
+                and not complete.round_id.endswith(".last")
+                and complete.round_id not in seen
+            ):
+                seen.add(complete.round_id)
                 yield complete
         elif state := read(rounds.EXPERIMENT_STATE, received, ExperimentState):
             news.answered = True
@@ -136,19 +142,19 @@ def experiment_changes(
             invited = (state.order or {}).get("participants")
             news.troubles.await_also(map(str, invited) if isinstance(invited, list) else ())
             if state.measuring:
-                continue  # one more comes once its last version was measured
+                continue  # Another state follows once the last version has been evaluated.
             yield state
             if state.state.final:
                 return
-        elif refused := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
-            news.hear_refusal(experiment_id, refused.last_refusal, was_there=received.retain)
+        elif coordinator := read(rounds.COORDINATOR_STATE, received, CoordinatorState):
+            news.hear_refusal(experiment_id, coordinator.last_refusal, was_there=received.retain)
 
 
 def _refuse_forgotten_rule(wire: Wire, state: ExperimentState) -> None:
-    """Stop an experiment whose coordinator has read over its rule, and runs it for everybody.
+    """Stop an experiment if an older coordinator ignored its readiness rule.
 
     Raises:
-        RoostError: it has.
+        RoostError: If the coordinator ignored the rule.
     """
     if (state.order or {}).get("at_least") is None or state.waits is not None:
         return
@@ -163,7 +169,7 @@ def _refuse_forgotten_rule(wire: Wire, state: ExperimentState) -> None:
 
 
 def subscribe_task(wire: Wire, task_id: str, *, retained: bool = True) -> None:
-    """Let everything about a task arrive in the inbox; how it stands already only if wanted."""
+    """Subscribe to the topics that `task_changes` reads, with the current state if `retained`."""
     topics = (tasks.STATE.format(task_id=task_id), tasks.WORKLOADS_STATE.template, TROUBLES)
     wire.subscribe(*topics, retained=retained)
 
@@ -176,18 +182,19 @@ def task_changes(
     answers: Callable[[TaskState], bool] = lambda _: True,
     tell: Tell = quietly,
 ) -> Iterator[TaskState]:
-    """Yield each new state of a subscribed task, the final one last.
+    """Yield each new state of a subscribed task, ending with its final state.
 
     Args:
-        wire: subscribed to it.
-        task_id: which task.
-        answer_s: how long to wait for a state that answers.
-        answers: whether a state is from after our order; until one is, a refusal is ours.
-        tell: gets what keeps the manager or the task's proplet from its part in it.
+        wire: A connection prepared with `subscribe_task`.
+        task_id: The task's ID.
+        answer_s: The timeout for the first state that satisfies `answers`.
+        answers: Whether a state results from our request. Until one does, a refusal that names
+            the task counts as ours.
+        tell: Receives faults that block the manager or the task's proplet.
 
     Raises:
-        WaitedTooLong: no sign of it came within `answer_s`.
-        RoostError: the manager refused the order.
+        WaitedTooLong: If no such state arrives within `answer_s`.
+        RoostError: If the manager rejects the request.
     """
     news = News(wire, f"task {task_id}", answer_s, FOR_TASKS, tell=tell)
     while True:
@@ -198,46 +205,46 @@ def task_changes(
             yield state
             if state.state.final:
                 return
-        elif refused := read(tasks.WORKLOADS_STATE, received, WorkloadsState):
-            news.hear_refusal(task_id, refused.last_refusal, was_there=received.retain)
+        elif workloads := read(tasks.WORKLOADS_STATE, received, WorkloadsState):
+            news.hear_refusal(task_id, workloads.last_refusal, was_there=received.retain)
 
 
 def printed(wire: Wire, state: TaskState) -> Iterator[bytes]:
-    """Yield what a running task prints, as it comes, until it has ended; nothing of one that has.
+    """Stream a running task's output until it ends. A finished task yields nothing.
 
     Args:
-        wire: to the broker.
-        state: of the task, which a proplet has.
+        wire: The broker connection.
+        state: The state of a task that is assigned to a proplet.
     """
     return (text for _, text in printed_by(wire, [state]))
 
 
 def printed_by(wire: Wire, states: Sequence[TaskState]) -> Iterator[tuple[str, bytes]]:
-    """The same of several tasks until all of them have ended, each text with its task's id."""
-    ids = [{"proplet_id": each.proplet or "", "task_id": each.task_id} for each in states]
-    running = {each.task_id for each in states}
+    """Stream the output of several tasks as (task ID, text) until all of them have ended."""
+    ids = [{"proplet_id": task.proplet or "", "task_id": task.task_id} for task in states]
+    running = {task.task_id for task in states}
     wire.subscribe(
-        *(topic.format(**each) for each in ids for topic in (tasks.PRINTED, tasks.STATE))
+        *(topic.format(**task_ids) for task_ids in ids for topic in (tasks.PRINTED, tasks.STATE))
     )
     asked_at, over_at = -math.inf, math.inf
     while (now := time.monotonic()) < over_at:
         if now - asked_at > _FOLLOW_EVERY_S:
             asked_at = now
-            for each in ids:
-                wire.publish(tasks.FOLLOW.format(**each), b"")
+            for task_ids in ids:
+                wire.publish(tasks.FOLLOW.format(**task_ids), b"")
         received = wire.next(_LOOK_S)
         if received is None:
             continue
-        if (named := tasks.PRINTED.match(received.topic)) is not None:
-            yield named["task_id"], received.payload
-        elif (news := read(tasks.STATE, received, TaskState)) is not None and news.state.final:
-            running.discard(news.task_id)
+        if (match := tasks.PRINTED.match(received.topic)) is not None:
+            yield match["task_id"], received.payload
+        elif (state := read(tasks.STATE, received, TaskState)) is not None and state.state.final:
+            running.discard(state.task_id)
             if not running:
-                over_at = now + 2 * _LOOK_S  # last words may come by another way
+                over_at = now + 2 * _LOOK_S  # The last output may arrive after the final state.
 
 
 def subscribe_group(wire: Wire, *, retained: bool = True) -> None:
-    """Let everything about tasks arrive in the inbox: the ids of a group's are not known yet."""
+    """Subscribe to the states of all tasks, since a group's member IDs are not known yet."""
     topics = (tasks.STATE.filter, tasks.WORKLOADS_STATE.template, TROUBLES)
     wire.subscribe(*topics, retained=retained)
 
@@ -245,39 +252,39 @@ def subscribe_group(wire: Wire, *, retained: bool = True) -> None:
 def group_changes(
     wire: Wire, task_id: str, answer_s: float, *, tell: Tell = quietly
 ) -> Iterator[TaskState]:
-    """Yield each new state of a task for several proplets and of its members, its own end last.
+    """Yield each new state of a multi-device task and its members, the group's final one last.
 
     Args:
-        wire: subscribed to it.
-        task_id: which task.
-        answer_s: how long to wait for its first state.
-        tell: gets what keeps the manager or one of these proplets from its part in it.
+        wire: A connection prepared with `subscribe_group`.
+        task_id: The ID of the group task.
+        answer_s: The timeout for the first state.
+        tell: Receives faults that block the manager or one of the group's proplets.
 
     Raises:
-        WaitedTooLong: no sign of it came within `answer_s`.
-        RoostError: the manager refused the order.
+        WaitedTooLong: If no state arrives within `answer_s`.
+        RoostError: If the manager rejects the request.
     """
     news = News(wire, f"task {task_id}", answer_s, FOR_TASKS, tell=tell)
     ended: set[str] = set()
-    end: TaskState | None = None
-    while end is None or (end.tally is not None and len(ended) < end.tally.proplets):
-        received = news.next() if end is None else wire.next(_STRAGGLERS_S)
+    final: TaskState | None = None
+    while final is None or (final.tally is not None and len(ended) < final.tally.proplets):
+        received = news.next() if final is None else wire.next(_STRAGGLERS_S)
         if received is None:
             break
-        named = (tasks.STATE.match(received.topic) or {}).get("task_id", "")
-        if named == task_id or named.startswith(f"{task_id}{DERIVED_SEPARATOR}"):
+        topic_id = (tasks.STATE.match(received.topic) or {}).get("task_id", "")
+        if topic_id == task_id or topic_id.startswith(f"{task_id}{DERIVED_SEPARATOR}"):
             state = read(tasks.STATE, received, TaskState)
-            if state is None or task_id not in {named, state.group}:
+            if state is None or task_id not in {topic_id, state.group}:
                 continue
             news.answered = True
             news.troubles.await_also([state.proplet] if state.proplet else ())
-            if named != task_id and state.state.final:
-                ended.add(named)
-            if named == task_id and state.state.final:
-                end = state
+            if topic_id != task_id and state.state.final:
+                ended.add(topic_id)
+            if topic_id == task_id and state.state.final:
+                final = state
             else:
                 yield state
-        elif refused := read(tasks.WORKLOADS_STATE, received, WorkloadsState):
-            news.hear_refusal(task_id, refused.last_refusal, was_there=received.retain)
-    if end is not None:
-        yield end
+        elif workloads := read(tasks.WORKLOADS_STATE, received, WorkloadsState):
+            news.hear_refusal(task_id, workloads.last_refusal, was_there=received.retain)
+    if final is not None:
+        yield final

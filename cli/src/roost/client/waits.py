@@ -1,4 +1,4 @@
-"""Why a device begins nothing, or a task does not get on, in words that follow a device's name."""
+"""Reasons why a device starts no tasks or a task is blocked, phrased to follow a device's name."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -18,7 +18,7 @@ from roost.protocol.task.state import TaskState, TaskStatus
 
 
 class Cause(StrEnum):
-    """What stands in the way."""
+    """The kind of obstacle that blocks a device or a task."""
 
     CHARGER = "charger"
     HEAT = "heat"
@@ -40,13 +40,13 @@ class Cause(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """What keeps a device from its work.
+    """The reason why a device or a task is blocked, and its remedy.
 
     Attributes:
-        reason: What it is.
-        text: The same in words that follow the device's name: `waits for its charger`.
-        cure: What helps.
-        since: Since when, in Unix seconds; None: nobody knows.
+        reason: The kind of obstacle.
+        text: A description that follows the device's name: `waits for its charger`.
+        cure: The suggested remedy.
+        since: When it began, in Unix seconds; None if unknown.
     """
 
     reason: Cause
@@ -80,7 +80,7 @@ _ASLEEP: Final = Wait(
 _HOLDS_UP: Final = frozenset(
     {Cause.OFFLINE, Cause.ASLEEP, Cause.HEAT, Cause.BATTERY, Cause.LOW_POWER} | {Cause.DISK_FULL}
 )
-"""What holds up work that has begun, too."""
+"""The causes that also block tasks that are already running."""
 _FAILURES: Final[Mapping[str | None, tuple[Cause, str]]] = {
     FailureReason.DATA_REFUSED: (Cause.DATA_REFUSED, "refuses its data to this task"),
     FailureReason.MOUNT_UNKNOWN: (Cause.NO_DATA, "does not have the data"),
@@ -93,45 +93,45 @@ def of_device(
     state: PropletState | None,
     phone: PhoneLine | None,
 ) -> Wait | None:
-    """Return why a device begins no task now; None: it does.
+    """Return the reason why a device cannot start a task now, or None if it can.
 
     Args:
-        presence: What it says of itself.
-        telemetry: How it feels.
-        state: What its manager knows.
-        phone: What the bridge knows, if it is a phone.
+        presence: The device's presence.
+        telemetry: The device's latest telemetry.
+        state: The manager's record of the device.
+        phone: The bridge's record of the device, if it is a phone.
     """
-    known = state or PropletState(proplet_id="unknown", status=presence.status, card=presence)
+    record = state or PropletState(proplet_id="unknown", status=presence.status, card=presence)
     if presence.status is not PresenceStatus.ONLINE:
-        return _away(presence, known)
-    if found := _of_version(presence):
-        return found
+        return _away(presence, record)
+    if mismatch := _of_version(presence):
+        return mismatch
     if telemetry is not None and telemetry.trouble:
-        return _of_trouble(telemetry, _moment(known.trouble_since))
+        return _of_trouble(telemetry, _moment(record.trouble_since))
     if presence.draining:
         return Wait(
             Cause.DRAINED,
             "is being drained" if presence.unfinished else "is drained",
             f"`roost proplet drain {presence.proplet_id} --undo` lets it take new tasks again.",
-            _moment(known.drained_since),
+            _moment(record.drained_since),
         )
     return _of_power(telemetry or Telemetry(), phone)
 
 
 def _of_power(feels: Telemetry, phone: PhoneLine | None) -> Wait | None:
-    """Without its charger a device ends what it has begun."""
+    """Return any power or heat obstacle. An unplugged device still finishes running tasks."""
     if phone is None:
         return _LAPTOP if feels.rests and feels.on_power is False and not feels.running else None
     return None if phone.why == Why.NOT_CHARGING and feels.running else _RESTS.get(phone.why)
 
 
 def of_task(task: TaskState, device: Wait | None, others: int) -> Wait | None:
-    """Return why a task does not get on at its device, or failed there; None: nothing is amiss.
+    """Return the reason why a task is blocked on its device or failed there, or None.
 
     Args:
-        task: How it stands.
-        device: What keeps its device from work.
-        others: How many other tasks run there, if they take all its slots; else 0.
+        task: The task's state.
+        device: The reason why its device cannot start tasks, if any.
+        others: The number of other tasks running there if they fill all slots, otherwise 0.
     """
     if task.state is TaskStatus.FAILED:
         reason, text = _FAILURES.get(task.reason, (Cause.FAILED, "failed"))
@@ -149,21 +149,21 @@ def of_task(task: TaskState, device: Wait | None, others: int) -> Wait | None:
 
 
 def _concerns(device: Wait, status: TaskStatus) -> bool:
-    """Tell whether what keeps a device from new work holds up a task that has come so far."""
+    """Return whether a device's obstacle to new work also blocks a task with this status."""
     if status is TaskStatus.RUNNING:
         return device.reason in _HOLDS_UP
     return status is TaskStatus.QUEUED or device.reason is not Cause.DRAINED
 
 
 def _away(presence: Presence, known: PropletState) -> Wait:
-    """A manager that has not heard of the change knows nothing of it."""
+    """Describe an offline or sleeping device, using the manager's details only if current."""
     is_known = known.status is presence.status
     since = _moment(known.since) if is_known else None
     if presence.status is PresenceStatus.ASLEEP:
         return replace(_ASLEEP, since=since)
     why = f"Why: {known.why}. " if is_known and known.why else ""
-    said = f"It said last: {known.trouble}. " if known.trouble else ""
-    cure = f"{why}{said}It goes on when it is switched on and reaches this Roost."
+    last_fault = f"It said last: {known.trouble}. " if known.trouble else ""
+    cure = f"{why}{last_fault}It goes on when it is switched on and reaches this Roost."
     return Wait(Cause.OFFLINE, "is offline", cure, since)
 
 
