@@ -81,6 +81,7 @@ class SumEnded(Event):
         round_id: The id of the round, if the sum belongs to one.
         missing: The devices that are not included in the sum.
         problem: The reason why there is no total, or None.
+        unextended: The devices that sent no extension, if others did.
     """
 
     round_id: str

@@ -1,4 +1,4 @@
-"""Client sampling: random or fair selection that spares hot and low-battery devices."""
+"""Client sampling, either random or fair. Only fair sampling skips hot and low-battery devices."""
 
 import hashlib
 from collections.abc import Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Model ownership: the coordinator versions models that it saw created, trained or adopted.
+"""Model ownership: the coordinator versions models that it trained, adopted or saw at version 0.
 
 A coordinator that lost its state finds unknown versions in the model index. Continuing from them is
 probably right, but an operator must decide: this may be the wrong broker, or the model may belong

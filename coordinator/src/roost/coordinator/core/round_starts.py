@@ -34,9 +34,9 @@ def round_ordered(changes: Changes, event: RoundOrdered) -> None:
     if problem is not None:
         transitions = round_event_handlers.reject(context, BAD_POLICY, problem)
     else:
-        min_updates = load(start.strategy, start.strategy_settings).fewest_updates
+        strategy_needs = load(start.strategy, start.strategy_settings).fewest_updates
         context.change(
-            policy=replace(policy, averaging=averaging(start), strategy_needs=min_updates)
+            policy=replace(policy, averaging=averaging(start), strategy_needs=strategy_needs)
         )
         if isinstance(start, EvaluationStart) and start.restart_accounting and policy.only_counts:
             spending.restart(changes, base)

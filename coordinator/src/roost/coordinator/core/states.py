@@ -217,7 +217,7 @@ class Round:
         version: The number of the new version, once the index lists it.
         model_topic: The topic of the new version, once the index lists it.
         reason: The reason code of the failure.
-        message: A human-readable account of what failed and what was produced.
+        message: A human-readable explanation of a failure, or the warnings of a completed round.
         ended_at: When the round finished, in epoch seconds.
         columns: The data features reported by the first accepted update.
         resumed: Whether the strategy resumed from its state for the base model, or None if the

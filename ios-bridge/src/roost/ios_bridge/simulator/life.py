@@ -154,9 +154,8 @@ class Life:
                 self._plug(event)
             elif isinstance(event, _Taken):
                 self._happen(Lost(event.at))
-                self._connect_at = (
-                    _NEVER  # PHONE-055: or the clients would keep evicting each other
-                )
+                # Never reconnect, or the two clients would keep evicting each other (PHONE-055).
+                self._connect_at = _NEVER
                 self._on_taken()
             elif event is not None:
                 self._happen(event)

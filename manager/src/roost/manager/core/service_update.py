@@ -1,8 +1,9 @@
 """The decision logic of a service's rolling update.
 
 Further devices get the new version only after it has proven healthy on the earlier ones. The first
-failure ends the update and rolls all devices back. Offline devices do not block it: once all others
-are updated, each is updated on its return, and rolled back alone if that fails.
+failure ends the update and rolls all devices back. Unavailable devices (offline, or taking no
+tasks) do not block it: once all others are updated, each is updated on its return, and rolled back
+alone if that fails.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -52,7 +53,7 @@ class Update:
         before_launch: The message that requested that version.
         tasks: The ids of the service's tasks, one per device.
         given: The status of each task that was given the new version.
-        awaits: Whether the update is complete except for offline devices.
+        awaits: Whether the update is complete except for unavailable devices.
     """
 
     request: TaskRequest
@@ -107,7 +108,7 @@ class Next:
         failure: The reason to roll back; None to continue.
         failed: The task that caused the failure.
         done: Whether all devices have the new version.
-        awaits: Whether all devices have it except offline ones.
+        awaits: Whether all devices have it except unavailable ones.
         look_at: When to check again.
     """
 

@@ -27,7 +27,7 @@ from roost.wire.refusal import Refused
 
 TIMER: Final = "update "
 AWAITS_TIMER: Final = "awaits "
-"""Prefix of the non-durable timer that waits, possibly for weeks, for offline devices."""
+"""Prefix of the non-durable timer that waits, possibly for weeks, for unavailable devices."""
 RESTART_S: Final = 600.0
 """Seconds to wait for a device that exited to start another release of Roost."""
 _NAMED: Final = 20
@@ -154,15 +154,20 @@ def _device(changes: Changes, update: Update, task: Task, at: float) -> Device:
         )
         problem = end_reason(task.message or "it has ended") if ended else None
         heard_at = (proplet.seen_at if proplet is not None else None) or 0.0
-        is_offline = proplet is None or (
+        is_unavailable = proplet is None or (
             is_away(proplet, changes.link, at) and not _is_restarting(changes, task, proplet, at)
         )
         return Device(
-            task.id, name, is_away=is_offline, is_well=is_well, heard_at=heard_at, problem=problem
+            task.id,
+            name,
+            is_away=is_unavailable,
+            is_well=is_well,
+            heard_at=heard_at,
+            problem=problem,
         )
     if proplet is None or not proplet.takes_tasks or not proplet.online(at):
-        is_offline = proplet is None or not proplet.takes_tasks
-        return Device(task.id, name, is_away=is_offline or is_away(proplet, changes.link, at))
+        is_unavailable = proplet is None or not proplet.takes_tasks
+        return Device(task.id, name, is_away=is_unavailable or is_away(proplet, changes.link, at))
     image = proplet.pick(update.request.images)
     return Device(
         task.id,
@@ -215,7 +220,7 @@ def _go_back(changes: Changes, update: Update, why: str, at: float) -> None:
 
 
 def _complete(changes: Changes, before: Update, update: Update, found: Next, at: float) -> None:
-    """Complete an update. Offline devices get the new version when they return."""
+    """Complete an update. Unavailable devices get the new version when they return."""
     id_ = update.request.task_id
     if not before.awaits:
         _forget(changes, id_)
@@ -235,16 +240,16 @@ def _complete(changes: Changes, before: Update, update: Update, found: Next, at:
 def _left_out(changes: Changes, update: Update) -> str | None:
     """Describe the first few devices that lack the new version and why, or return None."""
     tasks = {id_: changes.get(TASK, id_) for id_ in update.tasks if id_ not in update.given}
-    offline = [task.request.proplet or "" for task in tasks.values() if task is not None]
+    pending = [task.request.proplet or "" for task in tasks.values() if task is not None]
     failed = [status.failed for status in update.given.values() if status.failed is not None]
     lines = [f"{reason}: it has the version before" for reason in failed[:_NAMED]]
-    lines += [f"{name} gets it when it is back" for name in offline[:_NAMED]]
+    lines += [f"{name} gets it when it is back" for name in pending[:_NAMED]]
     lost = [id_.rpartition(":")[2] for id_, given in update.given.items() if given.away]
     lines += [
         f"{name} went offline during the update, and is checked when it is back"
         for name in lost[:_NAMED]
     ]
-    omitted = len(offline) + len(failed) + len(lost) - len(lines)
+    omitted = len(pending) + len(failed) + len(lost) - len(lines)
     return "; ".join([*lines, *([f"and {omitted} more"] if omitted else [])]) or None
 
 

@@ -21,7 +21,7 @@ from roost.protocol.round.label import is_of_rollback
 from roost.wire.ids import DERIVED_SEPARATOR
 
 BASE_KEPT_S: Final = 8 * 86_400.0
-"""Seconds after which a round whose end was never reported is forgotten. None lasts over a week."""
+"""Seconds until a round whose end was never reported is forgotten. Rounds last a week at most."""
 
 ROLLBACK_KEPT: Final = 10
 """A rollback's version is retained until this many newer ones exist, even if `keep` is lower."""
