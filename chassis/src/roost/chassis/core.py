@@ -91,7 +91,12 @@ class View(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """The state changes and effects that result from one event."""
+    """The state changes and effects that result from one event.
+
+    Attributes:
+        puts: New states by (kind, ID); None deletes. They are committed in one transaction.
+        effects: The effects to perform after the commit, in order.
+    """
 
     puts: Mapping[Key, Any] = field(default_factory=dict)
     effects: tuple[Effect, ...] = ()

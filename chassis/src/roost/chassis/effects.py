@@ -25,7 +25,6 @@ class Publish:
         retain: Whether the broker retains the message. If ``durable``, it is also stored and
             republished after every reconnect, because a broker may lose it.
         expiry_s: MQTT 5 message expiry in seconds, or None for no expiry.
-        expiry_s: MQTT 5 message expiry in seconds; None: never.
         content_type: MQTT 5 content type.
         correlation: MQTT 5 correlation data.
         properties: MQTT 5 user properties, in order.

@@ -156,7 +156,7 @@ def replacing(
     Args:
         file: The file to replace or create.
         mode: The permissions. The content is never more widely readable than this. None keeps
-            the existing file's mode, or uses the default for a new file.
+            the existing file's mode, or uses the default for a new file. Ignored on Windows.
         owner: The name of the user to own the file, or None for the current user.
         at: The modification time in Unix seconds, or None for the file system's current time.
 

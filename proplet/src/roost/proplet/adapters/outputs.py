@@ -184,7 +184,10 @@ def _anywhere(_topics: Iterable[str]) -> None:
 
 
 def _forget(folder: AttemptFolder, spec: TaskSpec) -> None:
-    """Delete unmasked outputs once the masked input is on disk. Retries send the masked input."""
+    """Delete the unmasked outputs, if all of the task's outputs go into secure sums.
+
+    Call this only once the masked input is on disk, because retries send that file.
+    """
     if all(output.sum is not None for output in spec.outputs):
         remove(folder.out)
         folder.stdout.unlink(missing_ok=True)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 RENEWED_S: Final = 7 * 86_400 + 3_600
-"""The key rotation interval. Tasks last at most a week, so no sum still needs the previous key."""
+"""The key rotation interval. Tasks last at most a week, so a rotation drops no key still in use."""
 _LIBRARY: Final = "cryptography.hazmat.primitives.asymmetric.ec"
 _PRIVATE: Final = 0o600
 _MADE_WITHIN_S: Final = 60.0

@@ -26,7 +26,11 @@ from roost.updater.launch import updates_of
 
 
 def site_keys(settings: PropletSettings) -> tuple[TrustedKey, ...] | None:
-    """Return the keys that may sign on behalf of the site, or None if none are configured."""
+    """Return the keys that may sign on behalf of the site.
+
+    None means that the device has neither site keys nor a CA file, so scripts need no signature.
+    An empty tuple means that no signer is trusted.
+    """
     if settings.site_keys is None and settings.ca_file is None:
         return None
     return trusted_keys(settings.site_keys, settings.ca_file)

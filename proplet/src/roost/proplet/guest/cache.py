@@ -44,7 +44,7 @@ _LOCKS: Final = tuple(threading.Lock() for _ in range(16))
 
 @dataclass(frozen=True, slots=True)
 class ModuleCache:
-    """The compiled modules under one directory, which is exclusive to this process.
+    """The compiled modules under one directory, which other proplets may share.
 
     Attributes:
         folder: The parent of ``modules/``, ``bytecode/`` and temporary directories.

@@ -126,7 +126,7 @@ def run_guest(
 
 
 def _carry_out(run: GuestRun, modules: ModuleCache, stopper: Stopper, output: Output) -> Ended:
-    """Run the guest, retrying if the engine rejects the compiled module before running it."""
+    """Run the guest, retrying once each if its module is stale or lacks address space."""
     roomy, tried = has_room(), set[str]()
     while True:
         module = modules.compiled(run.image, run.digest, stopper, roomy=roomy)

@@ -46,9 +46,8 @@ def run(job: dict[str, Any], ready: Callable[[], None]) -> dict[str, Any]:
         return {"kind": "stale", "message": problem}
     guest.prepare(job)
     if sys.platform != "win32":
-        max_file_bytes = (
-            job["out_bytes"] + 1
-        )  # one byte more than allowed shows that the limit was hit
+        # One byte more than allowed shows that the limit was hit.
+        max_file_bytes = job["out_bytes"] + 1
         resource.setrlimit(resource.RLIMIT_FSIZE, (max_file_bytes, max_file_bytes))
     allow_files(MAX_OPEN_FILES)
     ready()
