@@ -68,7 +68,7 @@ def first_url(scheme: str, settings: Mapping[str, str], hosts: tuple[str, ...] =
 
 
 def _certificate(folder: BrokerFolder, now: datetime) -> dict[str, str]:
-    """Return the settings for a certificate that phones accept, issuing one if necessary.
+    """Return the settings for a certificate that phones accept: the external one, or a new one.
 
     The broker's generated certificate is unsuitable: it is valid from 1970, for devices without a
     clock, and iOS rejects server certificates that are valid for more than 825 days.

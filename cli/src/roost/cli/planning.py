@@ -60,7 +60,7 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
             f"only this machine reaches {listen}, and needs neither passwords nor certificates: "
             "`roost up` serves it as it is. Name an address that devices reach"
         )
-    same_address = before if before is not None and before.listen == listen else None
+    same_address_site = before if before is not None and before.listen == listen else None
     loopback = wishes.loopback_port
     if loopback is None:
         loopback = before.loopback_port or 0 if before else _LOOPBACK_PORT
@@ -70,7 +70,9 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
     if builtin is None:
         builtin = before.builtin_workloads if before else ""
     chosen = tuple(map(parse_host, wishes.hosts))
-    hosts = chosen or (same_address and present_hosts(same_address)) or own_addresses(listen)
+    hosts = (
+        chosen or (same_address_site and present_hosts(same_address_site)) or own_addresses(listen)
+    )
     is_external = before.given_certificate if before else False
     prefix = wishes.prefix if wishes.prefix is not None else before.prefix if before else ""
     return Site(
@@ -85,7 +87,8 @@ def plan_site(wishes: Wishes, folder: BrokerFolder) -> Site:
         builtin_workloads=builtin,
         run_as=wishes.run_as or default_user(folder.paths.root),
         given_certificate=is_external,
-        chosen_hosts=bool(wishes.hosts) or (same_address is not None and same_address.chosen_hosts),
+        chosen_hosts=bool(wishes.hosts)
+        or (same_address_site is not None and same_address_site.chosen_hosts),
         name=name_by_host(hosts[0])
         if is_external
         else (before.name if before else "") or default_name(),

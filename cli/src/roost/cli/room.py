@@ -6,7 +6,7 @@ from roost.cli.output import Output
 from roost.protocol.round.messages import ExperimentStart, ModelIndex
 
 KEPT_VERSIONS: Final = 50
-"""The number of versions per model that the model server retains (``ROOST_KEEP_VERSIONS``)."""
+"""The default of ``ROOST_KEEP_VERSIONS``: the versions per model that the model server retains."""
 _MUCH_BYTES: Final = 2e9
 
 

@@ -224,14 +224,18 @@ def printed_by(wire: Wire, states: Sequence[TaskState]) -> Iterator[tuple[str, b
     ids = [{"proplet_id": task.proplet or "", "task_id": task.task_id} for task in states]
     running = {task.task_id for task in states}
     wire.subscribe(
-        *(topic.format(**task_ids) for task_ids in ids for topic in (tasks.PRINTED, tasks.STATE))
+        *(
+            topic.format(**topic_fields)
+            for topic_fields in ids
+            for topic in (tasks.PRINTED, tasks.STATE)
+        )
     )
     asked_at, over_at = -math.inf, math.inf
     while (now := time.monotonic()) < over_at:
         if now - asked_at > _FOLLOW_EVERY_S:
             asked_at = now
-            for task_ids in ids:
-                wire.publish(tasks.FOLLOW.format(**task_ids), b"")
+            for topic_fields in ids:
+                wire.publish(tasks.FOLLOW.format(**topic_fields), b"")
         received = wire.next(_LOOK_S)
         if received is None:
             continue

@@ -105,8 +105,4 @@ def _run(log: RecordLog, task: dict[str, Any], command: Command, left_s: float) 
         }
         if failed := command.do(paths, left_s):
             return {"failed": failed}
-        return {
-            "out": pack_files(
-                log, (filename for filename in outputs.iterdir() if filename.is_file())
-            )
-        }
+        return {"out": pack_files(log, (path for path in outputs.iterdir() if path.is_file()))}

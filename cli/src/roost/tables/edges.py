@@ -28,7 +28,7 @@ Steps such as 1, 2, 5, 10, 100 contain no such code.
 _FAR_CODE: Final = 5
 """In other discrete columns, the minimum gap to a code, as a multiple of the others' range."""
 _FAR, _GAP = 3.5, 1.2
-"""The standard deviations that separate a sentinel zero from the others' mean, and minimum."""
+"""The minimum mean and smallest value of the rest, in standard deviations, for a sentinel zero."""
 
 _Counts = list[tuple[float, int]]
 

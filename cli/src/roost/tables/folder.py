@@ -187,8 +187,8 @@ class _Writer:
             refuse_text(self.label, next(form.source.blocks(form.layout))[at], self.path.name)
         self._indexes: dict[int, tuple[array[float], str]] = {}
         """The values of each possible row index, with the verdict from its first rows."""
-        indexes = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
-        if not indexes:
+        feature_positions = [at for at, c in enumerate(form.columns) if self._learns(form, at, c)]
+        if not feature_positions:
             reasons = "".join(f"; {name} is left out: {why}" for name, why in self.left_out.items())
             other = "usable" if reasons else "other"
             than = "besides" if reasons else "than"
@@ -196,7 +196,10 @@ class _Writer:
                 f"{self.path.name} has no {other} column {than} the label {self.wanted!r} to learn "
                 f"from{reasons}"
             )
-        self._places = [*indexes, next(at for at, c in enumerate(form.columns) if c is self.label)]
+        self._places = [
+            *feature_positions,
+            next(at for at, c in enumerate(form.columns) if c is self.label),
+        ]
         self.columns = [form.columns[at] for at in self._places]
         self.features = self.columns[:-1]
         self._repeats = {

@@ -58,7 +58,8 @@ class PrivateParticipation(Participation):
         """Load the round's parameters, then reseed the random generators with a secret seed."""
         super().load()
         self._loaded = self.travelling()
-        seed_all(secrets.randbits(63))  # predictable dropout would tie a gradient to its position
+        # Predictable dropout would tie a row's gradient to its position in the batch.
+        seed_all(secrets.randbits(63))
 
     def measure_base(self, function: Measure) -> None:
         """Skip evaluation, because a script's own metrics have no noise."""

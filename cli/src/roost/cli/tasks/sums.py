@@ -24,7 +24,7 @@ _NOT_VOUCHED: Final = (
 
 
 def as_owners_want(call: Call, cards: Iterable[Presence], request: TaskRequest) -> TaskRequest:
-    """Turn a request into a secure sum if the devices' data rules release its mounts only so.
+    """Turn a request into a secure sum if the device owners require one for its mounts.
 
     A request that cannot become a sum is returned unchanged; the devices reject it with a reason.
     """

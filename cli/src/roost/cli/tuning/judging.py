@@ -98,7 +98,7 @@ def ranked(tried: Sequence[Tried], measure: Measure) -> list[Tried]:
 def hopeless(running: Sequence[Tried], measure: Measure) -> list[Tried]:
     """Return the bottom-half trials that are significantly worse than the leader.
 
-    The best trial of each strategy is spared, because strategies with momentum start slowly.
+    The best trial of each strategy is spared: strategies with momentum start slowly, then catch up.
     """
     ranking = ranked(running, measure)
     leaders = {trial.setting.get(STRATEGY): trial for trial in reversed(ranking)}.values()

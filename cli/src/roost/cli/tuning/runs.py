@@ -168,7 +168,7 @@ class Tuning:
     def _drop(self, number: int) -> None:
         assert self.measure is not None
         running = self._running()
-        pruned = hopeless([trial.tried.until(number) for trial in running], self.measure)
+        pruned = hopeless([entry.tried.until(number) for entry in running], self.measure)
         for entry in running:
             if (tried := entry.tried.until(number)) in pruned:
                 self._end(entry, tried, f"dropped after round {number}")
