@@ -31,7 +31,8 @@ ABOUT = (
     "each; without noise a round is one epoch. The row with a budget is the mean of three "
     "`roost experiment start --epsilon 3 --rounds 40`; in all others the guest runs without a "
     "broker. Opacus trains on all 60,000 rows in one place, 15 epochs in batches of 2,000. Heart "
-    "disease is the [example](../examples/heart/README.md) with 15 rounds, the mean of ten runs; "
+    "disease is the [example](../examples/heart/README.md) with 15 rounds, the mean of ten runs, "
+    "with a clipping norm of 1 instead of the default for tabular classifiers; "
     "the demo has 15 rounds too, and three runs. The rules by which `--epsilon` chooses were "
     "tried on MNIST's test digits, and its forecast is taken from these rows."
 )

@@ -187,7 +187,7 @@ TABLE: Final = Topic(
     None,
     (PROPLET,),
     (OPERATOR,),
-    about="What columns a device's table has, as its `table.json` says; an answer to a task.",
+    about="A device's reply to a table query: a column summary, or whether it fits a model.",
 )
 
 TOPICS: Final = (
