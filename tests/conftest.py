@@ -99,6 +99,7 @@ WANT_MORE = (
     "train/test_pytorch.py",
     "train/test_seeds.py",
     "train/test_tied.py",
+    "upgrade/test_public_api.py",
 )
 
 #: What it leaves out to end within five minutes: these start many processes, wait for deadlines,
