@@ -113,7 +113,7 @@ def test_a_budget_of_3_refuses_the_round_that_would_make_it_3_1(owner: Owner) ->
     noise = {"noise": 2.905, "rate": 1, "steps": 1, "clip": 1, "count_noise": 1000,
              "input": "private_model", "delta": 1e-5}  # fmt: skip
     order = f"--hyperparams '{json.dumps({'dp_sgd': noise})}'"
-    assert "adds no noise: order it with --epsilon" in owner.types("roost round start")[1]
+    assert "requires differential privacy; add --epsilon" in owner.types("roost round start")[1]
     owner.does(f"roost round start {order}")
     code, printed = owner.types(f"roost experiment start --fresh --rounds 5 {order}")
     assert (code, "2 of 5 rounds" in printed) == (1, True), printed

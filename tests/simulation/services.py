@@ -86,6 +86,7 @@ def context_of(process: Process, name: str, will: Publish | None = None) -> Cont
         "take_orders": lambda names: process.runner.subscribe(names, names),
         "stopping": threading.Event(),
         "trouble": lambda: None,
+        "is_disk_full": lambda: False,
         "leave": lambda _will: None,
         "restart": lambda: None,
         "become": lambda _argv: None,
