@@ -135,7 +135,7 @@ def test_a_script_is_held_to_the_budget(owner: Owner) -> None:
     )
     until(lambda: "own" in owner.does("roost proplet list"))
     start = "roost experiment start --program own --rounds 2"
-    assert "adds no noise: order it with --epsilon" in owner.types(start)[1]
+    assert "requires differential privacy; add --epsilon" in owner.types(start)[1]
     assert "2 of 2 rounds, epsilon 2\n" in owner.does(f"{start} --epsilon 2")
     assert json.loads(owner.does("roost data budget --mount train --json"))["spent"] == 2
     assert "this task would make it" in owner.types(f"{start} --epsilon 3 --fresh")[1]
