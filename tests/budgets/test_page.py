@@ -138,7 +138,7 @@ def test_a_script_is_held_to_the_budget(owner: Owner) -> None:
     assert "requires differential privacy; add --epsilon" in owner.types(start)[1]
     assert "2 of 2 rounds, epsilon 2\n" in owner.does(f"{start} --epsilon 2")
     assert json.loads(owner.does("roost data budget --mount train --json"))["spent"] == 2
-    assert "this task would make it" in owner.types(f"{start} --epsilon 3 --fresh")[1]
+    assert "The largest epsilon that fits is" in owner.types(f"{start} --epsilon 3 --fresh")[1]
 
 
 @pytest.mark.thorough
