@@ -8,7 +8,9 @@ from typing import Final
 from pydantic import Field
 from roost.protocol.task.field_types import Attempt, ShortText
 from roost.protocol.task.privacy_budgets import Budget
+from roost.protocol.task.protocol_versions import TRANSFER
 from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, STREAMS, SUMS
+from roost.protocol.task.transfers import MAX_REPORTED_TRANSFERS, TransferProgress
 from roost.wire.ids import DerivedId, Id
 from roost.wire.message import MAX_SAFE_INT, Count, Message, MessagePart
 
@@ -152,6 +154,12 @@ class Presence(Message):
         max_length=1024,
         description="names of the commands that its owner allowed, run as `program:name` images",
     )
+    program_memory_mb: dict[Id, Count] | None = Field(
+        default=None,
+        max_length=1024,
+        description="memory limits that its owner set, in MiB, by program. Other programs may use "
+        "all of `resources.memory_mb`. Absent if the proplet does not report its limits",
+    )
     slots: int | None = Field(
         default=None, ge=1, le=MAX_SAFE_INT, description="maximum number of concurrent tasks"
     )
@@ -218,6 +226,11 @@ class Presence(Message):
         return allowed.get(image_reader_id(image) or "", self.sums_of.get(mount, 0))
 
     @property
+    def supports_on_demand(self) -> bool:
+        """Whether the proplet can request the chunks of a blob that the broker does not retain."""
+        return TRANSFER in self.protocols
+
+    @property
     def supports_streams(self) -> bool:
         """Whether the proplet can stream MQTT messages to programs."""
         return STREAMS in self.runtimes
@@ -263,6 +276,9 @@ class Telemetry(Message):
 
     load: float | None = Field(default=None, ge=0, description="one-minute load average")
     memory_free_mb: Count | None = None
+    disk_free_mb: Count | None = Field(
+        default=None, description="disk space available for tasks' inputs and outputs, in MiB"
+    )
     battery: float | None = Field(default=None, ge=0, le=100, description="charge in percent")
     on_power: bool | None = None
     thermal: ShortText | None = Field(
@@ -302,6 +318,11 @@ class Telemetry(Message):
         le=1,
         description="fraction of its TCP segments to the broker that were retransmissions, over "
         "the last 30 samples; absent: negligible or unknown",
+    )
+    transfers: tuple[TransferProgress, ...] | None = Field(
+        default=None,
+        max_length=MAX_REPORTED_TRANSFERS,
+        description="long transfers in progress; telemetry is sent every 2 s while they advance",
     )
 
     @property

@@ -11,6 +11,8 @@ NAME: Final = "task"
 VERSION = 1
 FIRST: Final = 1
 """The version assumed for a proplet that does not report one."""
+TRANSFER: Final = "transfer"
+"""The key in ``Presence.protocols`` of an agent that can request on-demand blobs."""
 
 
 def supported_protocols() -> dict[str, int]:

@@ -91,6 +91,12 @@ class TaskOutput(MessagePart):
         description="release the output only as part of a secure sum, whose total is published "
         "to `topic`",
     )
+    on_demand: bool | None = Field(
+        default=None,
+        strict=False,  # bindings substitute strings
+        description="true if the receiver can request chunks; a large output is then served from "
+        "the device until the task is discarded, instead of being stored in the broker",
+    )
 
 
 class LineFormat(StrEnum):
@@ -156,6 +162,12 @@ class Limits(MessagePart):
     )
     stdout_mb: int = Field(
         default=16, ge=1, le=1024, description="size limit of each of stdout and stderr, in MiB"
+    )
+    auto: bool | None = Field(
+        default=None,
+        strict=False,  # bindings substitute strings
+        description="true: `memory_mb` and `out_mb` are minimums. A guest's limits grow with its "
+        "inputs, and a program's outputs are limited only by the device's free disk space",
     )
 
 

@@ -42,9 +42,9 @@ _FORWARD_KEYS: Final = ("from", "to")
 _REPLACED: Final = ("task_id", "v")
 """Task request fields that are overridden by the rule's name and the manager's version."""
 
-TEXT, NUMBER = "text", "number"
+TEXT, NUMBER, FLAG = "text", "number", "flag"
 _SUM: Final = {"at_least": NUMBER, "enough": NUMBER, "limit": NUMBER, "extension_factor": NUMBER}
-_OUTPUT: Final = {"file": TEXT, "topic": TEXT, "keep_s": NUMBER, "sum": _SUM}
+_OUTPUT: Final = {"file": TEXT, "topic": TEXT, "keep_s": NUMBER, "sum": _SUM, "on_demand": FLAG}
 # The schema of a task request template. A test checks it against the request's fields.
 TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "image": TEXT,
@@ -61,7 +61,13 @@ TASK_SCHEMA: Final[Mapping[str, Any]] = {
     "outputs": [_OUTPUT],
     "mounts": [TEXT],
     "stream": {"topics": [TEXT], "to": TEXT, "lines": TEXT, "readers": TEXT},
-    "limits": {"memory_mb": NUMBER, "wall_s": NUMBER, "out_mb": NUMBER, "stdout_mb": NUMBER},
+    "limits": {
+        "memory_mb": NUMBER,
+        "wall_s": NUMBER,
+        "out_mb": NUMBER,
+        "stdout_mb": NUMBER,
+        "auto": FLAG,
+    },
     "update": {
         "at_once": NUMBER,
         "then_at_once": NUMBER,
@@ -325,6 +331,8 @@ class _Reader:
         number = shape == NUMBER
         if number and type(value) in (int, float):
             return TemplateScalar(Template((repr(value),), self.where(path)), number=True)
+        if shape == FLAG and isinstance(value, bool):
+            value = str(value).lower()
         if isinstance(shape, str) and isinstance(value, str):
             return TemplateScalar(self.template(value, path), number=number)
         self.add_problem(path, f"'{path[-1]}' must be {_TYPE_DESCRIPTIONS[type(shape).__name__]}")
