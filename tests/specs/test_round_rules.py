@@ -43,7 +43,7 @@ def test_no_model_is_called_like_another_topic() -> None:
 def test_the_numbers_of_the_page() -> None:
     """What the page says in numbers is what the code has (ROUND-001, ROUND-034, MODEL-035)."""
     assert MAX_PARTICIPANTS == 10_000
-    assert MAX_TENSORS == 4_096
+    assert MAX_TENSORS == 32_768
     assert MAX_DEPTH == 8
     fields = CoordinatorSettings.model_fields
     assert fields["keep_rounds"].default == 200

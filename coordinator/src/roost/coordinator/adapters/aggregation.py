@@ -40,7 +40,7 @@ _MAX_VALUES_IN_MEMORY: Final = 2_000_000
 """The number of values, across all updates, in memory for a strategy that needs them at once."""
 _MIN_BLOCK_SIZE: Final = 256
 _ROUNDS: Final = "rounds"
-_STATE_DTYPES: Final = {DTYPES["F16"]: DTYPES["F32"]}
+_STATE_DTYPES: Final = {DTYPES["F16"]: DTYPES["F32"], DTYPES["BF16"]: DTYPES["F32"]}
 
 
 @dataclass(frozen=True, slots=True)

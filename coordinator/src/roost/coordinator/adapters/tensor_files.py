@@ -1,7 +1,8 @@
 """Blockwise reading and writing of safetensors files."""
 
+import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from io import FileIO
 from pathlib import Path
@@ -9,21 +10,26 @@ from types import TracebackType
 from typing import Final, Self
 
 import numpy as np
+from roost.chassis.files import map_readonly
 from roost.coordinator.adapters.sparse_blocks import SparseBlockReader
 from roost.coordinator.core.weighted_average import Floats
+from roost.protocol.round.floats import max_finite, max_magnitude, round_to, to_floats
 from roost.protocol.round.non_trainable import declared_non_trainable
 from roost.protocol.round.refusals import NOT_FINITE
 from roost.protocol.round.sparse_updates import SparseTensor, is_sparse, sparse_tensors
 from roost.protocol.round.tensorfile import (
     DIFFERENCES,
+    QUANTIZED_DTYPE,
     UPDATE_DTYPES,
     Array,
     SafetensorsLayout,
     TensorEntry,
     make_header,
+    quantization_scale_of,
     read_layout,
 )
 from roost.protocol.round.update import MAX_MAGNITUDE
+from roost.protocol.round.update_envelope import locate_tensors
 from roost.wire.refusal import RejectedError
 
 BLOCK_SIZE: Final = 65_536
@@ -37,6 +43,7 @@ class _Source:
     path: Path
     dtypes: tuple[str, ...]
     starts: tuple[int, ...]
+    scales: Mapping[int, np.float32]
     is_difference: bool
     sparse: tuple[SparseTensor, ...]
     non_trainable: frozenset[str] | None
@@ -126,7 +133,7 @@ class UpdateBlockReader:
                 where = (tensor, start, stop)
                 values, is_step = self._stale_step(late, values, where, is_step=is_step), True
             if is_step and self._base is not None:
-                values = _apply_delta(next(self._base.read(tensor, start, stop)), values)
+                values = self._base.add_delta((tensor, start, stop), values)
             if index in self.unchanged and tensor not in self.non_trainable_indices:
                 self._compare(index, values, (tensor, start, stop))
             yield values
@@ -145,13 +152,15 @@ class UpdateBlockReader:
         self, late: StaleUpdateStep, numbers: Array, where: tuple[int, int, int], *, is_step: bool
     ) -> Floats:
         """Return a stale update's change to the current model, down-weighted by staleness."""
-        older = next(self._older[late.base].read(*where))
+        older = self._older[late.base]
         if where[0] in self.non_trainable_indices and self._base is not None:
             # Applying the old step to a different starting value could push a statistic below 0.
-            now = _apply_delta(older, numbers) if is_step else numbers
+            now = older.add_delta(where, numbers) if is_step else numbers
             step = np.subtract(now, next(self._base.read(*where)), dtype=np.float64)
+        elif is_step:
+            step = numbers
         else:
-            step = numbers if is_step else np.subtract(numbers, older, dtype=np.float64)
+            step = np.subtract(numbers, next(older.read(*where)), dtype=np.float64)
         return np.multiply(step, late.share, dtype=np.float64)
 
     def _read_values(self, source: _Source, tensor: int, start: int, stop: int) -> Array:
@@ -160,7 +169,14 @@ class UpdateBlockReader:
         dtype = np.dtype(source.dtypes[tensor])
         view = memoryview(self._bytes)[: (stop - start) * dtype.itemsize]
         self._fill(source.path, view, source.starts[tensor] + start * dtype.itemsize)
-        return np.frombuffer(view, dtype)
+        values, scale = np.frombuffer(view, dtype), source.scales.get(tensor)
+        return to_floats(values) if scale is None else values * scale
+
+    def add_delta(self, where: tuple[int, int, int], delta: Array) -> Floats:
+        """Add a delta to a block of the only file, clipping the result to the range of its type."""
+        limit = min(max_finite(self._sources[0].dtypes[where[0]]), MAX_MAGNITUDE)
+        total: Floats = np.add(next(self.read(*where)), delta, dtype=np.float64)
+        return np.clip(total, -limit, limit, out=total)
 
     def _fill(self, path: Path, view: memoryview, offset: int) -> None:
         handle = self._handles.get(path)
@@ -176,12 +192,6 @@ class UpdateBlockReader:
             _read_fully(handle, view, offset)
 
 
-def _apply_delta(base: Array, difference: Array) -> Floats:
-    """Add a delta to the base values, clipping the result to the range of their type."""
-    limit = min(float(np.finfo(base.dtype).max), MAX_MAGNITUDE)
-    return np.clip(np.add(base, difference, dtype=np.float64), -limit, limit)
-
-
 def _read_fully(handle: FileIO, view: memoryview, offset: int) -> None:
     handle.seek(offset)
     if handle.readinto(view) != len(view):
@@ -195,6 +205,11 @@ def _source(path: Path) -> _Source:
         path,
         tuple(entry.dtype for entry in entries),
         tuple(entry.start for entry in entries),
+        {
+            index: quantization_scale_of(layout, entry.name)
+            for index, entry in enumerate(entries)
+            if entry.dtype == QUANTIZED_DTYPE
+        },
         layout.metadata.get(DIFFERENCES) == "true",
         sparse_tensors(layout) if is_sparse(layout) else (),
         declared_non_trainable(layout.metadata),
@@ -202,9 +217,18 @@ def _source(path: Path) -> _Source:
 
 
 def file_layout(path: Path) -> SafetensorsLayout:
-    """Return the layout of a safetensors file."""
-    with path.open("rb") as file:
-        return read_layout(np.memmap(file, np.uint8, "r").data, UPDATE_DTYPES)
+    """Return the layout of a safetensors file, or of the one embedded in a MessagePack update.
+
+    Offsets count from the start of the file at `path`.
+    """
+    with map_readonly(path) as content:
+        span = locate_tensors(content)
+        layout = read_layout(content[span], UPDATE_DTYPES)
+    entries = (
+        replace(entry, start=entry.start + span.start, stop=entry.stop + span.start)
+        for entry in layout.entries
+    )
+    return replace(layout, entries=tuple(entries)) if span.start else layout
 
 
 class TensorWriter:
@@ -240,15 +264,16 @@ class TensorWriter:
             RejectedError: If a value is not finite in the tensor's type (not_finite).
         """
         entry = self.entries[tensor]
-        block = values.astype(entry.dtype)
-        if not np.isfinite(block).all():
+        block = round_to(values, entry.dtype)
+        if not math.isfinite(max_magnitude(block)):
             problem = f"{self._what} for tensor '{entry.name}' is not finite"
-            limit = f"{np.finfo(entry.dtype).max:.5g}"
+            limit = f"{max_finite(entry.dtype):.5g}"
             overflow = f": it overflows the dtype, whose maximum is {limit}"
             raise RejectedError(
                 NOT_FINITE, problem + (overflow if np.isfinite(values).all() else "")
             )
         if start == 0:
             self._file.seek(entry.start)
-        self._file.write(block.data)
-        return block.data
+        data = block.view(np.uint8).data
+        self._file.write(data)
+        return data

@@ -21,10 +21,10 @@ from typing import Final
 from roost.chassis.files import PendingSyncs, map_readonly, write_atomic
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.secure_aggregation import SecureSum
+from roost.protocol.round.floats import max_magnitude
 from roost.protocol.round.secure_aggregation_total import deltas_header, read_total, total_to_deltas
 from roost.protocol.round.tensorfile import (
     UPDATE_DTYPES,
-    Array,
     Buffer,
     SafetensorsLayout,
     read_layout,
@@ -37,7 +37,6 @@ _WORKING: Final = ".working"
 _TOTAL: Final = "total"
 # The smallest value that rounds to infinity in binary16: half a step above the maximum, 65,504.
 _F16_OVERFLOWS: Final = 65_520.0
-_F16_SAFE_DTYPES: Final = (UPDATE_DTYPES["F16"], UPDATE_DTYPES["I8"])
 
 
 def summarize_update(sender: str, name: str, update: Update, size: int) -> ReceivedUpdate:
@@ -62,17 +61,7 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
 
 
 def _tensors_overflowing_f16(update: Update) -> Iterator[str]:
-    for entry in update.layout.entries:
-        # Quantized values are deltas, whose result is clipped to the type's range (UPDATE-012).
-        if entry.dtype in _F16_SAFE_DTYPES or not entry.size:
-            continue
-        if _max_abs(view(update.file, entry)) >= _F16_OVERFLOWS:
-            yield entry.name
-
-
-def _max_abs(numbers: Array) -> float:
-    """Return the largest absolute value."""
-    return max(float(numbers.max(initial=0)), -float(numbers.min(initial=0)))
+    return (name for name, largest in update.magnitudes.items() if largest >= _F16_OVERFLOWS)
 
 
 def _newest_mtime(folder: Path) -> float:
@@ -196,7 +185,9 @@ class UpdateSpool:
         with map_readonly(self._folder / name) as content:
             entries = read_layout(content, UPDATE_DTYPES).entries
             # I8 values are quantization steps, not parameter values.
-            sizes = [_max_abs(view(content, e)) for e in entries if e.dtype != UPDATE_DTYPES["I8"]]
+            sizes = [
+                max_magnitude(view(content, e)) for e in entries if e.dtype != UPDATE_DTYPES["I8"]
+            ]
         return max(sizes, default=0.0)
 
     def temporary_path(self) -> Path:

@@ -9,21 +9,24 @@ little-endian bytes in C order.
 import hashlib
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any, Final, TypeAlias
 
 import numpy as np
+from roost.protocol.round.floats import to_floats
 from roost.protocol.round.refusals import BAD_MODEL, NOT_FINITE
 from roost.protocol.round.tensorfile import (
     DTYPES,
+    MAX_JSON_PARTS,
     MAX_TENSORS,
     Array,
     Buffer,
     check_file,
     check_finite,
     check_tensor_name,
+    count_json_parts,
     digest_entry_header,
     make_header,
     view,
@@ -36,8 +39,6 @@ Tensors: TypeAlias = Mapping[str, Array]
 MAX_DEPTH: Final = 8
 MAX_JSON_BYTES: Final = 32 * 1024 * 1024
 """Size limit for JSON tensors, which take many times their size in memory during parsing."""
-MAX_JSON_PARTS: Final = 1_000_000
-"""Limit on JSON containers and on strings. Empty ones take thirty times their size in memory."""
 JSON_TENSORS: Final = ("w", "b")
 _FLOATS: Final = tuple(DTYPES.values())
 
@@ -55,13 +56,19 @@ class Model:
 
     Attributes:
         form: JSON or safetensors.
-        tensors: Arrays by name: float64 for JSON, the stored dtype for safetensors.
+        tensors: Arrays by name: float64 for JSON, the stored dtype for safetensors. BF16
+            arrays do not support arithmetic; see `widened`.
         metadata: All other content of the file. For safetensors, the values are strings.
     """
 
     form: ModelFormat
     tensors: Tensors
     metadata: Mapping[str, Any] = field(default_factory=dict)
+
+    def widened(self) -> "Model":
+        """Return the model with BF16 tensors converted to float32, which changes its digest."""
+        tensors = {name: to_floats(array) for name, array in self.tensors.items()}
+        return Model(self.form, tensors, self.metadata)
 
 
 def digest(tensors: Tensors) -> str:
@@ -118,7 +125,9 @@ def check_tensors(tensors: Tensors) -> None:
         )
     for name, array in tensors.items():
         if array.dtype.str not in _FLOATS:
-            raise RejectedError(BAD_MODEL, f"tensor '{name}' is {array.dtype}, not F16, F32 or F64")
+            raise RejectedError(
+                BAD_MODEL, f"tensor '{name}' is {array.dtype}, not BF16, F16, F32 or F64"
+            )
         check_finite(name, array)
 
 
@@ -147,7 +156,7 @@ def load_json(payload: Buffer, *, unicode: bool = True) -> Any:
             BAD_MODEL, f"the JSON is {size} bytes; the limit is {limit}; use safetensors"
         )
     content = bytes(payload)
-    parts = max(content.count(b"[") + content.count(b"{"), content.count(b'"') // 2)
+    parts = count_json_parts(content)
     if parts > MAX_JSON_PARTS:
         raise RejectedError(
             BAD_MODEL,
@@ -212,11 +221,14 @@ def encode_model(model: Model) -> bytes:
 
 def encode_safetensors(tensors: Tensors, metadata: Mapping[str, str]) -> bytes:
     """Serialize arrays as a safetensors file."""
-    arrays = {
-        name: np.asarray(array, dtype=array.dtype.newbyteorder("<"), order="C")
-        for name, array in tensors.items()
-    }
-    shapes = ((name, array.dtype.str, array.shape) for name, array in arrays.items())
-    header, layout = make_header(shapes, metadata)
-    entries = sorted(layout.entries, key=lambda entry: (entry.start, entry.stop))
-    return b"".join((header, *(arrays[entry.name].tobytes() for entry in entries)))
+    return b"".join(iter_safetensors(tensors, metadata))
+
+
+def iter_safetensors(tensors: Tensors, metadata: Mapping[str, str]) -> Iterator[bytes | memoryview]:
+    """Yield a safetensors file's header and tensors. Contiguous arrays are not copied."""
+    specs = ((name, a.dtype.newbyteorder("<").str, a.shape) for name, a in tensors.items())
+    header, layout = make_header(specs, metadata)
+    yield header
+    for entry in sorted(layout.entries, key=lambda entry: (entry.start, entry.stop)):
+        array = np.asarray(tensors[entry.name], dtype=entry.dtype, order="C")
+        yield array.reshape(-1).view(np.uint8).data

@@ -1,11 +1,12 @@
 """Model quantization to one byte per parameter, for devices on slow links (MODEL-005)."""
 
+from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
+from roost.protocol.round.floats import max_magnitude, to_floats
 from roost.protocol.round.non_trainable import find_non_trainable
 from roost.protocol.round.tensorfile import (
-    BLOCK_BYTES,
     MAX_SCALE,
     QUANTIZED_DTYPE,
     Array,
@@ -16,12 +17,20 @@ from roost.protocol.round.tensorfile import (
     view,
 )
 
+_BLOCK_SIZE: Final = 65_536
 _MAX_INT8: Final = 127
 _MAX_SCALE: Final = MAX_SCALE / 2
 
 
 def quantize_model(content: Buffer) -> bytearray:
-    """Quantize a safetensors model to I8, with a separate scale for each tensor.
+    """Return the whole file that `iter_quantized` yields."""
+    return bytearray().join(iter_quantized(content))
+
+
+def iter_quantized(content: Buffer) -> Iterator[bytes]:
+    """Quantize a safetensors model to I8, and yield the new file in blocks.
+
+    Each tensor has a separate scale.
 
     One-dimensional non-trainable tensors, such as per-channel statistics, keep their precision,
     because their smallest variances would round to 0.
@@ -50,20 +59,16 @@ def quantize_model(content: Buffer) -> bytearray:
         ),
         {**layout.metadata, **scales},
     )
-    output = bytearray(max(entry.stop for entry in target.entries))
-    output[: len(header)] = header
-    for entry in target.entries:
-        if entry.name in unquantized:
-            output[entry.start : entry.stop] = tensors[entry.name].tobytes()
-            continue
-        quantized = np.frombuffer(output, np.int8, entry.size, entry.start)
-        for start, stop in block_ranges(entry.size, BLOCK_BYTES):
-            scaled = tensors[entry.name][start:stop] / np.float64(steps[entry.name])
-            quantized[start:stop] = np.rint(np.clip(scaled, -_MAX_INT8, _MAX_INT8))
-    return output
+    yield header
+    for entry in sorted(target.entries, key=lambda entry: (entry.start, entry.stop)):
+        for start, stop in block_ranges(entry.size, _BLOCK_SIZE):
+            block = tensors[entry.name][start:stop]
+            if entry.name not in unquantized:
+                scaled = to_floats(block) / np.float64(steps[entry.name])
+                block = np.rint(np.clip(scaled, -_MAX_INT8, _MAX_INT8)).astype(np.int8)
+            yield block.tobytes()
 
 
 def _quantization_scale(values: Array) -> np.float32:
     """Return the quantization scale that maps the largest magnitude to 127."""
-    largest = max(float(values.max(initial=0)), -float(values.min(initial=0)))
-    return np.float32(min(largest / _MAX_INT8, _MAX_SCALE)) or np.float32(1)
+    return np.float32(min(max_magnitude(values) / _MAX_INT8, _MAX_SCALE)) or np.float32(1)

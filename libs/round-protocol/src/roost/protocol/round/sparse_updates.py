@@ -14,11 +14,10 @@ from roost.protocol.round.refusals import BAD_MODEL
 from roost.protocol.round.tensorfile import (
     DIFFERENCES,
     MAX_DIMENSIONS,
-    SENT_DTYPES,
     UPDATE_DTYPES,
+    Buffer,
     SafetensorsLayout,
     quantization_scale_of,
-    read_layout,
     view,
 )
 from roost.wire.refusal import RejectedError
@@ -54,21 +53,12 @@ def is_sparse(layout: SafetensorsLayout) -> bool:
     return any(name.startswith(SHAPE_PREFIX) for name in layout.metadata)
 
 
-def read_sparse(content: bytes) -> SafetensorsLayout | None:
-    """Parse a sparse update's layout, and check that its indices ascend and are in range.
-
-    Returns:
-        The layout, or None if the file is not a sparse update.
+def check_sparse(content: Buffer, layout: SafetensorsLayout) -> None:
+    """Check that a sparse update's indices ascend and are in range.
 
     Raises:
         RejectedError: If the file is malformed (bad_model).
     """
-    header_end = 8 + int.from_bytes(content[:8], "little")
-    if content.find(f'"{SHAPE_PREFIX}'.encode(), 8, header_end) < 0:
-        return None
-    layout = read_layout(content, SENT_DTYPES)
-    if not is_sparse(layout):
-        return None
     for entry, tensor in zip(layout.entries, sparse_tensors(layout), strict=True):
         distances = view(content, entry)[:, 0]
         ascending = not tensor.pairs or distances.min() > 0
@@ -77,7 +67,6 @@ def read_sparse(content: bytes) -> SafetensorsLayout | None:
                 BAD_MODEL,
                 f"tensor '{tensor.name}' has indices that are out of order or out of range",
             )
-    return layout
 
 
 def sparse_tensors(layout: SafetensorsLayout) -> tuple[SparseTensor, ...]:

@@ -14,29 +14,31 @@ from mmap import mmap
 from typing import Any, Final, TypeAlias
 
 import numpy as np
-import numpy.typing as npt
+from roost.protocol.round import floats
+from roost.protocol.round.floats import BF16, max_magnitude, to_floats
 from roost.protocol.round.refusals import BAD_MODEL, NOT_FINITE
 from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.refusal import RejectedError
 
-Array: TypeAlias = npt.NDArray[Any]
+Array: TypeAlias = floats.Array
 Buffer: TypeAlias = bytes | bytearray | memoryview | mmap
 
-MAX_TENSORS: Final = 4096
+MAX_TENSORS: Final = 32_768
+"""A mixture-of-experts model of 60 GB has about 19,000 tensors."""
 MAX_DIMENSIONS: Final = 8
 MAX_NAME: Final = 256
-MAX_HEADER_BYTES: Final = 4 * 1024 * 1024
-BLOCK_BYTES: Final = 1024 * 1024
-DTYPES: Final = {"F16": "<f2", "F32": "<f4", "F64": "<f8"}
-_BF16_DTYPE: Final = "<u2"
+MAX_HEADER_BYTES: Final = 16 * 1024 * 1024
+MAX_JSON_PARTS: Final = 1_000_000
+"""Limit on JSON containers and on strings. Empty ones take thirty times their size in memory."""
+BLOCK_BYTES: Final = floats.BLOCK_BYTES
+DTYPES: Final = {"BF16": BF16, "F16": "<f2", "F32": "<f4", "F64": "<f8"}
+"""The dtypes of a model."""
 QUANTIZED_DTYPE: Final = "|i1"
 """The dtype of quantized tensors, which hold multiples of a scale (``quantization_scale_of``)."""
 UPDATE_DTYPES: Final = {**DTYPES, "I8": QUANTIZED_DTYPE}
-"""The dtypes of an update as the coordinator stores it."""
+"""The dtypes of an update or a quantized model."""
 _NAMES: Final = {numpy_name: name for name, numpy_name in UPDATE_DTYPES.items()}
-SENT_DTYPES: Final = {**UPDATE_DTYPES, "BF16": _BF16_DTYPE}
-"""The dtypes of an update as a device sends it."""
-_WIDENED_DTYPES: Final = {_BF16_DTYPE: "<f4", QUANTIZED_DTYPE: "<f4"}
+_WIDENED_DTYPES: Final = {BF16: "<f4", QUANTIZED_DTYPE: "<f4"}
 MAX_SCALE: Final = 2.0**120
 """Upper bound on a quantization scale, so that 128 times the scale is a finite float32."""
 DIFFERENCES: Final = "differences"
@@ -54,7 +56,7 @@ class TensorEntry:
 
     Attributes:
         name: Tensor name.
-        dtype: NumPy type string, such as ``<f2``, ``<f4`` or ``<f8``.
+        dtype: NumPy type string, such as ``<f4`` or `BF16`.
         shape: Dimensions, or ``()`` for a scalar.
         start: Offset of the first byte from the start of the file.
         stop: Offset just past the last byte.
@@ -121,10 +123,19 @@ def _header(content: Buffer) -> tuple[dict[str, Any], int]:
     text = bytes(content[_LENGTH_BYTES:data_start])
     if not text.lstrip().startswith(b"{"):
         raise _invalid_file("the header is not a JSON object")
+    if (parts := count_json_parts(text)) > MAX_JSON_PARTS:
+        raise _invalid_file(
+            f"the header has {parts} lists, objects or strings; the limit is {MAX_JSON_PARTS}"
+        )
     try:
         return read_json(text, number=_parse_integer), data_start
     except InvalidJsonError as error:
         raise _invalid_file(f"cannot parse the header: {error}") from None
+
+
+def count_json_parts(text: bytes) -> int:
+    """Estimate the number of containers or of strings in a JSON document, whichever is larger."""
+    return max(text.count(b"[") + text.count(b"{"), text.count(b'"') // 2)
 
 
 def _parse_integer(text: str) -> int:
@@ -207,19 +218,16 @@ def widen_to_f32(content: Buffer) -> Buffer:
     raw_header = b"" if length > MAX_HEADER_BYTES else bytes(content[: _LENGTH_BYTES + length])
     if b'"BF16"' not in raw_header and b'"I8"' not in raw_header:
         return content
-    layout = read_layout(content, SENT_DTYPES)
+    layout = read_layout(content, UPDATE_DTYPES)
     specs = ((e.name, _WIDENED_DTYPES.get(e.dtype, e.dtype), e.shape) for e in layout.entries)
     header, target = make_header(specs, layout.metadata)
     size = max(entry.stop for entry in target.entries)
     output = bytearray(size)
     output[: len(header)] = header
     for source, entry in zip(layout.entries, target.entries, strict=True):
-        dtype = "<u4" if source.dtype == _BF16_DTYPE else entry.dtype
-        values = np.frombuffer(output, dtype, entry.size, entry.start)
-        values[:] = view(content, source).reshape(-1)
-        if source.dtype == _BF16_DTYPE:
-            values <<= 16
-        elif source.dtype == QUANTIZED_DTYPE:
+        values = np.frombuffer(output, entry.dtype, entry.size, entry.start)
+        values[:] = to_floats(view(content, source).reshape(-1))
+        if source.dtype == QUANTIZED_DTYPE:
             values *= quantization_scale_of(layout, source.name)
     return output
 
@@ -249,8 +257,8 @@ def view(content: Buffer, entry: TensorEntry) -> Array:
     return array.reshape(entry.shape)
 
 
-def check_finite(name: str, array: Array, largest: float = math.inf) -> None:
-    """Reject a tensor that contains NaN or infinity, checking it block by block.
+def check_finite(name: str, array: Array, largest: float = math.inf) -> float:
+    """Reject a tensor that contains NaN or infinity, and return its largest magnitude.
 
     Args:
         name: Tensor name, for the error message.
@@ -260,37 +268,30 @@ def check_finite(name: str, array: Array, largest: float = math.inf) -> None:
     Raises:
         RejectedError: If a value is rejected (not_finite).
     """
-    flat = array.reshape(-1)
-    step = BLOCK_BYTES // array.dtype.itemsize
-    for start in range(0, flat.size, step):
-        block = flat[start : start + step]
-        if not np.isfinite(block).all():
-            raise RejectedError(NOT_FINITE, f"tensor '{name}' contains NaN or infinity")
-        if largest < math.inf and not (np.abs(block) <= largest).all():
-            raise RejectedError(NOT_FINITE, f"tensor '{name}' has a magnitude above {largest:.3g}")
+    magnitude = max_magnitude(array)
+    if not math.isfinite(magnitude):
+        raise RejectedError(NOT_FINITE, f"tensor '{name}' contains NaN or infinity")
+    if magnitude > largest:
+        raise RejectedError(NOT_FINITE, f"tensor '{name}' has a magnitude above {largest:.3g}")
+    return magnitude
 
 
-def check_file(content: Buffer, largest: float = math.inf) -> SafetensorsLayout:
-    """Parse a file's header and check that every value is finite.
-
-    Args:
-        content: The file's bytes.
-        largest: Also reject F64 values whose magnitude exceeds this. Narrower types are assumed to
-            be within the limit.
+def check_file(content: Buffer) -> SafetensorsLayout:
+    """Parse a model file's header and check that every value is finite.
 
     Raises:
         RejectedError: If the file is malformed (bad_model) or a value is rejected (not_finite).
     """
     layout = read_layout(content)
     for entry in layout.entries:
-        limit = largest if entry.dtype == DTYPES["F64"] else math.inf
-        check_finite(entry.name, view(content, entry), limit)
+        check_finite(entry.name, view(content, entry))
     return layout
 
 
 def digest_entry_header(name: str, dtype: str, shape: tuple[int, ...]) -> bytes:
     """Return the prefix hashed before a tensor's bytes in a model's digest (rule MODEL-003)."""
-    return f"{name}\0{dtype}\0{','.join(map(str, shape))}\0".encode()
+    label = "BF16" if dtype == BF16 else dtype
+    return f"{name}\0{label}\0{','.join(map(str, shape))}\0".encode()
 
 
 def digest_file(content: Buffer, layout: SafetensorsLayout) -> str:

@@ -2,7 +2,7 @@
 
 In JSON, an update is ``{"round_id","base_model_uri","num_samples","metrics","update"}``, where
 ``update`` holds numbers and nested lists. In MessagePack it is the same map, where ``update`` is a
-safetensors file.
+safetensors file. A large update is a plain safetensors file with the other fields in its metadata.
 """
 
 import json
@@ -24,14 +24,19 @@ from roost.protocol.round.model import (
 )
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.refusals import BAD_MODEL, BAD_UPDATE
-from roost.protocol.round.sparse_updates import is_sparse, read_sparse, sparse_tensors
+from roost.protocol.round.sparse_updates import check_sparse, is_sparse, sparse_tensors
 from roost.protocol.round.tensorfile import (
+    QUANTIZED_DTYPE,
+    UPDATE_DTYPES,
     Buffer,
     SafetensorsLayout,
-    check_file,
+    check_finite,
     is_valid_unicode,
-    widen_to_f32,
+    quantization_scale_of,
+    read_layout,
+    view,
 )
+from roost.protocol.round.update_envelope import UPDATE_FIELDS, is_safetensors, unpack
 from roost.wire.ids import DerivedId
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
@@ -49,8 +54,6 @@ MAX_MAGNITUDE: Final = 3.4028234663852886e38
 A larger value could push the mean outside the range of the base model's dtype and fail the round
 for all participants.
 """
-MAX_PACKED_ITEMS: Final = 65_536
-"""Maximum length of a MessagePack list or map. The tensors count as a single byte string."""
 
 Metrics: TypeAlias = Mapping[str, float | Evaluation]
 """An update's training metrics, with the base model's evaluation under ``base``."""
@@ -80,10 +83,11 @@ class Update:
         base: The base model's metrics on the sender's held-out samples, with their count as
             ``num_samples``. Empty if the sender did not evaluate it.
         form: Whether the tensors were sent as JSON or safetensors.
-        file: The tensors as a safetensors file. JSON becomes float64, and BF16 and I8 become F32,
-            except that a sparse update stays as it was received.
+        file: The tensors as a safetensors file. JSON becomes float64. A binary update's tensors
+            stay as they were sent, usually as a view of the payload.
         layout: The location of each tensor in ``file``.
         is_private: Whether the update claims to have been trained with the requested DP noise.
+        magnitudes: The largest absolute value of each tensor, by name. Empty if it is sparse.
     """
 
     round_id: str
@@ -97,6 +101,7 @@ class Update:
     columns: str = ""
     not_finite: tuple[str, ...] = ()
     is_private: bool = False
+    magnitudes: Mapping[str, float] = field(default_factory=dict)
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
@@ -107,7 +112,7 @@ class Update:
 
 
 def parse_update(payload: bytes | memoryview) -> Update:
-    """Parse an update in JSON or MessagePack format.
+    """Parse an update in JSON, MessagePack or safetensors format, reading each value once.
 
     Raises:
         RejectedError: If the update is invalid (malformed, newer_version, bad_update or
@@ -116,7 +121,9 @@ def parse_update(payload: bytes | memoryview) -> Update:
     try:
         content = _content(payload)
         header = _header(content)
-        form, file, layout = _file(content.get("update"))
+        form, file = _file(content.get("update"))
+        layout = read_layout(file, UPDATE_DTYPES)
+        magnitudes = _check_values(file, layout)
     except RejectedError as error:
         refusal = BAD_UPDATE if error.refusal is BAD_MODEL else error.refusal
         raise RejectedError(refusal, error.detail) from None
@@ -133,6 +140,7 @@ def parse_update(payload: bytes | memoryview) -> Update:
         header.columns,
         _not_finite(metrics),
         content.get(DP_SGD) is True,
+        magnitudes,
     )
 
 
@@ -166,25 +174,25 @@ def is_private(payload: bytes | memoryview) -> bool:
 
 
 def _content(payload: bytes | memoryview) -> Mapping[str, Any]:
-    content = load_json(payload, unicode=False) if is_json(payload) else _unpack(payload)
+    is_plain = is_safetensors(payload)
+    if is_plain:
+        content = _fields_from_metadata(payload)
+    else:
+        content = load_json(payload, unicode=False) if is_json(payload) else unpack(payload)
     if not isinstance(content, dict):
         raise RejectedError(
             BAD_UPDATE, f"an update must be an object, got {type(content).__name__}"
         )
-    return content
+    return {**content, "update": payload} if is_plain else content
 
 
-def _unpack(payload: bytes | memoryview) -> Any:
-    try:
-        return msgpack.unpackb(
-            payload,
-            strict_map_key=True,
-            # msgpack allocates memory for the declared length, however few items follow.
-            max_array_len=MAX_PACKED_ITEMS,
-            max_map_len=MAX_PACKED_ITEMS,
+def _fields_from_metadata(payload: bytes | memoryview) -> Any:
+    text = read_layout(payload, UPDATE_DTYPES).metadata.get(UPDATE_FIELDS)
+    if text is None:
+        raise RejectedError(
+            BAD_UPDATE, f"a safetensors update must have '{UPDATE_FIELDS}' in its metadata"
         )
-    except (ValueError, TypeError, OverflowError, msgpack.UnpackException) as error:
-        raise RejectedError(BAD_UPDATE, f"neither JSON nor MessagePack: {error}") from None
+    return load_json(text.encode(), unicode=False)
 
 
 def _header(content: Mapping[str, Any]) -> UpdateHeader:
@@ -200,19 +208,27 @@ def _header(content: Mapping[str, Any]) -> UpdateHeader:
     return UpdateHeader.decode(text.encode())
 
 
-def _file(content: object) -> tuple[ModelFormat, Buffer, SafetensorsLayout]:
-    if isinstance(content, bytes):
-        sparse = read_sparse(content)
-        if sparse is not None:
-            return ModelFormat.SAFETENSORS, content, sparse
-        form, file = ModelFormat.SAFETENSORS, widen_to_f32(content)
-    elif isinstance(content, dict):
-        form, file = ModelFormat.JSON, encode_safetensors(tensors_from_json(content), {})
-    else:
-        raise RejectedError(
-            BAD_UPDATE, "'update' must be a map of numbers and lists, or a safetensors file"
-        )
-    return form, file, check_file(file, MAX_MAGNITUDE)
+def _file(content: object) -> tuple[ModelFormat, Buffer]:
+    if isinstance(content, bytes | memoryview):
+        return ModelFormat.SAFETENSORS, content
+    if isinstance(content, dict):
+        return ModelFormat.JSON, encode_safetensors(tensors_from_json(content), {})
+    raise RejectedError(
+        BAD_UPDATE, "'update' must be a map of numbers and lists, or a safetensors file"
+    )
+
+
+def _check_values(file: Buffer, layout: SafetensorsLayout) -> dict[str, float]:
+    """Validate an update's values, and return the largest magnitude of each dense tensor."""
+    if is_sparse(layout):
+        check_sparse(file, layout)
+        return {}
+    magnitudes = {}
+    for entry in layout.entries:
+        magnitudes[entry.name] = check_finite(entry.name, view(file, entry), MAX_MAGNITUDE)
+        if entry.dtype == QUANTIZED_DTYPE:
+            magnitudes[entry.name] *= float(quantization_scale_of(layout, entry.name))
+    return magnitudes
 
 
 def _finite_metrics(content: object) -> dict[str, float]:
@@ -272,8 +288,18 @@ def encode_binary_update(header: UpdateHeader, metrics: Metrics, tensors: Tensor
 
 def pack_update(header: UpdateHeader, metrics: Metrics, file: Buffer) -> bytes:
     """Serialize an update as MessagePack, embedding an existing safetensors file."""
-    packed: bytes = msgpack.packb({**_header_fields(header, metrics), "update": file})
-    return packed
+    return b"".join((packed_prefix(header, metrics, len(file)), file))
+
+
+def packed_prefix(header: UpdateHeader, metrics: Metrics, file_size: int) -> bytes:
+    """Return the part of a MessagePack update that precedes a safetensors file below 4 GiB."""
+    packed: bytes = msgpack.packb({**_header_fields(header, metrics), "update": None})
+    return packed[:-1] + b"\xc6" + file_size.to_bytes(4, "big")  # Replace nil with bin 32.
+
+
+def update_metadata(header: UpdateHeader, metrics: Metrics) -> dict[str, str]:
+    """Return the metadata that makes a safetensors file an update (rule UPDATE-025)."""
+    return {UPDATE_FIELDS: json.dumps(_header_fields(header, metrics), separators=(",", ":"))}
 
 
 def _header_fields(header: UpdateHeader, metrics: Metrics) -> dict[str, Any]:
