@@ -130,12 +130,13 @@ def test_roost_data_import(
 ) -> None:
     """The rows become one mount of one proplet."""
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
-    args = ["data", "import", file, "--label", "y", "--proplet", "p", "--state", state.root]
+    args = ["data", "import", file, "--label", "y", "--proplet", "proplet-2"]
+    args += ["--state", state.root]
     answer = roost(*args, "--mount", "own", "--json")
     assert answer.code == 0
     assert answer.json[0]["samples"] == 2
     assert answer.json[0]["classes"] == 2
-    assert np.load(state.mount("p", "own") / "x.npy").tolist() == [[1, 2], [3, 4]]
+    assert np.load(state.mount("proplet-2", "own") / "x.npy").tolist() == [[1, 2], [3, 4]]
 
 
 def test_data_is_replaced_only_on_request(
@@ -167,22 +168,23 @@ def test_data_for_a_roost_that_runs_elsewhere_is_told(
     assert "no Roost has been started in this folder" in answer.err
 
 
-def test_a_slip_of_the_pen_is_told_and_gets_no_digits(
+def test_importing_for_an_unknown_proplet_fails_and_stores_nothing(
     roost: Callable[..., CommandResult], tmp_path: Path, state: StateDir
 ) -> None:
-    """A folder that no proplet of this Roost has."""
+    """A mistyped id is a usage error, because no proplet would read the data."""
     file = write(tmp_path, "a,b,y\n1,2,0\n3,4,1\n")
     at = ["--state", state.root]
     answer = roost("data", "import", file, "--label", "y", "--proplet", "porplet-1", *at)
-    assert answer.code == 0
-    assert "has no porplet-1 yet" in answer.err
+    assert answer.code == 2
+    assert "has no proplet 'porplet-1'" in answer.err
+    assert not state.proplet("porplet-1").exists()
     rows = roost("data", "digits", "--json", *at).json
     assert [row["proplet"] for row in rows] == [f"proplet-{n}" for n in range(1, 6)]
 
 
 def test_a_missing_csv_is_a_usage_problem(roost: Callable[..., CommandResult]) -> None:
     """Exit code 2, in JSON as well."""
-    answer = roost("data", "import", "no.csv", "--label", "y", "--proplet", "p", "--json")
+    answer = roost("data", "import", "no.csv", "--label", "y", "--proplet", "proplet-1", "--json")
     assert answer.code == 2
     assert answer.json == [
         {"error": "cannot read no.csv: No such file or directory", "exit_code": 2}

@@ -278,3 +278,20 @@ def test_a_binding_rejects_messages_that_match_all_fields(zone, fast, is_rejecte
 def test_a_malformed_rejection_is_reported(old, new, problem):
     with pytest.raises(InvalidBindingsError, match=problem):
         bindings_of(ONE_BINDING + REJECT.replace(old, new))
+
+
+@pytest.mark.parametrize(
+    ("message", "expected"), [({"a": 1, "b": 2}, 1), ({"b": 2}, 2), ({"c": 3}, 3), ({}, 9)]
+)
+def test_a_placeholder_uses_the_first_field_present(message: dict[str, int], expected: int) -> None:
+    """Without any of its fields, it uses the default of the first (BIND-026)."""
+    binding = f"""
+        [[launch]]
+        topic = "one/start"
+        key = "{{id}}"
+        defaults = {{ a = "9", b = "8" }}
+        task = {{ image = "{IMAGE}", deadline_s = "{{a|b|c}}", limits = {{ auto = true }} }}
+    """
+    payload = json.dumps({"id": "r1", **message}).encode()
+    [request] = expanded(bindings_of(binding).launches[0], payload).requests
+    assert (request.deadline_s, request.limits.auto) == (expected, True)

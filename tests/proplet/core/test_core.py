@@ -355,6 +355,27 @@ def test_a_proplet_holds_so_many_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert published(made.do(start("t2", attempt=2)), "/t2/report")[0]["status"] == "accepted"
 
 
+def test_a_full_proplet_forgets_its_oldest_finished_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Finished tasks with distant deadlines never block new ones (TASK-240)."""
+    monkeypatch.setattr(handle, "MAX_HELD_TASKS", 3)
+    made = world(slots=3)
+    for number in (1, 2, 3):
+        made.do(start(f"t{number}", at=float(number)))
+    for task_id in ("t3", "t2"):
+        made.do(GuestEnded(4.0, task_id, 1, DONE))
+        made.do(StopRequested(5.0, task_id, 1, StopReason.RECORDED))
+    decision = made.do(start("t4", at=6.0))
+    assert set(made.phases()) == {"t1", "t3", "t4"}
+    assert of(decision, Discard) == [Discard("t2", 2)]
+    assert ClearTimer("deadline/t2") in decision.effects
+
+
+def test_presence_lists_the_memory_limits_that_the_owner_set() -> None:
+    """A requester can then reject work that cannot fit (PROG-024)."""
+    decision = world().do(AllowedProgramsReported(1.0, ("a", "b"), (), (("a", 500),)))
+    assert published(decision, "/presence")[0]["program_memory_mb"] == {"a": 500}
+
+
 def test_what_was_set_aside_changes_nothing() -> None:
     """The log tells of it (WIRE-030)."""
     assert PropletCore(CARD, slots=1).handle(DeadLettered(1.0, "why"), EntityStates()) == NOTHING

@@ -123,6 +123,7 @@ def build_presence(settings: PropletSettings, boot_id: str) -> Presence:
         protocols=protocol_versions.supported_protocols(),
         image_source=settings.image_source,
         mounts=tuple(find_mounts(settings.data_dir)),
+        program_memory_mb={},
         slots=settings.slots,
     )
 

@@ -1,5 +1,6 @@
 """`roost data import`: import a table as a proplet's private data."""
 
+import re
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -19,7 +20,10 @@ from roost.cli.tabular.parsing_options import (
 from roost.client.demo import MOUNT
 from roost.client.formatting.column_values import format_category_counts, format_column_values
 from roost.client.ids import require_id
+from roost.site.state_dir import is_numbered_proplet
 from roost.tables import Column, ImportedTable, PredictionType, import_table
+
+_SIMULATED_PHONE = re.compile(r"phone-[1-9][0-9]*")
 
 replace_option = click.option("--replace", is_flag=True, help="Overwrite existing data.")
 
@@ -122,7 +126,7 @@ def import_(  # noqa: PLR0913 - an option each
                 "`roost up` does not run proplets on Windows; specify a folder with --data DIR "
                 "(`roost work` uses .roost/board/data)"
             )
-    folder = data / mount if data is not None else call.state.mount(proplet or "", mount)
+    folder = (data or _find_data_folder(call, proplet or "")) / mount
     refuse_data_overwrite({proplet or str(data): folder}, mount, replace=replace)
     parse_options = {**reading, "words": frozenset(words), "exact_words": exact_words}
     with convert_table_errors(csv):
@@ -135,7 +139,7 @@ def import_(  # noqa: PLR0913 - an option each
             keep_totals=keep_totals,
         )
     if proplet is not None:
-        _warn_if_unknown_proplet(call, proplet)
+        _warn_if_not_started(call, proplet)
     if data is not None and (
         warning := local_proplets.unused_data_folder_warning(call.state, data)
     ):
@@ -197,20 +201,40 @@ def _describe_kind(column: Column) -> str:
     return f"{kind}, {column.unit}" if column.unit else kind
 
 
-def _warn_if_unknown_proplet(call: CommandContext, proplet: str) -> None:
+def _find_data_folder(call: CommandContext, proplet: str) -> Path:
+    """Return the data folder of a proplet that is on this machine, or that `roost up` can run.
+
+    Raises:
+        UsageError: If there is no such proplet, so that nothing would read the data.
+    """
+    local = local_proplets.get_local_proplet(call.state, proplet)
+    if local.data == call.state.proplet(proplet) / "data" and not (
+        proplet in call.state.known_proplets()
+        or is_numbered_proplet(proplet)
+        or _SIMULATED_PHONE.fullmatch(proplet)
+    ):
+        raise UsageError(f"nothing was imported: {_describe_unknown_proplet(call, proplet)}")
+    return local.data
+
+
+def _warn_if_not_started(call: CommandContext, proplet: str) -> None:
     if call.state.will_start_proplet(proplet):
         if not call.state.option:  # The default folder depends on the working directory.
             call.out.note(
                 "no Roost has been started in this folder yet; `roost up` here will use this data. "
                 "Use --state to select another state folder"
             )
-        return
+    elif is_numbered_proplet(proplet) and proplet not in call.state.known_proplets():
+        call.out.note(
+            f"warning: `roost up` does not run {proplet} here yet; raise its --proplets option"
+        )
+
+
+def _describe_unknown_proplet(call: CommandContext, proplet: str) -> str:
     known = call.state.known_proplets()
-    if proplet in known:
-        return
-    call.out.note(
-        f"{call.state.root} has no {proplet} yet"
-        + (f", it has {', '.join(known)}" if known else "")
-        + "; `roost up` runs proplet-1, proplet-2 and so on. For an enrolled device, specify its "
-        "data folder with --data"
+    return (
+        f"{call.state.root} has no proplet {proplet!r}"
+        + (f", only {', '.join(known)}" if known else "")
+        + "; `roost up` runs proplet-1, proplet-2 and so on. For an enrolled device, run this "
+        "command there, or specify its data folder with --data"
     )

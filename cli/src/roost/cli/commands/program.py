@@ -61,7 +61,9 @@ _ENTRY_OPTIONS: dict[str, OptionSpec | Option] = {
     "devices": OptionSpec("--device /dev/…", "Let the program use this device.", multiple=True),
     "network": click.option("--network", is_flag=True, help="Let the program access the network."),
     "memory_mb": OptionSpec(
-        "--memory-mb", "Memory limit for all of the program's processes together, in MiB."
+        "--memory-mb",
+        "Memory limit for all of the program's processes together, in MiB.",
+        "the device's memory",
     ),
     "wall_s": OptionSpec(
         "--wall-s", "Kill the program if a task runs for this many seconds.", "the task's own limit"
@@ -258,7 +260,7 @@ def _rows(file: Path, proplets: str) -> Iterator[dict[str, object]]:
 
 
 def _describe_permissions(entry: ProgramEntry) -> Iterator[str]:
-    yield f"{entry.memory_mb} MB"
+    yield "all memory" if entry.memory_mb is None else f"{entry.memory_mb} MB"
     if entry.wall_s is not None:
         yield f"{entry.wall_s:g} s"
     if entry.network:

@@ -15,7 +15,6 @@ from roost.cli.output import CommandOutput
 from roost.client.ids import require_id
 from roost.client.mqtt.broker_discovery import resolve_broker_url
 from roost.client.mqtt.connection import broker_settings
-from roost.proplet.adapters.device_info import detect_resources
 from roost.proplet.runtimes.program.config import GPU, PROGRAMS_FILE_NAME
 from roost.proplet.settings import PropletSettings
 from roost.site.device_enrollment import DeviceFolder, enroll
@@ -98,9 +97,7 @@ def work(
     if command:
         _require_command(command)
         allowed_programs.require_consent_if_unsandboxed(call.out, is_given=no_sandbox)
-        entry = allowed_programs.build_program_entry(
-            command, Path.cwd(), devices=[GPU], memory_mb=detect_resources().memory_mb
-        )
+        entry = allowed_programs.build_program_entry(command, Path.cwd(), devices=[GPU])
     _require_not_running(device)
     if is_invited:
         if node is not None or broker is not None:

@@ -248,7 +248,9 @@ def _phone_task(held: HeldForPhone, at: float, output_max_mb: int) -> PhoneTask:
         outputs=tuple(output.file for output in spec.outputs if output.sum is None),
         sum=held.sum,
         mounts=spec.mounts,
-        limits=_limits(spec.limits, output_max_mb),
+        limits=_limits(
+            spec.limits.for_guest(sum(file.size for file in held.inputs)), output_max_mb
+        ),
     )
 
 
@@ -288,6 +290,7 @@ def _publish_presence(changes: Changes, device: str, at: float) -> None:
         runtimes=(WASM, "wasi-preview1", *((SUMS,) if supports_sums else ())),
         protocols=protocol_versions.supported_protocols(),
         mounts=() if state is None else state.mounts,
+        max_output_mb=changes.output_max_mb,
         running=tuple(
             RunningTask(task_id=held.task_id, attempt=held.attempt)
             for held in changes.tasks(device)

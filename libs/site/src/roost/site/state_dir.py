@@ -184,7 +184,7 @@ class StateDir:
 
     def will_start_proplet(self, proplet: str) -> bool:
         """Return whether this folder's first `roost up` will run `proplet` once it has data."""
-        return self.read_instance() is None and _NUMBERED.fullmatch(proplet) is not None
+        return self.read_instance() is None and is_numbered_proplet(proplet)
 
     def read_instance(self) -> LocalInstance | None:
         """Return the record of this folder's last `roost up`, running or not; None if none."""
@@ -267,6 +267,11 @@ def _acquire_lock(fd: int) -> int | None:
             return None
         time.sleep(0.05)
     return holder
+
+
+def is_numbered_proplet(name: str) -> bool:
+    """Return whether a name is one that `roost up` gives to its proplets, such as proplet-1."""
+    return _NUMBERED.fullmatch(name) is not None
 
 
 def _natural_sort_key(name: str) -> tuple[str, int, str]:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.proplet import cgroup
+from roost.proplet.device_resources import total_memory_mb
 from roost.proplet.host_stats import read_host_stats
 from roost.protocol.task.presence import Resources, Telemetry, normalize_arch
 from roost.protocol.task.release import PYTHON
@@ -27,15 +28,9 @@ def detect_resources(root: Path = Path("/")) -> Resources:
     Args:
         root: The directory that contains ``proc`` and ``sys``.
     """
-    if sys.platform == "linux":
-        memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    else:
-        import psutil  # noqa: PLC0415 - not installed on Linux
-
-        memory = psutil.virtual_memory().total
     return Resources(
         cpus=cgroup.cpu_count(root),
-        memory_mb=max(1, min(memory, cgroup.memory_limit(root) or memory) // _MB),
+        memory_mb=total_memory_mb(root),
         arch=normalize_arch(platform.machine()),
         gpu=_has_gpu(root) or None,
     )

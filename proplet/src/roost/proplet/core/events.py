@@ -65,11 +65,13 @@ class AllowedProgramsReported:
         at: The time of the event.
         programs: The names of the approved programs.
         runtimes: The runtimes that are available for them.
+        memory_limits: The limits that the owner set, as pairs of program name and MiB.
     """
 
     at: float
     programs: tuple[str, ...]
     runtimes: tuple[str, ...]
+    memory_limits: tuple[tuple[str, int], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,14 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from roost.agent.effects import Discard, SendOutputs
-from roost.agent.events import RetryDue, StartRequested, TaskScheduled, timer_to_event
+from roost.agent.events import (
+    DEADLINE_TIMER,
+    DeadlinePassed,
+    RetryDue,
+    StartRequested,
+    TaskScheduled,
+    timer_to_event,
+)
 from roost.agent.lifecycle import report_running
 from roost.agent.reports import reject_at_capacity
 from roost.agent.task import AgentIdentity, HeldTask, Phase
@@ -19,7 +26,7 @@ from roost.chassis.core import (
     StateView,
     TimerFired,
 )
-from roost.chassis.effects import Publish, SetTimer, note
+from roost.chassis.effects import ClearTimer, Publish, SetTimer, note
 from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
 from roost.proplet.core.events import (
     AllowedProgramsReported,
@@ -174,10 +181,23 @@ class PropletCore:
     def _start(self, event: StartRequested, changes: Changes) -> None:
         if changes.draining and _is_new(event, changes):
             changes.emit(note("start.ignored", "info", "draining", task=event.task_id))
-        elif (reason := self._why_full(event, changes)) is not None:
+            return
+        if changes.task(event.task_id) is None:
+            self._make_room(event.at, changes)
+        if (reason := self._why_full(event, changes)) is not None:
             changes.emit(*reject_at_capacity(event, self.identity, reason))
         else:
             self._step(event, changes)
+
+    def _make_room(self, at: float, changes: Changes) -> None:
+        """If this proplet is full, forget the finished task whose deadline is nearest."""
+        tasks = changes.all(TASK)
+        if len(tasks) < MAX_HELD_TASKS:
+            return
+        finished = (held for held in tasks.values() if not held.phase.is_listed)
+        if (oldest := min(finished, key=lambda held: held.deadline, default=None)) is not None:
+            self._step(DeadlinePassed(at, oldest.task_id), changes)
+            changes.emit(ClearTimer(oldest.timer_key(DEADLINE_TIMER)))
 
     @staticmethod
     def _why_full(event: StartRequested, changes: Changes) -> str | None:

@@ -26,6 +26,7 @@ class ConnectionState:
         budgets: Pairs of mount name and budget.
         programs: The names of the owner-approved programs.
         runtimes: The runtimes that are available for those programs.
+        memory_limits: The limits that the owner set, as pairs of program name and MiB.
         presence: The last presence published on this connection, or None if there is none.
         is_presence_pending: Whether a timer is set to publish the current task list.
         sharing: The tasks that currently share messages with other devices.
@@ -40,6 +41,7 @@ class ConnectionState:
     budgets: tuple[tuple[str, Budget], ...] = ()
     programs: tuple[str, ...] = ()
     runtimes: tuple[str, ...] = ()
+    memory_limits: tuple[tuple[str, int], ...] = ()
     presence: Presence | None = None
     is_presence_pending: bool = False
     sharing: tuple[str, ...] = ()
@@ -59,7 +61,12 @@ class ConnectionState:
             )
         if isinstance(event, PrivacyBudgetsReported):
             return replace(self, budgets=event.budgets)
-        return replace(self, programs=event.programs, runtimes=event.runtimes)
+        return replace(
+            self,
+            programs=event.programs,
+            runtimes=event.runtimes,
+            memory_limits=event.memory_limits,
+        )
 
     def fill_presence(self, card: Presence) -> Presence:
         """Return a presence message with the current mounts, budgets and programs filled in."""
@@ -71,6 +78,7 @@ class ConnectionState:
             "readers": self.readers or None,
             "budgets": dict(self.budgets),
             "programs": self.programs,
+            "program_memory_mb": dict(self.memory_limits) or card.program_memory_mb,
             "runtimes": runtimes,
         }
         return card.model_copy(update=fields)

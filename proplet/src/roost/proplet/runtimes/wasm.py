@@ -11,6 +11,7 @@ from roost.proplet.guest import GuestOutcome, GuestRun, ModuleCache, Stopper, ru
 from roost.proplet.guest.output_capture import OnProgress
 from roost.proplet.guest.persistent_storage import PersistentStorage
 from roost.proplet.guest.run import has_ample_address_space
+from roost.proplet.guest.untrusted_dirs import measure_directory
 from roost.proplet.runtimes.interface import RunRequest
 
 _ANNOUNCED_BYTES: Final = 32 * 1024
@@ -118,7 +119,7 @@ class Guest:
         self, run: RunRequest, stopper: Stopper, on_progress: OnProgress | None
     ) -> GuestOutcome:
         """Run the guest with its persistent storage. See ``RunnableImage``."""
-        limits = run.limits
+        limits = run.limits.for_guest(measure_directory(run.inputs).size)
         guest_run = GuestRun(
             image=self.image.path,
             digest=self.image.sha256,

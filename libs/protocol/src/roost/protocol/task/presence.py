@@ -160,10 +160,19 @@ class Presence(Message):
         description="memory limits that its owner set, in MiB, by program. Other programs may use "
         "all of `resources.memory_mb`. Absent if the proplet does not report its limits",
     )
+    max_output_mb: Count | None = Field(
+        default=None,
+        description="size limit of a task's outputs, in MiB, if its owner or its bridge sets one",
+    )
     slots: int | None = Field(
         default=None, ge=1, le=MAX_SAFE_INT, description="maximum number of concurrent tasks"
     )
     running: tuple[RunningTask, ...] = Field(default=(), max_length=10_000)
+    serving: tuple[DerivedId, ...] | None = Field(
+        default=None,
+        max_length=10_000,
+        description="tasks whose on-demand outputs have not been read yet",
+    )
     draining: bool = Field(default=False, description="whether it has stopped accepting new tasks")
 
     @property
@@ -257,8 +266,9 @@ class Presence(Message):
 
     @property
     def unfinished(self) -> tuple[str, ...]:
-        """The ids of the proplet's unfinished tasks, excluding services, which never finish."""
-        return tuple(task.task_id for task in self.running if not task.service)
+        """The ids of tasks that are unfinished or have unread outputs, excluding services."""
+        running = (task.task_id for task in self.running if not task.service)
+        return tuple(dict.fromkeys((*running, *(self.serving or ()))))
 
     @property
     def drain(self) -> str | None:

@@ -32,6 +32,11 @@ MAX_PROPLETS: Final = 10_000
 MAX_RETRIES: Final = 20
 MAX_PRIORITY: Final = 9
 _LONGEST_ID: Final = 64
+MAX_GUEST_MB: Final = 4096
+"""The largest memory or output limit of a guest: the address space of 32-bit WebAssembly."""
+AUTO_LIMIT_FACTOR: Final = 16
+"""A guest's automatic memory and output limits, as a multiple of the size of its inputs."""
+_MB: Final = 1024 * 1024
 Proplets = (
     Literal["all", "online"]
     | Annotated[int, Field(ge=1, le=MAX_PROPLETS)]
@@ -150,7 +155,9 @@ class TaskStream(MessagePart):
 class Limits(MessagePart):
     """A guest's resource limits. Exceeding one fails the task with that limit as the reason."""
 
-    memory_mb: int = Field(default=256, ge=1, le=4096, description="linear memory limit in MiB")
+    memory_mb: int = Field(
+        default=256, ge=1, le=MAX_GUEST_MB, description="linear memory limit in MiB"
+    )
     wall_s: float | None = Field(
         default=None,
         gt=0,
@@ -158,7 +165,10 @@ class Limits(MessagePart):
         description="run time limit in seconds; if absent, only the deadline applies",
     )
     out_mb: int = Field(
-        default=64, ge=1, le=4096, description="total size limit of the files in /out, in MiB"
+        default=64,
+        ge=1,
+        le=MAX_GUEST_MB,
+        description="total size limit of the files in /out, in MiB",
     )
     stdout_mb: int = Field(
         default=16, ge=1, le=1024, description="size limit of each of stdout and stderr, in MiB"
@@ -169,6 +179,14 @@ class Limits(MessagePart):
         description="true: `memory_mb` and `out_mb` are minimums. A guest's limits grow with its "
         "inputs, and a program's outputs are limited only by the device's free disk space",
     )
+
+    def for_guest(self, input_bytes: int) -> Self:
+        """Return the limits of a guest whose inputs have the given total size (GUEST-038)."""
+        if not self.auto:
+            return self
+        scaled_mb = min(MAX_GUEST_MB, AUTO_LIMIT_FACTOR * input_bytes // _MB)
+        scaled = {name: max(getattr(self, name), scaled_mb) for name in ("memory_mb", "out_mb")}
+        return self.model_copy(update={**scaled, "auto": None})
 
 
 class Restart(StrEnum):

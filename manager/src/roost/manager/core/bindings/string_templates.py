@@ -1,8 +1,9 @@
-"""Templates of workload bindings: ``text {field} {a.b} {table[each]} {list[count]} {{literal}}``.
+"""Templates of workload bindings: ``text {field} {a.b} {table[each]} {list[count]} {a|b}``.
 
 Templates contain no code. A field is looked up in the triggering message, then in the binding's
-defaults, and formatted with ``roost.wire.json.value_to_text``. Other syntax is rejected when
-the binding is read, and a missing field when the message arrives.
+defaults, and formatted with ``roost.wire.json.value_to_text``. ``{a|b}`` is the first of these
+fields that the message has, or else the default of ``a``. Doubled braces are literal. Other syntax
+is rejected when the binding is read, and a missing field when the message arrives.
 """
 
 import re
@@ -28,9 +29,15 @@ class TemplateError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class FieldPlaceholder:
-    """A placeholder for a field's value."""
+    """A placeholder for a field's value, with the fields to use if the message lacks it."""
 
     field: str
+    fallbacks: tuple[str, ...] = ()
+
+    def select_field(self, message: Mapping[str, Json]) -> str:
+        """Return the first of the placeholder's fields that a message has, or else `field`."""
+        names = (self.field, *self.fallbacks)
+        return next((name for name in names if get_field(message, name)[0]), self.field)
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +85,7 @@ def parse(text: str, where: str) -> Template:
         elif token in ("{", "}"):
             raise TemplateError(f"unmatched '{token}'; write '{token}{token}' for a literal brace")
         elif token.startswith("{"):
-            parts.append(FieldPlaceholder(_field_name(token)))
+            parts.append(_parse_placeholder(token))
         else:
             parts.append(token)
     return Template(tuple(parts), where)
@@ -89,13 +96,16 @@ def is_valid_field_name(name: str) -> bool:
     return _FIELD.fullmatch(name) is not None
 
 
-def _field_name(token: str) -> str:
+def _parse_placeholder(token: str) -> FieldPlaceholder:
     name = token[1:-1]
+    first, *fallbacks = names = name.split("|")
+    if fallbacks and all(is_valid_field_name(field) and field != EACH for field in names):
+        return FieldPlaceholder(first, tuple(fallbacks))
     if not any(is_valid_field_name(name.removesuffix(suffix)) for suffix in (_OF_EACH, _COUNT)):
         raise TemplateError(
             f"'{token}' is not a valid field name; use letters, digits, _ and - as in {{a.b}}"
         )
-    return name
+    return FieldPlaceholder(name)
 
 
 def render_template(template: Template, source: TemplateContext) -> str:
@@ -106,7 +116,9 @@ def render_template(template: Template, source: TemplateContext) -> str:
             line.
     """
     return "".join(
-        part if isinstance(part, str) else _text_of(part.field, template, source)
+        part
+        if isinstance(part, str)
+        else _text_of(part.select_field(source.message), template, source)
         for part in template.parts
     )
 

@@ -20,7 +20,6 @@ from roost.wire.message import format_pydantic_error
 
 PROGRAMS_FILE_NAME: Final = "programs.toml"
 GPU: Final = "gpu"
-DEFAULT_MEMORY_MB: Final = 4096
 POLL_S: Final = 1.0
 """The interval between checks for changes to the file."""
 
@@ -66,8 +65,11 @@ class ProgramEntry(BaseModel):
         default=(), description="devices that it may use: gpu for all GPUs, or paths under /dev"
     )
     network: bool = Field(default=False, description="whether it has network access")
-    memory_mb: int = Field(
-        default=DEFAULT_MEMORY_MB, ge=1, le=2**30, description="total memory limit in MiB"
+    memory_mb: int | None = Field(
+        default=None,
+        ge=1,
+        le=2**30,
+        description="total memory limit in MiB; default: the device's memory",
     )
     wall_s: float | None = Field(
         default=None, gt=0, allow_inf_nan=False, description="time limit per task, in seconds"

@@ -12,6 +12,7 @@ from roost.proplet.guest.output_capture import OutputCapture
 from roost.proplet.guest.process import WorkerResult
 from roost.proplet.guest.untrusted_dirs import measure_directory
 from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.limits import OutputLimit
 from roost.proplet.runtimes.program.permission_hints import permission_hint
 from roost.proplet.runtimes.program.process import DONE
 from roost.proplet.runtimes.program.run_as_user import is_root
@@ -29,14 +30,6 @@ _LINE_CHARS: Final = 300
 _Judged = tuple[FailureReason | None, str]
 
 
-def exceeded_output_limit(out: Path, max_mb: int) -> str | None:
-    """Return how an output directory exceeds its limits, or None if it does not."""
-    usage = measure_directory(out)
-    if usage.excess is None and usage.size > max_mb * _MB:
-        return f"it holds more than {max_mb} MiB"
-    return usage.excess
-
-
 @dataclass(frozen=True, slots=True)
 class OutcomeClassifier:
     """The classification of a finished program run.
@@ -48,6 +41,7 @@ class OutcomeClassifier:
         out: The output directory.
         ended: The result of the process.
         output: The captured output.
+        disk_mb: The disk space that was available for outputs when the run started, in MiB.
     """
 
     entry: ProgramEntry
@@ -56,6 +50,12 @@ class OutcomeClassifier:
     out: Path
     ended: WorkerResult
     output: OutputCapture
+    disk_mb: int = 0
+
+    @property
+    def out_limit(self) -> OutputLimit:
+        """The size limit of the output directory."""
+        return OutputLimit.for_task(self.limits, self.disk_mb)
 
     def outcome(self) -> GuestOutcome:
         """Return the run's outcome, including its resource usage."""
@@ -83,9 +83,8 @@ class OutcomeClassifier:
             return FailureReason.IMAGE_UNAVAILABLE, _with_hint(
                 message, diagnose_shebang(self.entry, message)
             )
-        overflow = exceeded_output_limit(self.out, self.limits.out_mb)
-        if overflow is not None:
-            return FailureReason.OUTPUT_LIMIT, self._full(overflow)
+        if self.out_limit.find_excess(self.out) is not None:
+            return FailureReason.OUTPUT_LIMIT, self.out_limit.describe_excess(self.out)
         return (None, "") if exit_info["kind"] == DONE else self._exited(exit_info)
 
     def _killed(self, cause: str) -> _Judged:
@@ -98,24 +97,21 @@ class OutcomeClassifier:
                     f"timed out after {self.wall_s:g} s ({whose} limit); raise it with `--wall-s`",
                 )
             case "output":
-                return FailureReason.OUTPUT_LIMIT, self._full(
-                    exceeded_output_limit(self.out, self.limits.out_mb)
-                )
+                return FailureReason.OUTPUT_LIMIT, self.out_limit.describe_excess(self.out)
             case "stdout" | "stderr":
                 problem = f"the task wrote more than {self.limits.stdout_mb} MiB to {cause}"
                 return FailureReason.STDOUT_LIMIT, f"{problem}: raise stdout_mb or print less"
             case _:
                 return FailureReason.INTERNAL, "its process did not start within a minute"
 
-    def _full(self, why: str | None) -> str:
-        why = why or f"it held more than {self.limits.out_mb} MiB"
-        return f"its output directory is full: {why} (out_mb)"
-
     def _exited(self, exit_info: Mapping[str, Any]) -> _Judged:
         if exit_info["memory_refused"]:
             used = f"it used {exit_info['memory_refused'] / _MB:.0f} MiB of memory"
+            if self.entry.memory_mb is None:
+                return FailureReason.MEMORY_LIMIT, f"{used}, which is more than the device has"
             limit = f"the device's owner allows {self.entry.memory_mb} (memory_mb)"
-            return FailureReason.MEMORY_LIMIT, f"{used}, {limit}"
+            fix = "raise it on the device with `roost program allow --memory-mb`"
+            return FailureReason.MEMORY_LIMIT, f"{used}, {limit}; {fix}"
         if exit_info.get("device_full"):
             return (
                 FailureReason.MEMORY_LIMIT,

@@ -11,6 +11,7 @@ from typing import Final
 from roost.chassis.logs import get_logger
 from roost.images.cancellation import CancelToken
 from roost.images.signature import TrustedKey
+from roost.proplet.device_resources import disk_available_mb
 from roost.proplet.errors import (
     DataRefusedError,
     ImageRefusedError,
@@ -25,10 +26,8 @@ from roost.proplet.guest.untrusted_dirs import remove_stale, remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry
-from roost.proplet.runtimes.program.exit_classification import (
-    OutcomeClassifier,
-    exceeded_output_limit,
-)
+from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
+from roost.proplet.runtimes.program.limits import OutputLimit, memory_limit_mb
 from roost.proplet.runtimes.program.overlay_filesystem import (
     files_fingerprint,
     has_shared_writes,
@@ -93,6 +92,16 @@ class ProgramRuntime:
             return names, (PROGRAM,) if names else ()
         sandbox = find_bubblewrap()
         return names, (PROGRAM, *([] if sandbox is None else [f"bubblewrap-{sandbox.version}"]))
+
+    def memory_limits(self) -> tuple[tuple[str, int], ...]:
+        """Return the memory limits that the owner set, as pairs of program name and MiB."""
+        entries = self.files.current().entries.items()
+        return tuple((name, entry.memory_mb) for name, entry in entries if entry.memory_mb)
+
+    def stays_loaded(self, image: str) -> bool:
+        """Return whether an image is a program whose process outlives its tasks."""
+        entry = self.files.current().entries.get(image.removeprefix(PROGRAM_SCHEME))
+        return image.startswith(PROGRAM_SCHEME) and entry is not None and entry.stay
 
     def evict_idle(self) -> None:
         """Stop warm processes that were idle too long or whose program was reconfigured."""
@@ -204,6 +213,8 @@ class Program:
         if self.entry.script:
             require_script(run.inputs, self.programs.site_keys())
         limit_s = min(run.wall_s, self.entry.wall_s or run.wall_s)
+        disk_mb = disk_available_mb(run.inputs)
+        out_limit = OutputLimit.for_task(run.limits, disk_mb)
         worker, task = self._assign_worker(run)
         ended = WorkerResult()
         try:
@@ -212,9 +223,7 @@ class Program:
             ) as output:
                 watch = WorkerLimits(
                     wall_s=limit_s - run.ran_s,
-                    check=lambda _subreaper: (
-                        exceeded_output_limit(task.out, run.limits.out_mb) and "output"
-                    ),
+                    check=lambda _subreaper: out_limit.find_excess(task.out) and "output",
                     sink=output.write,
                     stopper=stopper,
                 )
@@ -225,7 +234,9 @@ class Program:
                 self.programs.warm_pool.release(worker)
             else:
                 worker.stop()
-        return OutcomeClassifier(self.entry, run.limits, limit_s, run.out, ended, output).outcome()
+        return OutcomeClassifier(
+            self.entry, run.limits, limit_s, run.out, ended, output, disk_mb
+        ).outcome()
 
     def _assign_worker(self, run: RunRequest) -> tuple[ProgramWorker, TaskPaths]:
         """Assign an attempt to an idle process, or start a new one."""
@@ -288,7 +299,8 @@ class Program:
                 self.programs.hidden, place.root, (place.out, place.home), place.temporary, binds
             )
             argv, cwd, user = sandbox.wrap(entry, place.user, view), "/", None
-        return Command(argv, env, cwd, entry.memory_mb, user, stay=entry.stay, overlays=overlays)
+        memory_mb = memory_limit_mb(entry)
+        return Command(argv, env, cwd, memory_mb, user, stay=entry.stay, overlays=overlays)
 
     def _check_reachable(self, place: Workspace) -> None:
         """Check that the program's user can reach its working directories.

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from roost.proplet.runtimes.program.config import ProgramEntry
+from roost.proplet.runtimes.program.limits import memory_limit_mb
 from roost.proplet.runtimes.program.run_as_user import User, is_root
 from roost.proplet.runtimes.program.sandbox_mounts import (
     SandboxDirectories,
@@ -59,7 +60,7 @@ class Bubblewrap:
 
     def wrap(self, entry: ProgramEntry, user: User | None, view: SandboxDirectories) -> list[str]:
         """Return the command line that runs an approved program inside a bubblewrap sandbox."""
-        steps = [*self._system(entry.memory_mb), *program_mounts(entry, view)]
+        steps = [*self._system(memory_limit_mb(entry)), *program_mounts(entry, view)]
         options = [*_isolation(network=entry.network), "--chdir", entry.folder]
         return self._command(steps, options, user, entry.command)
 

@@ -3,6 +3,7 @@
 import hashlib
 import json
 import os
+import stat
 import sys
 import threading
 from collections.abc import Iterable, Mapping
@@ -26,6 +27,8 @@ _CHECKPOINT_ORIGIN: Final = "checkpoint-of"
 _MODE_TRAVERSE: Final = 0o711  # others may traverse the directory but not list it
 _MODE_LIST: Final = 0o755  # bubblewrap 0.12 reads each folder above one that it mounts
 _MODE_PRIVATE: Final = 0o700
+_MODE_READ: Final = 0o444
+_MODE_WRITE: Final = 0o222
 _LONGEST_NAME: Final = 200
 _NO_MOUNTS: Final = "_no-data"  # a mount's name cannot start with an underscore
 _LEGACY_NO_MOUNTS: Final = "no data"
@@ -177,9 +180,21 @@ class Workspace:
         task.out.mkdir()
         for path in (task.inputs, task.out):
             path.chmod(_MODE_PRIVATE)
-        for path in (task.file, task.inputs, *task.inputs.iterdir(), task.out):
+        for path in task.inputs.iterdir():
+            self._share_input(path)
+        for path in (task.file, task.inputs, task.out):
             self.chown(path)
         return task
+
+    def _share_input(self, file: Path) -> None:
+        """Let the program read an input, but not change one that is hard-linked from a cache."""
+        status = file.stat()
+        if status.st_nlink == 1 or sys.platform == "win32":
+            self.chown(file)
+            return
+        mode = stat.S_IMODE(status.st_mode) & ~_MODE_WRITE
+        with suppress(PermissionError):  # Another user's file keeps its permissions.
+            file.chmod(mode if self.user is None else mode | _MODE_READ)
 
     def _borrow(self, checkpoint: Path | None) -> Path | None:
         """Move an attempt's checkpoint to where the program can write, recording its origin."""
