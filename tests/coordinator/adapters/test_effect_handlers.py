@@ -6,7 +6,6 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from roost.chassis.transfer.blobs import clear_blob_messages
-from roost.coordinator.adapters import effect_handlers
 from roost.coordinator.adapters import model_cache as models_module
 from roost.coordinator.core.effects import (
     SERVICE_EFFECTS,
@@ -104,13 +103,9 @@ def test_what_the_broker_lost_is_found_at_once(harness: AdapterHarness) -> None:
     assert harness.perform(FindLost(tuple(offers))) == [LostUpdatesFound(7.0, (offers[1],))]
 
 
-@pytest.mark.parametrize("in_memory", [0, effect_handlers.IN_MEMORY_BYTES])
 @pytest.mark.parametrize("binary", [False, True])
-def test_a_large_update_is_fetched_and_taken_in(
-    harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch, binary: bool, in_memory: int
-) -> None:
+def test_a_large_update_is_fetched_and_taken_in(harness: AdapterHarness, binary: bool) -> None:
     """As if it had come whole; a file that was fetched goes."""
-    monkeypatch.setattr(effect_handlers, "IN_MEMORY_BYTES", in_memory)
     payload = update("r", {"w": np.ones(100_000)}, 5, binary=binary)
     manifest = harness.blob(payload, "a")
     event = said(

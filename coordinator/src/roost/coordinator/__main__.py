@@ -2,6 +2,7 @@
 
 import itertools
 import sys
+from typing import Final
 
 from roost.chassis.import_gc import gc_paused_for_imports
 
@@ -23,6 +24,9 @@ with gc_paused_for_imports():
     from roost.coordinator.core.strategy_loader import add_strategy_directory
     from roost.coordinator.settings import CoordinatorSettings
 
+_WORKERS: Final = 24
+"""Concurrent effects. Downloads must leave enough for aggregating and publishing."""
+
 
 def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComponents:
     """Wire up the coordinator's core and adapters."""
@@ -33,9 +37,12 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
     spool = UpdateSpool(folder / "spool", lambda: f"{process}-{next(count)}", clock)
     models = ModelCache(folder / "models", clock, spool.unsynced.add)
     context.metrics.register_gauges(GAUGES, LABEL, lambda: read_model_gauges(folder / STORE_NAME))
-    keep = RetentionLimits(settings.keep_rounds, settings.keep_updates, settings.outcome_expiry_s)
+    max_bytes = settings.keep_mb * 1_000_000
+    keep = RetentionLimits(
+        settings.keep_rounds, settings.keep_updates, settings.outcome_expiry_s, max_bytes
+    )
     performers = EffectHandlers(
-        context.session, context.fetcher, spool, models, context.clock, context.blobs
+        context.session, context.fetcher, spool, models, context.clock, context.blobs, max_bytes
     )
     return ServiceComponents(
         core=CoordinatorCore(keep),
@@ -43,6 +50,7 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         subscriptions=[row.filter for row in SUBSCRIPTIONS],
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         performers=performers.table(),
+        workers=_WORKERS,
         before_commit=spool.unsynced.sync_all,
     )
 

@@ -1,6 +1,6 @@
 """Interfaces to the outside world, implemented by the adapters and by fakes in tests."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -10,6 +10,9 @@ from roost.wire.blob import Manifest
 
 class RetainedContentFetcher(Protocol):
     """A client for downloading retained messages and blobs."""
+
+    def until(self, over: Callable[[], bool]) -> "RetainedContentFetcher":
+        """Return a copy whose fetches are cancelled once the callback returns True."""
 
     def retained_topics(self, topics: Sequence[str], timeout_s: float) -> set[str]:
         """Return the topics that have a retained message."""

@@ -21,6 +21,12 @@ class CoordinatorSettings(ServiceSettings):
         le=10_000,
         description="number of finished rounds whose updates are kept on disk",
     )
+    keep_mb: int = Field(
+        default=2000,
+        ge=0,
+        description="disk space in MB for each of: updates, cached models and strategy states of "
+        "finished rounds; the last round's are kept even if they are larger",
+    )
     strategies: Path | None = Field(
         default=None, description="directory of custom aggregation strategies"
     )

@@ -4,6 +4,7 @@ This runs in a separate process from the coordinator. It reads a copy of the dat
 files, and modifies neither.
 """
 
+import shutil
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from roost.chassis.files import map_readonly
 from roost.chassis.storage.store import Store
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.strategy_states import StrategyStateStore
+from roost.coordinator.adapters.tensor_files import file_layout
 from roost.coordinator.core.participants import (
     INVITED,
     PARTICIPANT,
@@ -26,7 +28,7 @@ from roost.coordinator.core.participants import (
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.states import Round
 from roost.coordinator.core.strategies import Strategy
-from roost.protocol.round.tensorfile import UPDATE_DTYPES, digest_file, read_layout
+from roost.protocol.round.tensorfile import digest_file
 
 SECURE_TOTAL_ID: Final = "all"
 """The placeholder participant id for a secure aggregation total."""
@@ -39,7 +41,7 @@ class AggregatedUpdate:
     Attributes:
         participant: The id of the sender.
         num_samples: The update's weight.
-        path: Its safetensors file in the spool.
+        path: Its file in the spool.
         metrics: The participant's training metrics.
         late: The older model that it was trained from, or None for the round's base model.
     """
@@ -58,7 +60,7 @@ class AggregatedUpdate:
             roost.wire.refusal.RejectedError: If the file is damaged.
         """
         with map_readonly(self.path) as content:
-            return digest_file(content, read_layout(content, UPDATE_DTYPES))
+            return digest_file(content, file_layout(self.path))
 
 
 def load_aggregated_updates(store: Store, spool: Path, round_id: str) -> list[AggregatedUpdate]:
@@ -88,19 +90,20 @@ def load_aggregated_updates(store: Store, spool: Path, round_id: str) -> list[Ag
 
 
 def recompute_digest(
-    base: bytes,
+    base: bytes | Path,
     base_digest: str,
     updates: Sequence[AggregatedUpdate],
     strategy: Strategy | None = None,
     resumed: Path | None = None,
-    older: Mapping[str, bytes] | None = None,
+    older: Mapping[str, bytes | Path] | None = None,
     *,
     all_trainable: bool = False,
 ) -> str:
     """Aggregate updates exactly as the coordinator does, and return the result's digest.
 
     Args:
-        base: The round's base model, as published on its topic.
+        base: The round's base model, as published on its topic, or a temporary file that holds
+            it. The file is consumed, as are those in `older`.
         base_digest: The expected digest of its tensors.
         updates: All accepted updates, in order.
         strategy: The round's strategy, or None for FedAvg.
@@ -113,10 +116,13 @@ def recompute_digest(
         roost.wire.refusal.RejectedError: If a model has the wrong digest or a file is damaged.
     """
     with TemporaryDirectory(prefix="roost-") as folder:
-        models = ModelCache(Path(folder))
+        models = ModelCache(Path(folder), sync_later=lambda _path: None)
         for digest, content in {**(older or {}), base_digest: base}.items():
             incoming = models.incoming_path("base")
-            incoming.write_bytes(content)
+            if isinstance(content, Path):
+                shutil.move(content, incoming)
+            else:
+                incoming.write_bytes(content)
             models.add_fetched_file(incoming, digest)
         if strategy is not None and resumed is not None:
             stored = StrategyStateStore(resumed / "states", time.time)

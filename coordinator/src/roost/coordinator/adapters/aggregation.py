@@ -6,16 +6,16 @@ written in name order, so the model's digest is computed in the same pass.
 """
 
 import functools
-import hashlib
 import inspect
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 import numpy as np
+from roost.coordinator.adapters.background_hash import BackgroundHash
 from roost.coordinator.adapters.tensor_files import (
     BLOCK_SIZE,
     StaleUpdateStep,
@@ -162,6 +162,7 @@ def aggregate_updates(
     stale_steps: Mapping[Path, StaleUpdateStep] | None = None,
     *,
     all_trainable: bool = False,
+    padding: int = 0,
 ) -> AggregationResult:
     """Aggregate updates and write the result as a safetensors file.
 
@@ -175,13 +176,15 @@ def aggregate_updates(
         stale_steps: The stale updates, which were trained from older models.
         all_trainable: Whether to treat non-trainable tensors like all others, as earlier Roost
             releases did.
+        padding: The number of bytes to leave free in the output's header.
 
     Raises:
         RejectedError: If a value exceeds the range of its type (not_finite).
         StrategyError: If the strategy raises an exception or returns an invalid result.
     """
-    sha, entries = hashlib.sha256(), base.entries
+    entries = base.entries
     with ExitStack() as stack:
+        sha = stack.enter_context(closing(BackgroundHash()))
         stack.enter_context(np.errstate(all="ignore"))  # Non-finite results are rejected.
         pieces = _BlockSource(recipe, paths, weights, origin, stale_steps, stack)
         declared = pieces.updates.non_trainable
@@ -200,7 +203,7 @@ def aggregate_updates(
             else f"the result of strategy '{strategy.name}'"
         )
         metadata = {**base.metadata, **({NON_TRAINABLE: encode_names(fixed)} if fixed else {})}
-        model = stack.enter_context(TensorWriter(into, entries, metadata, subject))
+        model = stack.enter_context(TensorWriter(into, entries, metadata, subject, padding))
         wide = [replace(e, dtype=_STATE_DTYPES.get(e.dtype, e.dtype)) for e in entries]
         rounds = {_ROUNDS: str(pieces.rounds)}
         subject = f"the state of strategy '{strategy.name}'"

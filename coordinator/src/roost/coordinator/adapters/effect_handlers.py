@@ -1,6 +1,7 @@
 """Implementations of the core's effects: fetch, aggregate, publish and clean up."""
 
 import itertools
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,6 +24,7 @@ from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.adapters.wall_clock import make_clock_reader
 from roost.coordinator.core.effects import (
     Average,
+    CancelFetches,
     DropOutgoing,
     DropSpools,
     FetchModel,
@@ -47,6 +49,7 @@ from roost.coordinator.core.events import (
     UpdateFetchFinished,
     UpdateUnreadable,
 )
+from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.strategy_loader import load
 from roost.coordinator.ports import RetainedContentFetcher
@@ -59,8 +62,7 @@ from roost.wire.refusal import RejectedError
 FETCH_TIMEOUT_S: Final = 10.0
 SEND_TIMEOUT_S: Final = 30.0
 OWNER: Final = "coordinator"
-IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
-"""Updates up to this size are fetched into memory, which avoids writing them to disk twice."""
+_MAX_CLOSED_ROUNDS: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,10 +102,13 @@ class EffectHandlers:
         models: ModelCache,
         clock: Callable[[], float],
         blobs: BlobFolder | None = None,
+        max_state_bytes: int = RetentionLimits().max_bytes,
     ) -> None:
         """Create the handlers from the fetcher and the stores that they use."""
         self._session, self._fetcher, self._blobs = session, fetcher, blobs or BlobFolder()
         self._spool, self._models, self._clock = spool, models, clock
+        self._max_state_bytes = max_state_bytes
+        self._closed_rounds: deque[str] = deque(maxlen=_MAX_CLOSED_ROUNDS)
         self._sent: dict[str, _SentModel] = {}
         self._staged: dict[str, _StagedModel] = {}
         self._local_only: set[str] = set()  # In the local blob directory, but not on the broker.
@@ -113,6 +118,7 @@ class EffectHandlers:
         return {
             FetchModel: self.fetch_model,
             FetchUpdate: self.fetch_update,
+            CancelFetches: self.cancel_fetches,
             FetchTotal: self.fetch_total,
             FindLost: self.find_lost,
             Average: self.average,
@@ -131,7 +137,7 @@ class EffectHandlers:
         except (ChassisError, RejectedError, OSError) as error:
             return [BaseModelUnavailable(self._clock(), effect.for_id, str(error))]
         at, for_id = self._clock(), effect.for_id
-        return [BaseModelRead(at, for_id, model.shapes, model.tensors, model.f16)]
+        return [BaseModelRead(at, for_id, model.shapes, model.tensors, model.f16, model.bf16)]
 
     def _ensure_cached(self, for_id: str, model_uri: str, digest: str) -> None:
         if not self._models.has(digest):
@@ -160,15 +166,18 @@ class EffectHandlers:
         round_id, sender, manifest = effect.round_id, effect.sender, effect.manifest
         # Other large updates are queued behind this one, so do not wait long for it.
         late_s = FETCH_TIMEOUT_S
-        if manifest.size <= IN_MEMORY_BYTES:
-            content = self._fetcher.fetch_bytes(manifest, FETCH_TIMEOUT_S, late_s=late_s)
-            return self._spool.store_update(round_id, sender, content)
+        fetcher = self._fetcher.until(lambda: round_id in self._closed_rounds)
         into = self._spool.temporary_path()
         try:
-            self._fetcher.fetch_blob(manifest, FETCH_TIMEOUT_S, into, late_s=late_s)
+            fetcher.fetch_blob(manifest, FETCH_TIMEOUT_S, into, late_s=late_s)
             return self._spool.store_update_file(round_id, sender, into)
         finally:
             into.unlink(missing_ok=True)
+
+    def cancel_fetches(self, effect: CancelFetches) -> Iterable[Any]:
+        """Make the downloads of a round's updates end as unavailable."""
+        self._closed_rounds.append(effect.round_id)
+        return ()
 
     def fetch_total(self, effect: FetchTotal) -> Iterable[Any]:
         """Fetch and spool a round's secure aggregation total."""
@@ -348,4 +357,5 @@ class EffectHandlers:
             self._models.clean_up(effect.models, effect.before)
         if effect.states is not None:
             self._models.states.clean_up(effect.states, effect.before)
+            self._models.states.trim(self._max_state_bytes, effect.models or (), effect.before)
         return ()

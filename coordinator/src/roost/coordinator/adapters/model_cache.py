@@ -1,15 +1,21 @@
-"""The model cache, keyed by digest: fetched base models, aggregates and labelled outgoing files."""
+"""The model cache, keyed by digest: fetched base models, aggregates and labelled outgoing files.
+
+A large aggregate is published without a copy: its label is written into the padding of its header,
+and the file is hard-linked. A crash could tear that write, so the unlabelled header is stored next
+to the file, as ``{digest}.header``.
+"""
 
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from roost.chassis.files import map_readonly, sync, write_atomic
 from roost.coordinator.adapters.aggregation import AggregationResult, aggregate_updates
+from roost.coordinator.adapters.model_labelling import LABEL_ROOM, copy_with_label, label_in_place
 from roost.coordinator.adapters.strategy_states import StrategyStateStore
 from roost.coordinator.adapters.tensor_files import StaleUpdateStep
 from roost.coordinator.adapters.update_spool import reset_directory
@@ -33,23 +39,23 @@ from roost.protocol.round.tensorfile import (
     SafetensorsLayout,
     check_file,
     digest_file,
-    make_header,
     read_layout,
     shapes_digest,
 )
+from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import RejectedError
 
-_COPY_BYTES: Final = 1024 * 1024
 _LABEL_BYTES: Final = 256 * 1024  # Room for two sets of 64 metrics with long names.
 
 
 @dataclass(frozen=True, slots=True)
 class ModelDescription:
-    """The tensor names, shapes and F16 tensors of a model file, as the core needs them."""
+    """The tensor names, shapes and 16-bit tensors of a model file, as the core needs them."""
 
     shapes: str
     tensors: Tensors
     f16: tuple[str, ...]
+    bf16: tuple[str, ...]
 
     @classmethod
     def of(cls, layout: SafetensorsLayout) -> "ModelDescription":
@@ -59,6 +65,7 @@ class ModelDescription:
             shapes_digest(tensors),
             tensors,
             tuple(entry.name for entry in layout.entries if entry.dtype == DTYPES["F16"]),
+            tuple(entry.name for entry in layout.entries if entry.dtype == DTYPES["BF16"]),
         )
 
 
@@ -91,6 +98,9 @@ class ModelCache:
     def path(self, model_digest: str) -> Path:
         """Return the path of a model's file, whether or not it exists."""
         return self._folder / model_digest
+
+    def _header_path(self, model_digest: str) -> Path:
+        return self._folder / f"{model_digest}.header"
 
     def incoming_path(self, for_id: str) -> Path:
         """Return the temporary path that a model is fetched to before `add_fetched_file`."""
@@ -125,6 +135,7 @@ class ModelCache:
             raise
         self._touch(path)
         sync(path)
+        self._header_path(model_digest).unlink(missing_ok=True)
         path.replace(self.path(model_digest))
 
     def describe(self, model_digest: str) -> ModelDescription:
@@ -176,7 +187,7 @@ class ModelCache:
         """
         with map_readonly(self.path(base_digest)) as content:
             form = ModelFormat.JSON if is_json(content) else ModelFormat.SAFETENSORS
-            base = _layout(content)
+            base, is_large = _layout(content), len(content) > INLINE_LIMIT
             base_metadata = (
                 parse_model(content).metadata if form is ModelFormat.JSON else base.metadata
             )
@@ -195,15 +206,20 @@ class ModelCache:
                 with self.states.aggregation_plan(
                     strategy, all_metrics, base_digest, origin, part
                 ) as recipe:
-                    options = {"all_trainable": all_trainable}
                     result = aggregate_updates(
-                        updates, weights, target, part, recipe, origin, steps, **options
+                        updates,
+                        weights,
+                        target,
+                        part,
+                        recipe,
+                        origin,
+                        steps,
+                        all_trainable=all_trainable,
+                        padding=LABEL_ROOM if binary and is_large else 0,
                     )
                     self.states.store(recipe, result.digest)
             if binary:
-                self._touch(part)
-                part.replace(self.path(result.digest))
-                self._sync_later(self.path(result.digest))
+                self._add_aggregate(part, result.digest, save_header=is_large)
             else:
                 tensors = parse_model(part.read_bytes()).tensors
                 text = encode_model(Model(form, tensors, metadata))
@@ -212,6 +228,28 @@ class ModelCache:
         finally:
             part.unlink(missing_ok=True)
         return result
+
+    def _add_aggregate(self, part: Path, model_digest: str, *, save_header: bool) -> None:
+        """Move a new safetensors aggregate into the cache."""
+        path, saved = self.path(model_digest), self._header_path(model_digest)
+        saved.unlink(missing_ok=True)
+        self._touch(part)
+        part.replace(path)
+        self._sync_later(path)
+        if save_header:
+            with map_readonly(path) as content:
+                part.write_bytes(content[: min(e.start for e in read_layout(content).entries)])
+            self._touch(part)
+            part.replace(saved)
+            self._sync_later(saved)
+
+    def _saved_layout(self, model_digest: str) -> SafetensorsLayout | None:
+        """Return a large aggregate's layout from its saved header, or None if it has none."""
+        try:
+            header = self._header_path(model_digest).read_bytes()
+            return read_layout(header, file_size=self.path(model_digest).stat().st_size)
+        except (FileNotFoundError, RejectedError):
+            return None
 
     @contextmanager
     def _as_safetensors(self, models: Iterable[str], name: str) -> Iterator[Mapping[str, Path]]:
@@ -228,15 +266,22 @@ class ModelCache:
             yield files
 
     def stage_for_publishing(self, model_digest: str, publish_id: str, label: ModelLabel) -> Path:
-        """Write a copy of a cached model with its label, ready to be sent, and return its path."""
-        into = self._outgoing / publish_id
-        with map_readonly(self.path(model_digest)) as content:
-            if is_json(content):
+        """Stage a cached model with its label, ready to be sent, and return its path."""
+        path, into = self.path(model_digest), self._outgoing / publish_id
+        into.unlink(missing_ok=True)  # It may be linked to a version, which must not change.
+        saved = self._saved_layout(model_digest)
+        if saved and path.stat().st_nlink == 1 and label_in_place(path, saved, label):
+            self._touch(path)
+            with suppress(OSError):  # Some file systems have no hard links.
+                into.hardlink_to(path)
+                return into
+        with map_readonly(path) as content:
+            if saved is None and is_json(content):
                 model = parse_model(content)
                 metadata = with_label(model.form, model.metadata, label)
                 into.write_bytes(encode_model(Model(model.form, model.tensors, metadata)))
             else:
-                _relabel(content, label, into)
+                copy_with_label(content, saved or read_layout(content), label, into)
         return into
 
     def outgoing_path(self, publish_id: str) -> Path:
@@ -247,15 +292,14 @@ class ModelCache:
         """Delete all models except those in ``keep`` or newer than ``before``, in epoch seconds."""
         kept = set(keep)
         for path in self._folder.iterdir():
-            if path.is_file() and path.name not in kept and path.stat().st_mtime < before:
+            if path.is_file() and path.stem not in kept and path.stat().st_mtime < before:
                 path.unlink(missing_ok=True)
 
 
 def _check_digest(path: Path, expected: str) -> None:
     if path.stat().st_size == 0:
         raise RejectedError(WRONG_DIGEST, "the topic is empty")
-    with map_readonly(path) as content:
-        actual = _digest(content)
+    actual = model_file_digest(path)
     if actual != expected:
         raise RejectedError(
             WRONG_DIGEST, f"the model has digest {actual}, but the index lists {expected}"
@@ -282,23 +326,13 @@ def _layout(content: memoryview) -> SafetensorsLayout:
     return read_layout(encode_safetensors(parse_model(content).tensors, {}))
 
 
-def _digest(content: memoryview) -> str:
-    if is_json(content):
-        return digest(parse_model(content).tensors)
-    return digest_file(content, check_file(content))
+def model_file_digest(path: Path) -> str:
+    """Return the digest of a model file's tensors, without loading a safetensors file.
 
-
-def _relabel(content: memoryview, label: ModelLabel, into: Path) -> None:
-    """Copy a safetensors file tensor by tensor, under a header with the new label."""
-    layout = read_layout(content)
-    sources = {entry.name: entry for entry in layout.entries}
-    metadata = with_label(ModelFormat.SAFETENSORS, layout.metadata, label)
-    header, target = make_header(
-        ((entry.name, entry.dtype, entry.shape) for entry in layout.entries), metadata
-    )
-    with into.open("wb") as file:
-        file.write(header)
-        for entry in sorted(target.entries, key=lambda e: (e.start, e.stop)):
-            source = sources[entry.name]
-            for start in range(source.start, source.stop, _COPY_BYTES):
-                file.write(content[start : min(start + _COPY_BYTES, source.stop)])
+    Raises:
+        RejectedError: If the file is not a model.
+    """
+    with map_readonly(path) as content:
+        if is_json(content):
+            return digest(parse_model(content).tensors)
+        return digest_file(content, check_file(content))

@@ -6,7 +6,7 @@ same state. This relies on state files, like models, never being overwritten.
 """
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -89,6 +89,19 @@ class StrategyStateStore:
             if path.name.partition(".")[0] not in kept and path.stat().st_mtime < before:
                 path.unlink(missing_ok=True)
 
+    def trim(self, max_bytes: int, in_use: Collection[str], before: float) -> None:
+        """Delete the oldest models' states until all fit into ``max_bytes``.
+
+        The states of the models in ``in_use``, and those not older than ``before``, always stay.
+        """
+        files = [(path.name.partition(".")[0], path.stat()) for path in self._folder.iterdir()]
+        too_old, total = set[str](), 0
+        for model_digest, stat in sorted(files, key=lambda file: -file[1].st_mtime):
+            total += stat.st_size
+            if total > max_bytes:
+                too_old.add(model_digest)
+        self.clean_up({*in_use, *(name for name, _ in files if name not in too_old)}, before)
+
 
 def _is_usable(path: Path) -> bool:
     """Return whether a state file is readable. Delete it if damaged, or every round would fail."""
@@ -96,7 +109,7 @@ def _is_usable(path: Path) -> bool:
         file_layout(path)
     except FileNotFoundError:
         return False
-    except (RejectedError, ValueError):  # An empty file cannot be memory-mapped.
+    except RejectedError:
         path.unlink()
         return False
     return True

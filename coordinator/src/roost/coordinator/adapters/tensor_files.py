@@ -235,10 +235,15 @@ class TensorWriter:
     """A blockwise writer for a safetensors file. It does not sync to disk."""
 
     def __init__(
-        self, path: Path, like: Iterable[TensorEntry], metadata: Mapping[str, str], what: str
+        self,
+        path: Path,
+        like: Iterable[TensorEntry],
+        metadata: Mapping[str, str],
+        what: str,
+        padding: int = 0,
     ) -> None:
         header, layout = make_header(
-            ((entry.name, entry.dtype, entry.shape) for entry in like), metadata
+            ((entry.name, entry.dtype, entry.shape) for entry in like), metadata, padding
         )
         self.entries, self._what = layout.entries, what
         self._file = path.open("wb")

@@ -1,9 +1,10 @@
-"""The update spool: one safetensors file per update, durable before its message is acknowledged.
+"""The update spool: one file per update, durable before its message is acknowledged.
 
 Writing and syncing are separate steps, so a batch of messages waits for the disk only once
 (``unsynced``, just before the commit). If the process exits in between, the files are deleted at
 the next start and the messages are redelivered.
 
+A file is a safetensors file, or a downloaded MessagePack update that embeds one (`locate_tensors`).
 Files are named ``spool/{round_id}/{sender}.{nonce}``. The nonce gives each arrival its own file, so
 deleting a rejected update never affects an accepted one with the same bytes. Downloads in progress
 are in ``spool/.working``, which cleanup skips.
@@ -14,11 +15,12 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
 from roost.chassis.files import PendingSyncs, map_readonly, write_atomic
+from roost.coordinator.adapters.tensor_files import file_layout
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.secure_aggregation import SecureSum
 from roost.protocol.round.floats import max_magnitude
@@ -27,7 +29,6 @@ from roost.protocol.round.tensorfile import (
     UPDATE_DTYPES,
     Buffer,
     SafetensorsLayout,
-    read_layout,
     shapes_digest,
     view,
 )
@@ -37,6 +38,7 @@ _WORKING: Final = ".working"
 _TOTAL: Final = "total"
 # The smallest value that rounds to infinity in binary16: half a step above the maximum, 65,504.
 _F16_OVERFLOWS: Final = 65_520.0
+_BF16_OVERFLOWS: Final = (2 - 2.0**-8) * 2.0**127
 
 
 def summarize_update(sender: str, name: str, update: Update, size: int) -> ReceivedUpdate:
@@ -50,7 +52,8 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         metrics=update.metrics,
         spool=name,
         shapes=shapes_digest(tensors),
-        beyond_f16=tuple(_tensors_overflowing_f16(update)),
+        beyond_f16=_tensors_reaching(update, _F16_OVERFLOWS),
+        beyond_bf16=_tensors_reaching(update, _BF16_OVERFLOWS),
         evaluation=update.base,
         tensors=tensors,
         columns=update.columns,
@@ -60,8 +63,8 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
     )
 
 
-def _tensors_overflowing_f16(update: Update) -> Iterator[str]:
-    return (name for name, largest in update.magnitudes.items() if largest >= _F16_OVERFLOWS)
+def _tensors_reaching(update: Update, magnitude: float) -> tuple[str, ...]:
+    return tuple(name for name, largest in update.magnitudes.items() if largest >= magnitude)
 
 
 def _newest_mtime(folder: Path) -> float:
@@ -149,9 +152,7 @@ class UpdateSpool:
 
         Nothing refers to it until it is synced.
         """
-        with self._folders:  # `drop` may remove the directory while it is empty.
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.touch()
+        self._create(path)
         at = self._clock()
         try:
             path.write_bytes(content)
@@ -162,10 +163,32 @@ class UpdateSpool:
             raise
         self.unsynced.add(path)
 
+    def _create(self, path: Path) -> None:
+        with self._folders:  # `drop` may remove the directory while it is empty.
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.touch()
+
     def store_update_file(self, round_id: str, sender: str, path: Path) -> ReceivedUpdate:
-        """Spool an update that was fetched to a file, which is memory-mapped rather than loaded."""
-        with map_readonly(path) as view:
-            return self.store_update(round_id, sender, view)
+        """Spool a downloaded update. A binary one is moved into the spool instead of copied.
+
+        Raises:
+            roost.wire.refusal.RejectedError: If it is malformed or contains NaN or infinity.
+        """
+        name = f"{round_id}/{sender}.{self._nonce()}"
+        spooled = self._folder / name
+        with map_readonly(path) as content:
+            update = parse_update(content)
+            summary = summarize_update(sender, name, update, len(content))
+            if not isinstance(update.file, memoryview):  # It is not part of the downloaded file.
+                self._write(spooled, update.file)
+                return summary
+            del update  # Its view would keep the mapping open.
+        at = self._clock()
+        os.utime(path, (at, at))
+        self._create(spooled)
+        path.replace(spooled)
+        self.unsynced.add(spooled)
+        return summary
 
     def path(self, name: str) -> Path:
         """Return the path of a spooled update."""
@@ -182,8 +205,8 @@ class UpdateSpool:
         return f"the update from {sender} has the largest value, {largest[name]:.3g}"
 
     def _largest(self, name: str) -> float:
+        entries = file_layout(self._folder / name).entries
         with map_readonly(self._folder / name) as content:
-            entries = read_layout(content, UPDATE_DTYPES).entries
             # I8 values are quantization steps, not parameter values.
             sizes = [
                 max_magnitude(view(content, e)) for e in entries if e.dtype != UPDATE_DTYPES["I8"]

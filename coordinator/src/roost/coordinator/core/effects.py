@@ -48,6 +48,15 @@ class FetchUpdate:
 
 
 @dataclass(frozen=True, slots=True)
+class CancelFetches:
+    """Stop downloading the updates of a round that has closed."""
+
+    round_id: str
+
+    lane = "cancel"
+
+
+@dataclass(frozen=True, slots=True)
 class FetchTotal:
     """Download a round's secure aggregation total, which was sent as a chunked blob.
 
@@ -176,6 +185,7 @@ class ReadClock:
 SERVICE_EFFECTS = (
     FetchModel,
     FetchUpdate,
+    CancelFetches,
     FetchTotal,
     FindLost,
     Average,

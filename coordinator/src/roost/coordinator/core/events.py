@@ -193,6 +193,7 @@ class BaseModelRead(Event):
     shapes: str
     tensors: Tensors
     f16: tuple[str, ...] = ()
+    bf16: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -123,8 +123,11 @@ class RetentionLimits:
         rounds: The number of finished rounds to retain in full.
         spools: The number of finished rounds whose updates are retained.
         expiry_s: Seconds after which outcomes and states expire from the broker.
+        max_bytes: The disk space for the updates of finished rounds, and again for their models.
+            Those of the last round are retained even if they are larger.
     """
 
     rounds: int = 200
     spools: int = 5
     expiry_s: float = 604_800.0
+    max_bytes: int = 2_000_000_000

@@ -36,6 +36,7 @@ class ReceivedUpdate:
         dtypes: Unused. It is only present in states stored by an earlier release.
         summary: Unused, like `dtypes`.
         beyond_f16: The names of the tensors with a value outside the F16 range.
+        beyond_bf16: The names of the tensors with a value outside the BF16 range.
         evaluation: The sender's evaluation of the base model, or empty if it reported none.
         tensors: The tensor names and shapes.
         columns: The ordered feature names of the sender's data. Empty if the features are unnamed
@@ -61,6 +62,7 @@ class ReceivedUpdate:
     size: int = 0
     not_finite: tuple[str, ...] = ()
     is_private: bool = False
+    beyond_bf16: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,9 +12,15 @@ _MAX_NAME_LENGTH: Final = 80
 
 @dataclass(frozen=True, slots=True)
 class BaseModelShapes:
-    """The tensors of a round's base model, stored while updates are validated against them."""
+    """The tensors of a round's base model, stored while updates are validated against them.
+
+    Attributes:
+        tensors: The names and shapes of all tensors.
+        bf16: The names of the BF16 tensors.
+    """
 
     tensors: Tensors
+    bf16: tuple[str, ...] = ()
 
 
 def describe_mismatch(update: Tensors, base: Tensors) -> str:

@@ -1,7 +1,8 @@
 """Operations on the set of rounds: event dispatch, state publication and retention."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Final
 
 from roost.chassis.core import Event
@@ -203,14 +204,31 @@ def clean_up_files(changes: StateChanges, at: float, *, killed: bool = False) ->
     models = [round_.base.digest for round_ in open_ if round_.base]
     models += [training.digest for training in changes.all(TRAINING).values()]
     models += [publication.digest for publication in active_publications(changes)]
-    models += [round_.publication.digest for round_ in ended[:_MODELS_KEPT] if round_.publication]
-    kept = (*open_, *ended[: changes.retention.spools])
+    published = _newest_that_fit(changes, ended[:_MODELS_KEPT], _model_bytes)
+    models += [round_.publication.digest for round_ in published if round_.publication]
+    kept = (*open_, *_newest_that_fit(changes, ended[: changes.retention.spools], _update_bytes))
     rounds = [round_id for round_ in kept for round_id in (round_.round_id, *round_.earlier)]
     unknown = any(round_.status is RoundStatus.AGGREGATING for round_ in open_)
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools_to_retain(changes) if killed else None
     states = _strategy_states_to_retain(changes, ended, files)
     changes.emit(Tidy(tuple(dict.fromkeys(rounds)), files, at, spools, states))
+
+
+def _newest_that_fit(
+    changes: StateChanges, ended: Sequence[Round], size: Callable[[RoundContext], int]
+) -> Sequence[Round]:
+    """Return the first rounds whose files fit the disk budget together, and at least one."""
+    totals = accumulate(size(RoundContext(changes, round_, 0.0)) for round_ in ended)
+    return ended[: max(1, sum(total <= changes.retention.max_bytes for total in totals))]
+
+
+def _model_bytes(context: RoundContext) -> int:
+    return context.round.base.size if context.round.base else 0
+
+
+def _update_bytes(context: RoundContext) -> int:
+    return sum(update.size or _model_bytes(context) for update in context.accepted_updates())
 
 
 def _strategy_states_to_retain(

@@ -19,6 +19,8 @@ from roost.wire.backoff import backoff
 
 FIRST_RETRY_S: Final = 2.0
 MAX_RETRY_S: Final = 30.0
+STORED_BYTES_PER_S: Final = 20_000_000
+"""A slow model server's speed, which sets the extra wait before a large model is resent."""
 MAX_DEFERRING_ATTEMPTS: Final = 5
 """Attempts that skip a number claimed by another publication, whose file may have been lost."""
 
@@ -74,6 +76,7 @@ def advance_publication(
     at: float,
     *,
     resend: bool,
+    size: int = 0,
 ) -> tuple[ModelPublication, tuple[Effect, ...]]:
     """Assign a model its next version number and send it to the model server when needed.
 
@@ -89,6 +92,7 @@ def advance_publication(
         taken: The version numbers that other publications of this model were sent with.
         at: The current time in epoch seconds.
         resend: Whether to resend the model even if it was sent before.
+        size: The model's approximate size in bytes.
     """
     line = index.models.get(publication.name) if index else None
     if line is None:
@@ -103,7 +107,7 @@ def advance_publication(
     if publication.version is not None and not lost and not resend:
         return publication, ()
     sent = replace(publication, version=version, tries=publication.tries + 1)
-    wait = backoff(sent.tries, FIRST_RETRY_S, MAX_RETRY_S)
+    wait = backoff(sent.tries, FIRST_RETRY_S, MAX_RETRY_S) + size // STORED_BYTES_PER_S
     return sent, (
         _publish_effect(sent, version, at),
         SetTimer(publication_timer_key(sent.publish_id), at + wait),

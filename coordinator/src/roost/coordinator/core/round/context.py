@@ -109,9 +109,9 @@ class RoundContext:
             diverged=round_.diverged + after.diverged - before.diverged,
         )
 
-    def store_base_tensor_shapes(self, tensors: Tensors) -> None:
-        """Store the names and shapes of the base model's tensors."""
-        self.changes.put("shapes", self.round.round_id, BaseModelShapes(tensors))
+    def store_base_tensor_shapes(self, tensors: Tensors, bf16: tuple[str, ...]) -> None:
+        """Store the names and shapes of the base model's tensors, and which of them are BF16."""
+        self.changes.put("shapes", self.round.round_id, BaseModelShapes(tensors, bf16))
 
     def fetch_large_update(self, sender: str, manifest: Manifest) -> bool:
         """Download a large update, or queue it for download.
@@ -253,6 +253,12 @@ class RoundContext:
         """The names and shapes of the base model's tensors."""
         shapes: BaseModelShapes | None = self.changes.get("shapes", self.round.round_id)
         return shapes.tensors if shapes else ()
+
+    @property
+    def base_bf16_tensors(self) -> tuple[str, ...]:
+        """The names of the base model's BF16 tensors."""
+        shapes: BaseModelShapes | None = self.changes.get("shapes", self.round.round_id)
+        return shapes.bf16 if shapes else ()
 
     def has_presence_from(self, proplet_id: str) -> bool:
         """Return whether a presence message was ever received from a proplet."""

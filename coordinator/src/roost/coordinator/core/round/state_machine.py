@@ -209,10 +209,16 @@ def _check_dropouts(context: RoundContext) -> None:
 
 
 def _advance_publication(context: RoundContext, *, resend: bool) -> None:
-    publication = context.round.publication
+    publication, base = context.round.publication, context.round.base
     assert publication is not None
+    assert base is not None
     sent, effects = versioning.advance_publication(
-        publication, context.index, context.versions_being_published, context.at, resend=resend
+        publication,
+        context.index,
+        context.versions_being_published,
+        context.at,
+        resend=resend,
+        size=base.size,
     )
     context.update_round(publication=sent)
     context.emit(*effects)
@@ -222,7 +228,7 @@ def _base_read(context: RoundContext, event: BaseModelRead) -> None:
     base = context.round.base
     if base is None or base.shapes is not None:
         return
-    context.store_base_tensor_shapes(event.tensors)
+    context.store_base_tensor_shapes(event.tensors, event.bf16)
     context.update_round(base=replace(base, shapes=event.shapes, f16=event.f16), message=None)
     validate_held_updates(context)
 

@@ -4,7 +4,13 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer
-from roost.coordinator.core.effects import Average, DropOutgoing, FetchModel, SpooledUpdate
+from roost.coordinator.core.effects import (
+    Average,
+    CancelFetches,
+    DropOutgoing,
+    FetchModel,
+    SpooledUpdate,
+)
 from roost.coordinator.core.model import versioning
 from roost.coordinator.core.round import (
     device_speeds,
@@ -128,6 +134,9 @@ def _close(context: RoundContext) -> None:
     if not context.round.max_staleness:
         cancel_running_tasks(context)
         reject_held_updates(context)
+        missing = context.participants_without_update()
+        if any(context.is_fetch_pending(proplet_id) for proplet_id, _ in missing):
+            context.emit(CancelFetches(context.round.round_id))
 
 
 def _timers(round_: Round) -> tuple[str, ...]:

@@ -251,13 +251,16 @@ def _shape_problem(context: RoundContext, arrival: ReceivedUpdate) -> Problem | 
     assert base is not None
     if arrival.shapes != base.shapes:
         return WRONG_SHAPE, describe_mismatch(arrival.tensors, context.base_tensors)
-    beyond = min({*arrival.beyond_f16}.intersection(base.f16), default=None)
-    if beyond is not None:
-        text = (
-            f"tensor '{beyond}' has a magnitude above 65504, the maximum of the base model's "
-            "dtype F16"
-        )
-        return NOT_FINITE, text
+    for dtype, largest, too_large, names in (
+        ("F16", "65504", arrival.beyond_f16, base.f16),
+        ("BF16", "3.39e38", arrival.beyond_bf16, context.base_bf16_tensors),
+    ):
+        if beyond := {*too_large}.intersection(names):
+            text = (
+                f"tensor '{min(beyond)}' has a magnitude above {largest}, the maximum of the base "
+                f"model's dtype {dtype}"
+            )
+            return NOT_FINITE, text
     return None
 
 

@@ -87,12 +87,15 @@ class SafetensorsLayout:
     metadata: Mapping[str, str]
 
 
-def read_layout(content: Buffer, dtypes: Mapping[str, str] = DTYPES) -> SafetensorsLayout:
+def read_layout(
+    content: Buffer, dtypes: Mapping[str, str] = DTYPES, *, file_size: int | None = None
+) -> SafetensorsLayout:
     """Parse and validate the header of a safetensors file.
 
     Args:
         content: The file's bytes.
         dtypes: The allowed types, as a mapping from safetensors names to NumPy type strings.
+        file_size: The size of the file, if `content` is only its header.
 
     Raises:
         RejectedError: If the header is invalid (bad_model).
@@ -105,7 +108,7 @@ def read_layout(content: Buffer, dtypes: Mapping[str, str] = DTYPES) -> Safetens
         raise _invalid_file("the metadata must map names to strings")
     if not 0 < len(header) <= MAX_TENSORS:
         raise _invalid_file(f"expected 1 to {MAX_TENSORS} tensors, got {len(header)}")
-    size = len(content)
+    size = len(content) if file_size is None else file_size
     entries = [_entry(name, fields, data_start, size, dtypes) for name, fields in header.items()]
     _check_contiguous(entries, data_start, size)
     return SafetensorsLayout(tuple(sorted(entries, key=lambda entry: entry.name)), metadata)
@@ -313,7 +316,9 @@ def shapes_digest(tensors: Iterable[tuple[str, tuple[int, ...]]]) -> str:
 
 
 def make_header(
-    tensors: Iterable[tuple[str, str, tuple[int, ...]]], metadata: Mapping[str, str]
+    tensors: Iterable[tuple[str, str, tuple[int, ...]]],
+    metadata: Mapping[str, str],
+    padding: int = 0,
 ) -> tuple[bytes, SafetensorsLayout]:
     """Build a safetensors header, and return it with the layout of the tensors that follow it.
 
@@ -321,6 +326,7 @@ def make_header(
         tensors: Name, NumPy type string and shape of each tensor. As in the reference library, the
             widest types are placed first so that every tensor is aligned.
         metadata: String metadata to store in the header.
+        padding: The number of spaces to append, which leave room for more metadata.
     """
     ordered = sorted(tensors, key=lambda spec: (-np.dtype(spec[1]).itemsize, spec[0]))
     header: dict[str, Any] = {_METADATA: dict(metadata)} if metadata else {}
@@ -332,7 +338,7 @@ def make_header(
         spans.append((name, dtype, shape, offset, end))
         offset = end
     text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
-    text += b" " * (-len(text) % _ALIGNMENT)
+    text += b" " * (-len(text) % _ALIGNMENT + padding - padding % _ALIGNMENT)
     start = _LENGTH_BYTES + len(text)
     entries = (TensorEntry(n, d, s, start + begin, start + end) for n, d, s, begin, end in spans)
     layout = SafetensorsLayout(tuple(sorted(entries, key=lambda entry: entry.name)), dict(metadata))
