@@ -1,5 +1,7 @@
 """Decisions that depend on a model's size and type: downloads, resends and disk space."""
 
+from dataclasses import replace
+
 import pytest
 from roost.coordinator.core.effects import CancelFetches, PublishModel, Tidy
 from roost.coordinator.core.events import UpdateManifestArrived
@@ -22,7 +24,7 @@ def test_an_update_that_overflows_a_bf16_tensor_is_rejected() -> None:
     world.open(k=1)
     world.states.put(("shapes", "r"), BaseModelShapes(TENSORS, ("w",)))
     world.arrive("a", beyond_bf16=("w",))
-    world.arrive("b", beyond_bf16=("v",))
+    world.happen_update(replace(world.arrival("b"), beyond_bf16=("v",)))
     assert world.outcome().verdicts == {"a": "not_finite", "b": "accepted", "c": "missing"}
 
 
@@ -58,7 +60,7 @@ def test_files_of_finished_rounds_fit_the_disk_budget(size: int, kept: int) -> N
     for round_id in ("r1", "r2", "r3"):
         if round_id != "r1":
             world.order(round_id, k=1)
-        world.arrive("a", round_id, size=size)
+        world.happen_update(replace(world.arrival("a", round_id), size=size))
     tidy = world.of(Tidy)[-1]
     assert tidy.rounds == ("r3", "r2", "r1")[:kept]
     assert len(tidy.models) == kept

@@ -137,5 +137,5 @@ def _load_strategy(outcome: RoundComplete) -> Strategy:
 def _updates_deleted_error(round_id: str) -> CliError:
     return CliError(
         f"the updates of round {round_id} are no longer stored: the coordinator keeps only the "
-        "last few rounds (ROOST_KEEP_UPDATES)"
+        "last few rounds (ROOST_KEEP_UPDATES), as far as they fit into ROOST_KEEP_MB"
     )
