@@ -41,7 +41,7 @@ def test_the_numbers_of_the_page() -> None:
     assert INLINE_LIMIT == 1_000_000
     assert MANIFEST_CONTENT_TYPE == "application/vnd.roost.manifest+json"
     assert CHUNK_BYTES == 262_144
-    assert MAX_BLOB_BYTES == 4 * 1024**3
+    assert MAX_BLOB_BYTES == 1024**4
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_the_numbers_of_the_page() -> None:
     [(-1, 1024), (MAX_BLOB_BYTES + 1, CHUNK_BYTES), (1, 1023), (1, 1_048_577)],
 )
 def test_manifests_out_of_bounds_are_refused(size: int, chunk_bytes: int) -> None:
-    """No blob above 4 GiB, no chunk below 1 KiB or above 1 MiB (BLOB-003)."""
+    """No blob above 1 TiB, no chunk below 1 KiB or above 1 MiB (BLOB-003)."""
     with pytest.raises(ValidationError):
         Manifest(owner="o", sha256="0" * 64, size=size, chunk_bytes=chunk_bytes)
 
@@ -87,7 +87,7 @@ def test_the_manifest_is_cleared_first(file: Path) -> None:
 def test_a_reader_takes_a_few_exact_topics_at_a_time(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Never a wildcard, never more than 8 chunks subscribed at once (BLOB-005)."""
+    """Never a wildcard, never more than 16 chunks subscribed at once (BLOB-005)."""
     broker = MemoryBroker()
     session = broker.session()
     session.start()
@@ -107,4 +107,4 @@ def test_a_reader_takes_a_few_exact_topics_at_a_time(
     assert (tmp_path / "copy").read_bytes() == file.read_bytes()
     assert not [topic for topic in asked if "+" in topic or "#" in topic]
     assert len(asked) == CHUNKS
-    assert most <= CHUNK_GROUP * GROUPS_AHEAD == 8
+    assert most <= CHUNK_GROUP * GROUPS_AHEAD == 16

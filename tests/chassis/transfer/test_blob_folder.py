@@ -1,5 +1,6 @@
 """Blobs that services of one machine hand to each other: sooner, and no less verified."""
 
+import io
 import os
 import stat
 from pathlib import Path
@@ -81,13 +82,13 @@ def test_an_output_is_there_until_it_is_withdrawn(folder: BlobFolder, tmp_path: 
     with file.open("rb") as opened:
         source = Path(f"/proc/self/fd/{opened.fileno()}")
         offers.send(source, "outputs/x", manifest.owner, listed, 60)
-    found = folder.read(manifest)
-    assert found is not None
-    assert b"".join(map(bytes, found)) == file.read_bytes()
+    content = io.BytesIO()
+    assert folder.copy(manifest, content)
+    assert content.getvalue() == file.read_bytes()
     names = [each.topic.rpartition("/")[2] for each in transport.sent]
     assert names == ["x", "0", "1", "manifest"], "nobody here waits for the chunks (BLOB-016)"
     offers.withdraw([listed])
-    assert folder.read(manifest) is None
+    assert not folder.copy(manifest, io.BytesIO())
 
 
 def test_without_a_folder_all_goes_through_the_broker(tmp_path: Path) -> None:
@@ -95,7 +96,7 @@ def test_without_a_folder_all_goes_through_the_broker(tmp_path: Path) -> None:
     file, manifest = blob(tmp_path, 1)
     for folder in (BlobFolder(), BlobFolder(file / "no folder")):
         folder.put(manifest, file)
-        assert folder.read(manifest) is None
+        assert not folder.copy(manifest, io.BytesIO())
         folder.remove(manifest)
 
 

@@ -51,7 +51,7 @@ def test_a_blob_arrives_whole(memory: MemoryBroker, tmp_path: Path, size: int) -
     publish_all(session, blob_messages(manifest, path), 1)
     fetcher = RetainedFetcher(session)
     fetched = fetcher.fetch_manifest("owner-1", manifest.sha256, 1)
-    assert fetched == manifest
+    assert fetched == manifest.pinned()
     fetcher.fetch_blob(fetched, 1, tmp_path / "copy")
     assert (tmp_path / "copy").read_bytes() == path.read_bytes()
     assert sorted(p.name for p in tmp_path.iterdir()) == ["blob", "copy"]

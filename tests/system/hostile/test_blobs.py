@@ -21,7 +21,7 @@ from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
 from roost.proplet.adapters.images.store import ImageStore
 from roost.proplet.errors import ImageRefusedError, ImageUnavailableError
-from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, CHUNK_BYTES, MAX_BLOB_BYTES, Manifest
+from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, CHUNK_BYTES, Manifest
 from roost.wire.refusal import RejectedError
 
 SHA = hashlib.sha256(b"what was asked for").hexdigest()
@@ -110,8 +110,8 @@ def test_a_manifest_that_announces_millions_of_chunks_costs_nothing(
     session: MemorySession, tmp_path: Path
 ) -> None:
     """Their topics are made as they are needed (BLOB-011)."""
-    lie = Manifest(owner="mallory", sha256=SHA, size=MAX_BLOB_BYTES, chunk_bytes=1024)
-    assert lie.chunks == 4 * 1024**2
+    lie = Manifest(owner="mallory", sha256=SHA, size=1024**3, chunk_bytes=1024)
+    assert lie.chunks == 1024**2
     tracemalloc.start()
     with pytest.raises(FetchTimeoutError):
         RetainedFetcher(session).fetch_blob(lie, 0.01, tmp_path / "copy")
@@ -278,5 +278,5 @@ def test_a_blob_that_drips_is_given_up(monkeypatch: pytest.MonkeyPatch, tmp_path
     messages = list(blob_messages(manifest, path))[: CHUNK_GROUP * GROUPS_AHEAD]
     publish_all(session, messages, 1)
     monkeypatch.setattr(fetcher.time, "monotonic", lambda: session.clock)
-    with pytest.raises(FetchTimeoutError, match="timed out after 0 s"):
+    with pytest.raises(FetchTimeoutError, match="slower than 1024 bytes/s"):
         RetainedFetcher(session).fetch_blob(manifest, 60, tmp_path / "copy")

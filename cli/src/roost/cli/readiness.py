@@ -99,7 +99,7 @@ def _offer_all(connection: BrokerConnection, folder: Path) -> None:
         except (CliError, OSError) as error:  # Retried at the next reconnect.
             log.warning("image.not_offered", file=file.name, problem=str(error))
         else:
-            log.info("image.offered", file=file.name, image=image_reference(manifest.sha256))
+            log.info("image.offered", file=file.name, image=image_reference(manifest.digest))
     for package in sorted(folder.with_name(RELEASES).glob("[0-9a-f]*")):
         try:
             connection.upload_blob(package)

@@ -93,7 +93,7 @@ def push(
     else:
         stored = store_image(app, call.state.images, signing.copy_signatures)
         with call.connect() as connection:
-            reference = image_reference(publish_image(connection, stored).sha256)
+            reference = image_reference(publish_image(connection, stored).digest)
     call.out.result({"image": reference, "file": str(app), "size": app.stat().st_size}, reference)
     if precompile:
         compile_on_proplets(call, reference)

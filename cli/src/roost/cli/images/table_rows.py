@@ -52,11 +52,11 @@ def _blob_rows(retained: Sequence[ReceivedMessage], named: Container[str]) -> di
         blob = decode_received(BLOB_MANIFEST, received, Manifest)
         if blob is None:
             continue
-        name = f"{BLOB}{blob.owner}/{blob.sha256}"
+        name = f"{BLOB}{blob.name}"
         if blob.content_type == WASM_CONTENT_TYPE or name in named:
             rows[name] = _row(name, f"broker ({blob.owner})", size=blob.size) | {
                 "sha256": blob.sha256,
-                "signatures": signed.get((blob.owner, blob.sha256), 0),
+                "signatures": signed.get((blob.owner, blob.digest), 0),
             }
     return rows
 

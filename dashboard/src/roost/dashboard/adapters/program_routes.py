@@ -111,7 +111,7 @@ def resolve_program_image(
         with watch.sharing.wire() as connection:  # The broker may no longer retain it.
             return {
                 **fields,
-                "image": image_reference(publish_image(connection, stored.file).sha256),
+                "image": image_reference(publish_image(connection, stored.file).digest),
             }
     known = sorted(
         {entry.name for entry in _allowed_commands(watch)} | {entry.name for entry in files}

@@ -7,6 +7,8 @@ Exception hierarchy::
     ├── FetchTimeoutError           a retained topic or a blob chunk did not arrive in time
     │   └── BrokerUnavailableError  there is no connection to the broker
     ├── CorruptBlobError            a blob's content does not match its digest
+    ├── UnsupportedDigestError      a blob has no digest that this machine can verify
+    ├── InsufficientSpaceError      the disk cannot hold a blob
     ├── StateLockedError            another process is using the state folder
     ├── CorruptStateError           the state file cannot be read
     ├── StateTooNewError            the state was written by a newer Roost

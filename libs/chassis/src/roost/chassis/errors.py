@@ -25,6 +25,14 @@ class CorruptBlobError(ChassisError):
     """A blob's content does not match the digest in its manifest."""
 
 
+class UnsupportedDigestError(ChassisError):
+    """A blob has no digest that this machine can verify."""
+
+
+class InsufficientSpaceError(ChassisError):
+    """The disk has too little free space for a blob, so it was not downloaded."""
+
+
 class StateLockedError(ChassisError):
     """Another process is using the state folder."""
 

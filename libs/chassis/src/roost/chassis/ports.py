@@ -12,6 +12,9 @@ PublishCallback: TypeAlias = Callable[[str | None], None]
 before it was sent, otherwise with an error message.
 """
 
+Progress: TypeAlias = Callable[[int, int], None]
+"""A callback for the bytes transferred so far and the total. It must not block or raise."""
+
 
 @dataclass(frozen=True, slots=True)
 class AckToken:

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 from pydantic import ValidationError
@@ -37,6 +38,8 @@ from roost.chassis.storage.state_lock import lock_state
 from roost.chassis.storage.store import Store, outbox_size
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
+from roost.chassis.transfer.partial_files import PartialFiles
+from roost.chassis.transfer.server import BlobServer
 from roost.chassis.version import roost_version
 from roost.wire.message import format_rejected_value
 from roost.wire.service_messages import MAX_LOCATION_CHARS
@@ -46,6 +49,7 @@ EXIT_USAGE: Final = 2
 EXIT_RESTART: Final = 75
 """The exit code that asks the supervisor to restart the process."""
 STORE_NAME: Final = "state.sqlite"
+PARTIALS_NAME: Final = "partial-downloads"
 FINAL_MESSAGE_TIMEOUT_S: Final = 2.0
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
@@ -90,6 +94,11 @@ class ServiceContext:
     restart: Callable[[], None] = lambda: None
     exec_program: Callable[[Sequence[str]], None] = lambda _argv: None
     is_disk_full: Callable[[], bool] = lambda: False
+
+    @cached_property
+    def blob_server(self) -> BlobServer:
+        """The server for the blobs that this process offers on demand."""
+        return BlobServer(self.session)
 
 
 @dataclass(frozen=True)
@@ -298,9 +307,11 @@ class _Process:
 
     def _context(self, clock: Clock) -> ServiceContext:
         blobs = BlobFolder(self._settings.blobs_dir)
+        partials = PartialFiles(self._settings.state_dir / PARTIALS_NAME)
+        partials.prune()
         return ServiceContext(
             session=self._session,
-            fetcher=RetainedFetcher(self._session, blobs),
+            fetcher=RetainedFetcher(self._session, blobs, reader=self._name, partials=partials),
             blobs=blobs,
             metrics=self._metrics,
             clock=clock,

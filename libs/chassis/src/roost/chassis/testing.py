@@ -10,9 +10,9 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.mqtt.packets import check_packet_size, packet_size
-from roost.chassis.ports import AckToken, Handler, PublishCallback
+from roost.chassis.ports import AckToken, Handler, Progress, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
-from roost.wire.blob import MAX_BLOB_BYTES
+from roost.wire.blob import INLINE_LIMIT, MAX_BLOB_BYTES
 from roost.wire.refusal import TOO_LARGE, RejectedError
 from roost.wire.topic import matches
 
@@ -164,6 +164,9 @@ class MemorySession:
         if done is not None:
             done(None)
 
+    def segments(self) -> None:
+        """Return no TCP statistics, as there is no socket."""
+
     def too_large(self, message: Publish) -> str | None:
         """Return an error message if a message exceeds the broker's size limit, otherwise None."""
         return check_packet_size("", message, self.max_packet_bytes)
@@ -204,6 +207,12 @@ def _received(message: Publish, *, retain: bool) -> ReceivedMessage:
     )
 
 
+def _write(into: Path, body: bytes, progress: Progress | None) -> None:
+    into.write_bytes(body)
+    if progress is not None and len(body) > INLINE_LIMIT:
+        progress(len(body), len(body))
+
+
 @dataclass
 class MemoryTransport:
     """A fake transport backed by dictionaries.
@@ -238,17 +247,32 @@ class MemoryTransport:
         """Return this transport, which never waits and so needs no cancellation."""
         return self
 
-    def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
+    def fetch_topic(
+        self,
+        topic: str,
+        into: Path,
+        timeout_s: float,
+        *,
+        progress: Progress | None = None,
+        link: bool = False,  # noqa: ARG002 - always copies
+    ) -> None:
         """Write the payload that this fake transport holds for a topic to a file."""
         self._ask(topic, timeout_s)
         if self.away or topic not in self.topics:
             raise FetchTimeoutError(
                 f"timed out after {timeout_s:.2g} s waiting for a message on {topic}"
             )
-        into.write_bytes(self.topics[topic])
+        _write(into, self.topics[topic], progress)
 
     def fetch_blob(
-        self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int = MAX_BLOB_BYTES
+        self,
+        owner: str,
+        sha256: str,
+        into: Path,
+        timeout_s: float,
+        max_bytes: int = MAX_BLOB_BYTES,
+        *,
+        progress: Progress | None = None,
     ) -> None:
         """Write a blob that this fake transport holds to a file."""
         self._ask(f"{owner}/{sha256}", timeout_s)
@@ -259,7 +283,7 @@ class MemoryTransport:
             )
         if len(body) > max_bytes:
             raise RejectedError(TOO_LARGE, f"{len(body)} bytes, the limit is {max_bytes}")
-        into.write_bytes(body)
+        _write(into, body, progress)
 
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
         """Record the messages in ``sent``."""

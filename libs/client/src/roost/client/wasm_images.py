@@ -115,7 +115,7 @@ def publish_image(wire: BrokerConnection, file: Path) -> BlobManifest:
     manifest = wire.upload_blob(file, content_type=WASM_CONTENT_TYPE)
     bundle = signature_bundle_path(file)
     if bundle.exists():
-        publish_signature_bundle(wire, manifest.sha256, bundle.read_bytes())
+        publish_signature_bundle(wire, manifest.digest, bundle.read_bytes())
     return manifest
 
 

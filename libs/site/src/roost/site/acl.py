@@ -24,7 +24,8 @@ from roost.site.service_registry import SERVICES as ALL_SERVICES
 from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, template_to_filter
 from roost.site.workload_topics import USER, WorkloadTopics
-from roost.wire.blob import TOPICS as BLOB_TOPICS
+from roost.wire.blob import BLOB_REQUEST
+from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
 from roost.wire.service_messages import SERVICE
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import Topic, overlaps
@@ -40,6 +41,8 @@ BRIDGE, PHONES = "ios-bridge", "phones"
 """The user of the phone bridge, and the user that all phones behind it share."""
 PROPLET, OWNER, ANYONE = "proplet", "owner", "anyone"
 
+BLOB_TOPICS: Final = tuple(topic for topic in ALL_BLOB_TOPICS if topic is not BLOB_REQUEST)
+"""The blob topics that need rules. The rules for a user's chunks also cover its requests."""
 _OWN_NAME_FIELDS: Final = frozenset({"proplet_id", "owner", "service"})
 """Topic fields that hold the user's own name."""
 _PUBLIC_OWNERS: Final = (OPERATOR, MANAGER, *service_names(_OTHER_SERVICES))
@@ -79,7 +82,7 @@ def mosquitto_acl(
         prefix: ``ROOST_TOPIC_PREFIX``, including its trailing slash.
         proplets: The proplet ids.
         operators: Users who may submit requests. All their blobs belong to ``operator``.
-        viewers: Users who may read the public topics and write only to their own reply topic.
+        viewers: Users who may read the public topics, and write only replies and blob requests.
         sensors: Users whose OwnTracks app reports a phone's battery to the bridge.
         anonymous: Whether anonymous clients get full access. Use this only if they can connect
             on a loopback listener alone.
@@ -159,10 +162,16 @@ def _with_workloads(rights: _Permissions, workloads: WorkloadTopics) -> _Permiss
 
 
 def _viewer_permissions(name: str, workloads: WorkloadTopics) -> _Permissions:
-    """Return a viewer's permissions: read public topics; read and write its launch reply topic."""
+    """Return a viewer's permissions: read public topics, request blobs, and use its reply topic.
+
+    Clients request blobs under the name ``operator``, because they do not know their role.
+    """
     rights = _table_permissions(_STATES, ANYONE)
     reply_topic = template_to_filter(LAUNCH_REPLY.template, lambda _field: name)
-    return _Permissions([*rights.read, *_public_blobs(workloads), reply_topic], [reply_topic])
+    requests = [BLOB_REQUEST.format(reader=OPERATOR, owner=owner) for owner in _PUBLIC_OWNERS]
+    return _Permissions(
+        [*rights.read, *_public_blobs(workloads), reply_topic], [reply_topic, *requests]
+    )
 
 
 def _proplet_permissions(workloads: WorkloadTopics) -> _Permissions:

@@ -1,36 +1,35 @@
 """Fetching retained topics and blobs, and publishing many messages with a bounded window."""
 
 import contextlib
-import hashlib
 import io
 import math
-import os
 import queue
-import tempfile
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from copy import copy
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final, TypeAlias
 
 from roost.chassis.effects import Publish
-from roost.chassis.errors import (
-    BrokerRejectedError,
-    BrokerUnavailableError,
-    CorruptBlobError,
-    FetchTimeoutError,
-)
-from roost.chassis.ports import AckToken, Handler, SessionPort
+from roost.chassis.errors import BrokerRejectedError, BrokerUnavailableError, FetchTimeoutError
+from roost.chassis.ports import AckToken, Handler, Progress, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import BlobFolder
+from roost.chassis.transfer.deadline import ProgressDeadline
+from roost.chassis.transfer.download import Pieces, corrupt_blob_error, write_verified
+from roost.chassis.transfer.pacing import Window
+from roost.chassis.transfer.partial_files import PartialFiles
+from roost.chassis.transfer.requester import PieceRequester
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import MALFORMED, RejectedError
 
-MIN_BYTES_PER_S: Final = 32_768
 CHUNK_GROUP: Final = 4
-GROUPS_AHEAD: Final = 2
+GROUPS_AHEAD: Final = 4
+FALLBACK_S: Final = 1.0
+"""How long to wait for a retained chunk before requesting the rest from an owner that answers."""
 SEND_WINDOW: Final = 16
 CANCEL_POLL_S: Final = 0.5
 """The interval at which a cancellable fetch checks for cancellation."""
@@ -45,15 +44,27 @@ class RetainedFetcher:
     Attributes:
         over: Returns whether its fetches are cancelled. None if they cannot be.
         last: A cache of the latest payload fetched as a blob, which is often requested again.
+        reader: The name under which it requests blobs: the owner of this client's own blobs.
+        partials: The interrupted downloads, from which later fetches resume.
     """
 
-    def __init__(self, session: SessionPort, folder: BlobFolder | None = None) -> None:
+    def __init__(
+        self,
+        session: SessionPort,
+        folder: BlobFolder | None = None,
+        *,
+        reader: str = "operator",
+        partials: PartialFiles | None = None,
+    ) -> None:
         """Initialize the fetcher.
 
         Args:
             session: A session that is connected or connecting.
             folder: The local blob folder, which is checked before the broker.
+            reader: See the class's attributes.
+            partials: See the class's attributes. If None, only a running fetch resumes.
         """
+        self.reader, self.partials = reader, partials or PartialFiles()
         self._session, self._folder = session, folder or BlobFolder()
         # The network thread takes only the second lock to deliver, so it cannot be blocked by a
         # subscribe call that is waiting for it.
@@ -150,7 +161,7 @@ class RetainedFetcher:
         return present
 
     def fetch_manifest(self, owner: str, sha256: str, timeout_s: float) -> Manifest:
-        """Return the manifest of a blob.
+        """Return the manifest of a blob that is pinned by SHA-256, and so is verified with it.
 
         Raises:
             FetchTimeoutError: If the manifest does not arrive in time.
@@ -159,12 +170,21 @@ class RetainedFetcher:
         topic = BLOB_MANIFEST.format(owner=owner, sha256=sha256)
         manifest = Manifest.decode(self.fetch_topic(topic, timeout_s).payload)
         if (manifest.owner, manifest.sha256) != (owner, sha256):
-            text = f"{topic} holds the manifest of {manifest.owner}/{manifest.sha256}"
+            text = f"{topic} holds the manifest of {manifest.name}"
             raise RejectedError(MALFORMED, text)
-        return manifest
+        return manifest.pinned()
 
-    def fetch_payload(self, topic: str, timeout_s: float, into: Path) -> ReceivedMessage:
-        """Write a topic's payload, whether inline or a blob, to a file.
+    def fetch_payload(
+        self,
+        topic: str,
+        timeout_s: float,
+        into: Path,
+        *,
+        progress: Progress | None = None,
+        link: bool = False,
+        offline_s: float | None = None,
+    ) -> ReceivedMessage:
+        """Write a topic's payload, whether inline or a blob, to a file. See ``fetch_blob``.
 
         Returns:
             The message itself. For a blob, its payload is the manifest.
@@ -177,125 +197,179 @@ class RetainedFetcher:
         received = self.fetch_topic(topic, timeout_s)
         if received.content_type == MANIFEST_CONTENT_TYPE:
             manifest = Manifest.decode(received.payload)
-            self.fetch_blob(manifest, timeout_s, into)
+            self.fetch_blob(
+                manifest, timeout_s, into, progress=progress, link=link, offline_s=offline_s
+            )
             self.last.keep_only(manifest, into)
         else:
             into.write_bytes(received.payload)
         return received
 
     def fetch_blob(
-        self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float = math.inf
+        self,
+        manifest: Manifest,
+        timeout_s: float,
+        into: Path,
+        *,
+        late_s: float = math.inf,
+        progress: Progress | None = None,
+        link: bool = False,
+        offline_s: float | None = None,
     ) -> None:
-        """Fetch a blob's chunks in small windows, verify them, and write the file atomically.
+        """Fetch a blob, resuming an interrupted download, verify it, and write the file atomically.
+
+        If the manifest has both digests, only BLAKE3 is verified. Pass ``manifest.pinned()`` to
+        verify SHA-256 instead.
 
         Args:
             manifest: The blob's manifest.
-            timeout_s: How long to wait for each chunk. The whole blob may take this long plus its
-                transfer time at ``MIN_BYTES_PER_S``.
+            timeout_s: How long to wait for progress while connected.
             into: The destination file. A caller that needs it to survive a power loss must sync it.
             late_s: The total time to wait for chunks that are published live, not retained.
+            progress: Called on this thread with the bytes so far and the total.
+            link: Whether ``into`` may be a hard link to a local service's file. Nothing may write
+                to it then, so do not give a task write access to it.
+            offline_s: How long to wait for a lost connection, or None for ``timeout_s``.
 
         Raises:
-            FetchTimeoutError: If a chunk does not arrive in time, or the whole transfer is too
-                slow.
-            CorruptBlobError: If a chunk has the wrong size, or the content does not match its
-                digest.
+            FetchTimeoutError: If the download stalls or is cancelled.
+            BrokerRejectedError: If the broker does not allow this reader to send requests.
+            roost.chassis.errors.CorruptBlobError: If the content does not match the manifest.
+            roost.chassis.errors.InsufficientSpaceError: If the disk cannot hold the blob.
+            roost.chassis.errors.UnsupportedDigestError: If the blob cannot be verified here.
         """
-        fd, name = tempfile.mkstemp(dir=into.parent, prefix=".blob-")
-        try:
-            with os.fdopen(fd, "wb") as file:
-                self._copy(manifest, timeout_s, late_s, file)
-            Path(name).replace(into)
-        except BaseException:
-            Path(name).unlink()
-            raise
+        if link and (self._folder.link(manifest, into) or self.last.link(manifest, into)):
+            return
+        with self.partials.open(manifest, into) as file:
+            self._copy(manifest, file, timeout_s, late_s, offline_s, progress)
 
     def fetch_bytes(
         self, manifest: Manifest, timeout_s: float, *, late_s: float = math.inf
     ) -> memoryview:
         """Fetch a blob into memory. See ``fetch_blob`` for the arguments and errors."""
         content = io.BytesIO()
-        self._copy(manifest, timeout_s, late_s, content)
+        self._copy(manifest, content, timeout_s, late_s, None, None)
         return content.getbuffer()
 
-    def _copy(self, manifest: Manifest, timeout_s: float, late_s: float, file: BinaryIO) -> None:
-        local_chunks = self._folder.read(manifest) or self.last.read(manifest)
-        if local_chunks is not None:
+    def fetch_prefix(self, manifest: Manifest, size: int, timeout_s: float) -> bytes:
+        """Return up to the first ``size`` bytes of a blob, which cannot be verified.
+
+        See ``fetch_blob`` for the errors.
+        """
+        prefix = bytearray()
+        pieces = self._download(manifest, timeout_s, math.inf, timeout_s, 0)
+        with contextlib.closing(pieces):
+            while len(prefix) < size and (piece := next(pieces, None)):
+                prefix += piece
+        return bytes(prefix[:size])
+
+    def _copy(
+        self,
+        manifest: Manifest,
+        file: BinaryIO,
+        timeout_s: float,
+        late_s: float,
+        offline_s: float | None,
+        progress: Progress | None,
+    ) -> None:
+        if self._folder.copy(manifest, file) or self.last.copy(manifest, file):
+            return
+        offline_s = timeout_s if offline_s is None else offline_s
+        source = partial(self._download, manifest, timeout_s, late_s, offline_s)
+        write_verified(manifest, file, source, progress)
+
+    def _download(
+        self, manifest: Manifest, timeout_s: float, late_s: float, offline_s: float, offset: int
+    ) -> Pieces:
+        """Yield a blob from an offset: from retained chunks while they arrive, then on demand."""
+        deadline = partial(
+            ProgressDeadline, self._session, offline_s=offline_s, is_cancelled=self.over
+        )
+        if not manifest.on_demand:
+            yield from self._chunks(manifest, offset, deadline(timeout_s), late_s)
+            return
+        if manifest.retained:
+            chunks = self._chunks(manifest, offset, deadline(min(timeout_s, FALLBACK_S)), late_s)
             try:
-                self._copy_verified(manifest, local_chunks, file)
-            except CorruptBlobError:
-                file.seek(0)
-                file.truncate()
+                with contextlib.closing(chunks):
+                    for chunk in chunks:
+                        offset += len(chunk)
+                        yield chunk
+            except BrokerUnavailableError:
+                raise
+            except FetchTimeoutError:
+                pass
             else:
                 return
-        self._copy_verified(manifest, self._chunks(manifest, timeout_s, late_s), file)
+        requester = PieceRequester(self._session, self.reader, manifest, offset)
+        try:
+            yield from requester.pieces(deadline(timeout_s))
+        except (FetchTimeoutError, BrokerRejectedError) as error:
+            if not manifest.retained or isinstance(error, BrokerUnavailableError):
+                raise
+            # The chunks may only have been slow, and they do not depend on the owner.
+            yield from self._chunks(manifest, requester.offset, deadline(timeout_s), late_s)
 
-    @staticmethod
-    def _copy_verified(
-        manifest: Manifest, chunks: Iterable[bytes | memoryview], file: BinaryIO
-    ) -> None:
-        sha, remaining = hashlib.sha256(), manifest.size
-        for chunk in chunks:
-            expected_size = min(manifest.chunk_bytes, remaining)
-            if len(chunk) != expected_size:
-                raise _corrupt(
-                    manifest, f"a chunk has {len(chunk)} bytes instead of {expected_size}"
-                )
-            remaining -= expected_size
-            sha.update(chunk)
-            file.write(chunk)
-        if sha.hexdigest() != manifest.sha256:
-            raise _corrupt(manifest, "the content does not match its digest")
-
-    def _chunks(self, manifest: Manifest, timeout_s: float, late_s: float) -> Iterator[bytes]:
-        """Yield a blob's chunks in order, prefetching the next group while one is read."""
-        deadline = time.monotonic() + timeout_s + manifest.size / MIN_BYTES_PER_S
-        groups = _chunk_groups(manifest)
+    def _chunks(
+        self, manifest: Manifest, offset: int, deadline: ProgressDeadline, late_s: float
+    ) -> Pieces:
+        """Yield a blob's retained chunks from an offset, subscribing as far ahead as fits."""
+        window = Window(time.monotonic())
+        subscribed = offset // manifest.chunk_bytes
         opened: deque[Inboxes] = deque()
         try:
-            while True:
-                while len(opened) < GROUPS_AHEAD and (group := next(groups, None)):
-                    opened.append(self._open(group))
-                if not opened:
-                    return
+            while offset < manifest.size:
+                room = max(1, window.size(time.monotonic()) // manifest.chunk_bytes)
+                end = min(manifest.chunks, offset // manifest.chunk_bytes + room)
+                while len(opened) < GROUPS_AHEAD and subscribed < end:
+                    group = range(subscribed, min(subscribed + CHUNK_GROUP, end))
+                    opened.append(self._open([_chunk_topic(manifest, n) for n in group]))
+                    subscribed = group.stop
                 for topic, inbox in opened[0].items():
                     began = time.monotonic()
-                    chunk = self._take_chunk(inbox, topic, min(timeout_s, deadline - began))
+                    chunk = self._take_chunk(inbox, topic, deadline)
                     late_s -= 0.0 if chunk.retain else time.monotonic() - began
                     if late_s < 0:
                         raise FetchTimeoutError(
                             "timed out waiting for chunks that were published late, such as "
                             f"{topic}"
                         )
-                    yield chunk.payload
+                    unread = _unread_part(manifest, chunk.payload, offset)
+                    offset += len(unread)
+                    window.record(len(unread), time.monotonic())
+                    deadline.advance(len(unread))
+                    yield unread
                 self._close(opened.popleft())
         finally:
             for inboxes in opened:
                 self._close(inboxes)
 
-    def _take_chunk(self, inbox: Inbox, topic: str, timeout_s: float) -> ReceivedMessage:
-        if self.over is not None and self.over():
-            raise FetchTimeoutError(f"the download of {topic} was cancelled")
-        try:
-            return self._next(inbox, timeout_s)
-        except queue.Empty:
-            raise FetchTimeoutError(
-                f"timed out after {max(0.0, timeout_s):.3g} s waiting for {topic}"
-            ) from None
+    def _take_chunk(self, inbox: Inbox, topic: str, deadline: ProgressDeadline) -> ReceivedMessage:
+        step_s = max(deadline.timeout_s, CANCEL_POLL_S)  # The wait while offline may be unlimited.
+        while True:
+            deadline.check_cancelled(topic)
+            connection = (self._session.generation, self._session.connected)
+            remaining_s = deadline.remaining_s()
+            try:
+                return self._next(inbox, min(remaining_s, step_s))
+            except queue.Empty:
+                deadline.check_cancelled(topic)
+                is_same = connection == (self._session.generation, self._session.connected)
+                if is_same and remaining_s <= step_s:
+                    raise deadline.error(topic) from None
 
 
-def _corrupt(manifest: Manifest, problem: str) -> CorruptBlobError:
-    blob = f"blob {manifest.owner}/{manifest.sha256}"
-    return CorruptBlobError(f"{blob}: {problem}; its owner must publish it again")
+def _chunk_topic(manifest: Manifest, n: int) -> str:
+    return BLOB_CHUNK.format(owner=manifest.owner, sha256=manifest.digest, n=n)
 
 
-def _chunk_groups(manifest: Manifest) -> Iterator[list[str]]:
-    """Yield the chunk topics lazily in small groups, since a manifest may declare millions."""
-    for first in range(0, manifest.chunks, CHUNK_GROUP):
-        yield [
-            BLOB_CHUNK.format(owner=manifest.owner, sha256=manifest.sha256, n=n)
-            for n in range(first, min(first + CHUNK_GROUP, manifest.chunks))
-        ]
+def _unread_part(manifest: Manifest, chunk: bytes, offset: int) -> memoryview:
+    """Check the size of the chunk that holds an offset, and return its bytes from there."""
+    skipped = offset % manifest.chunk_bytes
+    expected = min(manifest.chunk_bytes, manifest.size - (offset - skipped))
+    if len(chunk) != expected:
+        raise corrupt_blob_error(manifest, f"a chunk has {len(chunk)} bytes instead of {expected}")
+    return memoryview(chunk)[skipped:]
 
 
 def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: float) -> None:

@@ -1,7 +1,9 @@
 """Publishing files, either inline or as blobs that are withdrawn together with their task."""
 
+import shutil
 import threading
 from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
@@ -9,14 +11,26 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
+from roost.chassis.files import open_atomic
 from roost.chassis.logs import get_logger
-from roost.chassis.transfer.blobs import BlobFolder, blob_messages, blob_topics, manifest_message
+from roost.chassis.ports import Progress
+from roost.chassis.transfer.blobs import (
+    BlobFolder,
+    blob_messages,
+    blob_topics,
+    build_manifest,
+    hard_link,
+    manifest_message,
+)
+from roost.chassis.transfer.server import BlobServer
 from roost.chassis.transfer.transport import Transport
-from roost.wire.blob import INLINE_LIMIT, Manifest
+from roost.wire.blob import BLOB_CHUNK, INLINE_LIMIT, Manifest
 from roost.wire.refusal import RejectedError
 
 SEND_TIMEOUT_S: Final = 30.0
 WITHDRAW_TIMEOUT_S: Final = 5.0
+ON_DEMAND_ABOVE_BYTES: Final = 8_000_000
+"""The size up to which a blob is retained even if its receiver can request it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,11 +41,15 @@ class FilePublisher:
         transport: The connection to the broker.
         lists: Returns the paths of all blob lists, which are files with one JSON manifest per line.
         folder: The folder through which local services share blobs.
+        server: The server for blobs sent on demand. If None, all blobs are retained.
+        on_demand_above: The size in bytes above which a blob may be sent on demand.
     """
 
     transport: Transport
     lists: Callable[[], Iterable[Path]]
     folder: BlobFolder = field(default_factory=BlobFolder)
+    server: BlobServer | None = None
+    on_demand_above: int = ON_DEMAND_ABOVE_BYTES
     # Prevents a new offer of a blob between checking for other references and withdrawing it.
     _offering: threading.Lock = field(default_factory=threading.Lock)
 
@@ -45,6 +63,8 @@ class FilePublisher:
         check: Callable[[Iterable[str]], None] = lambda _topics: None,
         *,
         keep_s: float | None = None,
+        on_demand: bool = False,
+        progress: Progress | None = None,
     ) -> None:
         """Publish a file on a topic: inline, or as a blob above ``INLINE_LIMIT``.
 
@@ -57,21 +77,34 @@ class FilePublisher:
             check: Called with the blob's topics before anything is published to them.
             keep_s: How long the broker retains the message, at most as long as its blob. If None,
                 only current subscribers receive it.
+            on_demand: Whether the receiver can request blobs. A large blob is then served until it
+                is withdrawn, from a hard link beside the list, and this returns before it is read.
+            progress: Called as the receiver reads a blob that is served on demand.
 
         Raises:
             roost.chassis.errors.ChassisError: As for ``Transport.send``.
             OSError: If the file cannot be read or the list cannot be written.
         """
-        if source.stat().st_size <= INLINE_LIMIT:
+        size = source.stat().st_size
+        if size <= INLINE_LIMIT:
             retain = keep_s is not None
             message = Publish(
                 topic, source.read_bytes(), retain=retain, expiry_s=keep_s, durable=False
             )
             self.transport.send([message], SEND_TIMEOUT_S)
             return
-        manifest = self.folder.build_manifest(owner, source)
-        check(blob_topics(manifest))
+        server = self.server if on_demand and size > self.on_demand_above else None
+        if server is None:
+            manifest = self.folder.build_manifest(owner, source)
+            check(blob_topics(manifest))
+        else:
+            manifest = build_manifest(owner, source, on_demand=True, retained=False, sha256=False)
+            # Pieces have other topics than chunks, but the same rules for outgoing data apply.
+            first_chunk = BLOB_CHUNK.format(owner=owner, sha256=manifest.digest, n=0)
+            check([*blob_topics(manifest), first_chunk])
         self._record_blob(manifest, listed)
+        if server is not None:
+            server.offer(manifest, _store(source, _served_path(listed, manifest)), progress)
         message = manifest_message(topic, manifest)
         if keep_s is not None:
             message = replace(message, retain=True, expiry_s=min(keep_s, max(1.0, expiry_s)))
@@ -80,6 +113,20 @@ class FilePublisher:
             steps.reverse()
         for messages in steps:
             self.transport.send(messages, SEND_TIMEOUT_S)
+
+    def resume(self, progress_for: Callable[[Path], Progress | None] = lambda _list: None) -> None:
+        """Serve the on-demand blobs of all lists again, as is necessary after a restart.
+
+        Args:
+            progress_for: Returns the progress callback for the blobs of a list.
+        """
+        if self.server is None:
+            return
+        with self._offering:
+            for listed in self.lists():
+                for manifest in read_blob_list(listed):
+                    if (path := _served_path(listed, manifest)).exists():
+                        self.server.offer(manifest, path, progress_for(listed))
 
     def _record_blob(self, manifest: Manifest, listed: Path) -> None:
         """Add a blob to a list file before publishing it, so that it can always be withdrawn."""
@@ -95,20 +142,45 @@ class FilePublisher:
             return
         with self._offering:
             referenced = {
-                (manifest.owner, manifest.sha256)
+                manifest.name: _served_path(listed, manifest)
                 for listed in self.lists()
                 if listed not in going
                 for manifest in read_blob_list(listed)
             }
-            unreferenced = [
-                blob for blob in manifests if (blob.owner, blob.sha256) not in referenced
+            for manifest in manifests:
+                self._stop_serving(manifest, going, referenced.get(manifest.name))
+            clearing = [
+                self.folder.withdraw(blob) for blob in manifests if blob.name not in referenced
             ]
-            clearing = [self.folder.withdraw(blob) for blob in unreferenced]
             try:
                 self.transport.send(chain.from_iterable(clearing), WITHDRAW_TIMEOUT_S)
             except ChassisError as error:
                 # The blobs have an expiry, so the broker drops them eventually.
                 get_logger().info("blobs.left", why=str(error))
+
+    def _stop_serving(self, manifest: Manifest, going: Iterable[Path], other: Path | None) -> None:
+        """Delete the served files of the given lists, and serve another list's file, if any."""
+        if self.server is None or not manifest.on_demand:
+            return
+        if other is None:
+            self.server.withdraw(manifest)
+        else:
+            self.server.relocate(manifest, other)
+        for listed in going:
+            with suppress(OSError):
+                _served_path(listed, manifest).unlink()
+
+
+def _served_path(listed: Path, manifest: Manifest) -> Path:
+    return listed.with_name(f".{listed.name}-{manifest.digest[:32]}")
+
+
+def _store(source: Path, path: Path) -> Path:
+    """Link or copy a file to a path that its writer does not control, and return that path."""
+    if not path.exists() and not hard_link(source, path):
+        with source.open("rb") as original, open_atomic(path, mode=0o600) as copy:
+            shutil.copyfileobj(original, copy)
+    return path
 
 
 def read_blob_list(listed: Path) -> list[Manifest]:

@@ -4,6 +4,7 @@
 same contract.
 """
 
+import math
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -13,12 +14,13 @@ from typing import Final, Protocol
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.session import Session
+from roost.chassis.ports import Progress
 from roost.chassis.transfer.fetcher import CANCEL_POLL_S, RetainedFetcher, publish_all
 from roost.wire.blob import MAX_BLOB_BYTES
 from roost.wire.refusal import TOO_LARGE, RejectedError
 
 RECONNECT_WINDOW_S: Final = 600.0
-"""How long after its start a fetch is still retried if the connection is lost."""
+"""How long after its start a fetch that cannot be cancelled is retried for a lost connection."""
 
 
 class Transport(Protocol):
@@ -27,8 +29,18 @@ class Transport(Protocol):
     def until(self, over: Callable[[], bool]) -> "Transport":
         """Return a copy whose fetches are cancelled once the given callback returns True."""
 
-    def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
+    def fetch_topic(
+        self,
+        topic: str,
+        into: Path,
+        timeout_s: float,
+        *,
+        progress: Progress | None = None,
+        link: bool = False,
+    ) -> None:
         """Write a retained topic's payload, whether inline or a blob, to a file.
+
+        See ``RetainedFetcher.fetch_blob`` for ``progress`` and ``link``.
 
         Raises:
             roost.chassis.errors.ChassisError: If it is corrupt or does not arrive in time.
@@ -36,9 +48,16 @@ class Transport(Protocol):
         """
 
     def fetch_blob(
-        self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int = MAX_BLOB_BYTES
+        self,
+        owner: str,
+        sha256: str,
+        into: Path,
+        timeout_s: float,
+        max_bytes: int = MAX_BLOB_BYTES,
+        *,
+        progress: Progress | None = None,
     ) -> None:
-        """Fetch and verify a blob, and write it to a file.
+        """Fetch a blob, verify it with SHA-256, and write it to a file.
 
         Raises:
             roost.chassis.errors.ChassisError: If it is corrupt or does not arrive in time.
@@ -70,28 +89,52 @@ class MqttTransport:
         """Return a copy whose fetches are cancelled once the given callback returns True."""
         return MqttTransport(self.session, self.fetcher.until(over))
 
-    def fetch_topic(self, topic: str, into: Path, timeout_s: float) -> None:
+    def fetch_topic(
+        self,
+        topic: str,
+        into: Path,
+        timeout_s: float,
+        *,
+        progress: Progress | None = None,
+        link: bool = False,
+    ) -> None:
         """Write a retained topic's payload, whether inline or a blob, to a file."""
-        self._with_retries(lambda: self.fetcher.fetch_payload(topic, timeout_s, into))
+        self._with_retries(
+            lambda: self.fetcher.fetch_payload(
+                topic, timeout_s, into, progress=progress, link=link, offline_s=self._offline_s
+            )
+        )
 
     def fetch_blob(
-        self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int = MAX_BLOB_BYTES
+        self,
+        owner: str,
+        sha256: str,
+        into: Path,
+        timeout_s: float,
+        max_bytes: int = MAX_BLOB_BYTES,
+        *,
+        progress: Progress | None = None,
     ) -> None:
         """Fetch and verify a blob into a file, checking its size before downloading it."""
-        self._with_retries(lambda: self._fetch_blob(owner, sha256, into, timeout_s, max_bytes))
 
-    def _fetch_blob(
-        self, owner: str, sha256: str, into: Path, timeout_s: float, max_bytes: int
-    ) -> None:
-        manifest = self.fetcher.fetch_manifest(owner, sha256, timeout_s)
-        if manifest.size > max_bytes:
-            text = f"blob {owner}/{sha256} has {manifest.size} bytes, the limit is {max_bytes}"
-            raise RejectedError(TOO_LARGE, text)
-        self.fetcher.fetch_blob(manifest, timeout_s, into)
+        def fetch() -> None:
+            manifest = self.fetcher.fetch_manifest(owner, sha256, timeout_s)
+            if manifest.size > max_bytes:
+                text = f"blob {manifest.name} has {manifest.size} bytes, the limit is {max_bytes}"
+                raise RejectedError(TOO_LARGE, text)
+            self.fetcher.fetch_blob(
+                manifest, timeout_s, into, progress=progress, offline_s=self._offline_s
+            )
+
+        self._with_retries(fetch)
+
+    @property
+    def _offline_s(self) -> float:
+        return RECONNECT_WINDOW_S if self.fetcher.over is None else math.inf
 
     def _with_retries(self, fetch: Callable[[], object]) -> None:
         """Run a fetch, retrying it if it timed out because the connection was lost."""
-        deadline = time.monotonic() + RECONNECT_WINDOW_S
+        deadline = time.monotonic() + self._offline_s
         while True:
             generation = self.session.generation
             try:
