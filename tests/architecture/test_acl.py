@@ -55,6 +55,7 @@ IDS = {
     "client": "c1", "task_id": "r1:p1", "proplet_id": "p1", "round_id": "r1", "version": 3,
     "name": "global_model", "experiment_id": "e1", "owner": "p1", "sha256": "a" * 64, "n": 0,
     "service": "p1", "survey_id": "t1", "sum_id": "s1", "schedule_id": "s1",
+    "reader": "p1", "stream": "0" * 16,
 }  # fmt: skip
 ALL_TOPICS = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS, *ROUND_TOPICS)
 PREFIX = "house-7/"
@@ -212,7 +213,8 @@ def test_proplet_writes_as_itself_alone(port: int) -> None:
         "proplets/p1/tasks/r1:p1/printed", "proplets/p1/logged",
         "fl/rounds/r1/updates/p1", "fl/tables/t1/p1", "meters/north/results/p1", "meters/north/log",
         f"blobs/p1/{'a' * 64}/manifest", f"blobs/p1/{'a' * 64}/0",
-        f"blobs/p1/{'a' * 64}/signatures",
+        f"blobs/p1/{'a' * 64}/signatures", "blobs/p1/requests/p1",
+        f"blobs/p1/{'a' * 64}/{'0' * 16}-p1",
         "services/p1/log-level/now", "services/p1/trouble", "outputs/p1/backup/list",
         "proplets/p1/keys", "tasks/sums/s1/parts/p1", "tasks/sums/s1/agreed/p1",
         "tasks/sums/s1/opened/p1",
