@@ -9,6 +9,7 @@ from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.chassis.transfer.server import BlobServer
 from roost.coordinator.adapters.effect_handlers import EffectHandlers
 from roost.coordinator.adapters.message_decoding import MessageDecoder
 from roost.coordinator.adapters.model_cache import ModelCache
@@ -25,10 +26,17 @@ class AdapterHarness:
         self.times: list[float] = []
         session = self.broker.session()
         session.start()
+        self.server = BlobServer(session)
         self.spool = UpdateSpool(folder / "spool", lambda: str(next(counter)))
         self.models = ModelCache(folder / "models")
         self.performers = EffectHandlers(
-            session, RetainedFetcher(session), self.spool, self.models, self.clock, blobs
+            session,
+            RetainedFetcher(session),
+            self.spool,
+            self.models,
+            self.clock,
+            blobs,
+            server=self.server,
         )
         self.decode = MessageDecoder(self.spool)
         self.folder = folder

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from roost.chassis.transfer import blobs
-from roost.chassis.transfer.blobs import BlobFolder, file_sha256
+from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.chassis.transfer.hashing import BlobHasher
 from roost.coordinator.core.effects import DropOutgoing, FetchModel, PublishModel
 from roost.protocol.round.model import Model, ModelFormat, digest, encode_model, parse_model
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
@@ -96,11 +96,13 @@ def test_a_large_model_is_read_whole_once(
     harness.retain(BASE, content, "model-server")
     known, read = model_digest(content), list[Path]()
 
-    def counted(path: Path) -> str:
-        read.append(path)
-        return file_sha256(path)
+    update_from = BlobHasher.update_from
 
-    monkeypatch.setattr(blobs, "file_sha256", counted)
+    def counted(hasher: BlobHasher, path: Path) -> None:
+        read.append(path)
+        update_from(hasher, path)
+
+    monkeypatch.setattr(BlobHasher, "update_from", counted)
     harness.perform(FetchModel("r", BASE, known))
     for _ in range(3):
         harness.perform(
@@ -167,3 +169,27 @@ def test_chunks_that_an_earlier_process_sent_are_cleared(tmp_path: Path) -> None
     later.perform(DropOutgoing("r"))
     cleared = [each.topic for each in later.broker.published if not each.payload]
     assert [topic.rpartition("/")[2] for topic in cleared] == ["manifest", "0", "1"]
+
+
+@pytest.mark.parametrize("is_local", [False, True])
+def test_a_model_server_that_can_request_gets_no_chunks(tmp_path: Path, is_local: bool) -> None:
+    """It links the file or requests it, also after a resend (BLOB-016)."""
+    folder = BlobFolder(tmp_path / "blobs")
+    harness = AdapterHarness(tmp_path, folder)
+    content = safetensors_model({"w": np.zeros(300_000, "<f4")})
+    harness.retain(BASE, content, "model-server")
+    known = model_digest(content)
+    harness.perform(FetchModel("r", BASE, known))
+    harness.broker.published.clear()
+    for at in (8.0, 100.0):
+        harness.perform(PublishModel("r", "m", 4, 3, known, binary=True, at=at, on_demand=True))
+    assert [message.topic for message in harness.broker.published] == ["fl/models/publish"] * 2
+    manifest = Manifest.decode(harness.broker.published[0].payload)
+    session, into = harness.broker.session(), tmp_path / "fetched"
+    session.start()
+    fetcher = RetainedFetcher(session, folder if is_local else None, reader="model-server")
+    fetcher.fetch_blob(manifest, 10.0, into, link=True)
+    assert into.samefile(harness.models.outgoing_path("r")) == is_local
+    assert model_digest(into.read_bytes()) == known
+    harness.perform(DropOutgoing("r"))
+    assert (harness.server.offered(), list((tmp_path / "blobs").iterdir())) == ([], [])

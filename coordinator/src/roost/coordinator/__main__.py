@@ -42,7 +42,14 @@ def build(settings: CoordinatorSettings, context: ServiceContext) -> ServiceComp
         settings.keep_rounds, settings.keep_updates, settings.outcome_expiry_s, max_bytes
     )
     performers = EffectHandlers(
-        context.session, context.fetcher, spool, models, context.clock, context.blobs, max_bytes
+        context.session,
+        context.fetcher,
+        spool,
+        models,
+        context.clock,
+        context.blobs,
+        max_bytes,
+        context.blob_server,
     )
     return ServiceComponents(
         core=CoordinatorCore(keep),

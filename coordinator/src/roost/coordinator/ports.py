@@ -5,11 +5,14 @@ from pathlib import Path
 from typing import Protocol
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.transfer.partial_files import PartialFiles
 from roost.wire.blob import Manifest
 
 
 class RetainedContentFetcher(Protocol):
     """A client for downloading retained messages and blobs."""
+
+    partials: PartialFiles
 
     def until(self, over: Callable[[], bool]) -> "RetainedContentFetcher":
         """Return a copy whose fetches are cancelled once the callback returns True."""
@@ -17,11 +20,13 @@ class RetainedContentFetcher(Protocol):
     def retained_topics(self, topics: Sequence[str], timeout_s: float) -> set[str]:
         """Return the topics that have a retained message."""
 
-    def fetch_payload(self, topic: str, timeout_s: float, into: Path) -> ReceivedMessage:
+    def fetch_payload(
+        self, topic: str, timeout_s: float, into: Path, *, link: bool
+    ) -> ReceivedMessage:
         """Write a topic's retained content, whether inline or a blob, to a file."""
 
     def fetch_blob(
-        self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float
+        self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float, link: bool
     ) -> None:
         """Write a blob's verified bytes to a file."""
 

@@ -118,7 +118,8 @@ class Average:
 class PublishModel:
     """Send a model to the model server, which confirms it by updating the model index.
 
-    ``at`` is the time of the request, in epoch seconds.
+    ``at`` is the time of the request, in epoch seconds. ``on_demand`` is whether the model server
+    can request a large model, so that no chunks need to be retained.
     """
 
     publish_id: str
@@ -131,6 +132,7 @@ class PublishModel:
     at: float = 0.0
     parent_evaluation: Evaluation = field(default_factory=dict)
     privacy: Spent | None = None
+    on_demand: bool = False
 
     lane = "publish"  # Versions must arrive in order.
     ahead = True  # The model server creates one version, however often the model is sent.
