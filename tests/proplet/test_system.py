@@ -225,7 +225,7 @@ def test_a_task_from_order_to_output(running: Process, operator: Operator) -> No
     card = operator.presence(lambda card: card.running == ())
     assert card.labels == {"room": "attic"}
     assert card.mounts == ("attic",)
-    assert card.protocols == {"task": 1}
+    assert card.protocols == {"task": 1, "transfer": 1}
     assert card.resources is not None
     operator.until(nobody_runs)  # one sample may have been taken before
     assert _resident_kb(running) < MAX_IDLE_KB

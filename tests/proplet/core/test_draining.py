@@ -11,7 +11,7 @@ from roost.chassis.effects import Note, Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.proplet.adapters.message_decoding import decode, subscriptions
 from roost.proplet.core.effects import Execute
-from roost.proplet.core.events import DrainRequested, SharedStreamsChanged
+from roost.proplet.core.events import DrainRequested, SharedStreamsChanged, UnreadOutputsChanged
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.proplet_requests import StopReason
@@ -140,3 +140,13 @@ def test_the_order_on_the_wire() -> None:
         decode(ReceivedMessage("proplets/p1/drain", b"{}"), 3.0)
     with pytest.raises(RejectedError, match="retained"):
         decode(ReceivedMessage("proplets/p1/drain", b'{"drain": true}', retain=True), 3.0)
+
+
+def test_an_unread_output_delays_the_end_of_a_drain() -> None:
+    """The receiver can only read it while the device is online (TASK-245)."""
+    here = world()
+    here.do(UnreadOutputsChanged(0.5, ("t1",)))
+    draining = here.do(DRAIN)
+    assert Presence.model_validate_json(json.dumps(card(draining))).unfinished == ("t1",)
+    assert ("proplet.drained", None) not in noted(draining)
+    assert ("proplet.drained", None) in noted(here.do(UnreadOutputsChanged(2.0, ())))

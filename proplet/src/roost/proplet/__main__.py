@@ -21,6 +21,7 @@ with gc_paused_for_imports():
     from roost.chassis.logs import LAST_LOG_FILE, copy_logs_to, get_logger
     from roost.chassis.mqtt.packet_loss import PacketLossMeter
     from roost.chassis.service import (
+        PARTIALS_NAME,
         PeriodicTask,
         ServiceComponents,
         ServiceContext,
@@ -44,6 +45,8 @@ with gc_paused_for_imports():
     )
     from roost.proplet.adapters.executor import Executor
     from roost.proplet.adapters.images.store import create_image_store
+    from roost.proplet.adapters.input_cache import MAX_UNUSED_S, InputCache
+    from roost.proplet.adapters.input_fetching import InputFetcher
     from roost.proplet.adapters.last_will import (
         LastWill,
         clean_shutdown_presence,
@@ -69,10 +72,12 @@ with gc_paused_for_imports():
     from roost.proplet.adapters.secure_sum.replay_guard import ReplayGuard
     from roost.proplet.adapters.simulated_slowdown import SimulatedSlowdown
     from roost.proplet.adapters.startup_delay import StartupDelay
+    from roost.proplet.adapters.stored_outputs import StoredOutputs
     from roost.proplet.adapters.streams.load_balancing import StreamLoadBalancer
     from roost.proplet.adapters.streams.subscriptions import TaskStreamManager
     from roost.proplet.adapters.task_folders import TaskFolders
     from roost.proplet.adapters.telemetry import RULES_POLL_S, TelemetrySampler
+    from roost.proplet.adapters.transfer_progress import TransferMeter
     from roost.proplet.core.effects import Execute, PutOff, StopGuest, Sweep
     from roost.proplet.core.events import SecureSumKeysChanged, SharedStreamsChanged
     from roost.proplet.core.handle import MAX_PREPARING, MAX_SERVICES, PropletCore
@@ -91,6 +96,7 @@ with gc_paused_for_imports():
     from roost.protocol.task.presence import Presence, PresenceStatus
     from roost.protocol.task.runtimes import HEALTH, LOGS, PROGRAM, SERVICES, SHARES, STREAMS, SUMS
     from roost.protocol.task.sums import DeviceKeys
+    from roost.protocol.task.transfers import TRANSFER_REPORT_INTERVAL_S
     from roost.updater import SETTINGS_FILE_NAME
 from roost.updater.launch import find_release_store
 
@@ -181,24 +187,38 @@ def build(
 ) -> ServiceComponents:
     """Create and connect the proplet's components."""
     mounts = create_mounts(settings)
-    if settings.blobs_dir is None:  # otherwise local Roost services already store it there
-        context.fetcher.last = BlobFolder(settings.images.absolute() / "last-input")
+    cache, meter = _create_input_cache(settings, context), TransferMeter()
     transport = MqttTransport(context.session, context.fetcher)
     folders = TaskFolders(settings.state_dir / "tasks")
     programs = create_program_runtime(settings, mounts.guarded)
     egress_log = EgressLog(settings.state_dir, context.clock)
     sums, *sum_services = _create_secure_sum(settings, context, transport)
     executor = _create_executor(settings, context, transport, folders, mounts, programs, egress_log)
-    executor = replace(executor, check_sums=sums.reject_repeat_contribution)
-    offers = FilePublisher(transport, folders.blob_lists, context.blobs)
+    executor = replace(
+        executor,
+        check_sums=sums.reject_repeat_contribution,
+        inputs=InputFetcher(meter, cache.evict),
+    )
+    offers = FilePublisher(transport, folders.blob_lists, context.blobs, context.blob_server)
+    stored = StoredOutputs(context.clock, context.post, meter)
     log = executor.output_log
     outputs = OutputPublisher(
-        settings.proplet_id, folders, mounts, offers, context.clock, sums, egress_log.add
+        settings.proplet_id,
+        folders,
+        mounts,
+        offers,
+        context.clock,
+        sums,
+        egress_log.add,
+        stored,
+        programs.stays_loaded,
     )
     folders.finish_removals()
     existing_tasks = tuple(folders.all_attempts())
     will = LastWill(online, context.set_will, context.post)
-    upkeep = Maintenance.create(settings, context, transport, executor, lambda: will.current)
+    upkeep = Maintenance.create(
+        settings, context, transport, executor, lambda: will.current, lambda: stored.has_unread
+    )
     programs.builtins.update(upkeep.programs)
     sampler = TelemetrySampler(
         context.session,
@@ -213,7 +233,15 @@ def build(
         post=will.post,
         is_paused=partial(is_paused_on_battery, settings),
         packet_loss=PacketLossMeter(context.session.segments).sample,
+        disk_free_mb=cache.reclaimable_disk_mb,
+        transfers=meter,
     )
+
+    def review_transfers() -> None:
+        outputs.review_served()
+        sampler.report_transfers()
+        cache.evict(unused_since=time.time() - MAX_UNUSED_S)
+
     request_filters = subscriptions(settings.proplet_id)
     return ServiceComponents(
         core=PropletCore(online, settings.slots, keys=sums.keys.public),
@@ -233,6 +261,7 @@ def build(
         background=(
             sampler,
             PeriodicTask(RULES_POLL_S, "rules", sampler.poll_rules),
+            PeriodicTask(TRANSFER_REPORT_INTERVAL_S, "transfers", review_transfers),
             *(
                 [PeriodicTask(_POWER_POLL_S, "power", sampler.report_pause_change)]
                 if settings.personal
@@ -249,6 +278,17 @@ def build(
             *upkeep.background,
         ),
     )
+
+
+def _create_input_cache(settings: PropletSettings, context: ServiceContext) -> InputCache:
+    """Set up the fetcher to request inputs under this proplet's id and to cache the last one."""
+    cache = InputCache(
+        settings.images.absolute() / "last-input", settings.state_dir / PARTIALS_NAME
+    )
+    context.fetcher.reader = settings.proplet_id
+    if settings.blobs_dir is None:  # otherwise local Roost services already store it there
+        context.fetcher.last = BlobFolder(cache.folder)
+    return cache
 
 
 def _create_secure_sum(

@@ -28,7 +28,7 @@ from roost.proplet.adapters.data.budget_enforcement import PrivacyBudgetedProgra
 from roost.proplet.adapters.data.mounts import Mounts, select_mounts
 from roost.proplet.adapters.energy import TaskEnergyMeter
 from roost.proplet.adapters.health import ServiceHealthMonitor, run_check_program
-from roost.proplet.adapters.input_fetching import fetch_inputs
+from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
 from roost.proplet.adapters.logs.egress_log import EgressRecord, ignore_egress_record
 from roost.proplet.adapters.logs.log_streaming import LogStreamer
 from roost.proplet.adapters.logs.output_log import OutputLog
@@ -51,6 +51,7 @@ from roost.proplet.guest import Stopper
 from roost.proplet.guest.output_capture import StdioPipes
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.interface import RunnableImage, RunRequest, RuntimeRegistry
+from roost.proplet.runtimes.program.runtime import Program
 from roost.proplet.runtimes.wasm import Guest
 from roost.protocol.task.health import Health, HealthCheck
 from roost.protocol.task.outcome import AttemptOutcome
@@ -93,6 +94,7 @@ class Executor:
         record_egress: Records data in the egress log before it leaves the device.
         slowdown: Simulates a slower device.
         meter: Measures the energy of runs.
+        inputs: Fetches inputs over `transport`.
         check_sums: Rejects outputs for an already used secure sum; gets the attempt's directory.
     """
 
@@ -112,6 +114,7 @@ class Executor:
     record_egress: Callable[[EgressRecord], None] = ignore_egress_record
     slowdown: SimulatedSlowdown = field(default_factory=SimulatedSlowdown)
     meter: TaskEnergyMeter = field(default_factory=TaskEnergyMeter)
+    inputs: InputFetcher = field(default_factory=InputFetcher)
     check_sums: Callable[[Iterable[TaskOutput], Path], None] = lambda _outputs, _folder: None
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Lock = field(default_factory=threading.Lock)
@@ -213,6 +216,8 @@ class Executor:
         if not effect.spec.is_service:  # a service may start again without a network
             with suppress(OSError):  # otherwise they are removed with the task
                 remove_tree(ready.folder.inputs)
+                if outcome is not None and outcome.reason is not None:
+                    remove_tree(ready.folder.out)
         # The task may have read private data by now, whatever its outcome.
         if outcome is None:
             return None
@@ -309,8 +314,15 @@ class Executor:
         runnable = self.runtimes.find(spec.image, self._left_s(effect.until), interrupt)
         if interrupt.is_cancelled:  # its directory may have been removed; do not recreate it
             raise TaskStoppedError("stopped while fetching its image")
-        transport = self.transport.until(lambda: interrupt.is_cancelled)
-        fetch_inputs(spec, folder, transport, lambda: self._fetch_timeout_s(effect.until))
+        request = InputRequest(
+            effect.task_id,
+            spec.inputs,
+            folder.inputs,
+            timeout_s=partial(self._fetch_timeout_s, effect.until),
+            is_cancelled=lambda: interrupt.is_cancelled,
+            link=not (isinstance(runnable, Program) and runnable.ignores_file_permissions),
+        )
+        self.inputs.fetch(request, self.transport)
         mounts, guard, access = self._authorize(spec, runnable)
         left_s = effect.until - self.clock()
         if left_s <= 0:

@@ -1,23 +1,27 @@
 """Execution of the ``SendOutputs`` and ``Discard`` effects: publishing and removing outputs."""
 
 import os
+import shutil
 import sys
+import time
 from collections.abc import Callable, Iterable
-from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from roost.agent.effects import Discard, SendOutputs
-from roost.agent.events import OutputsDelayed, OutputsSent
+from roost.agent.events import OutputsDelayed, OutputsSent, ResendRequested
 from roost.agent.task import DataAccess
 from roost.chassis.errors import BrokerRejectedError, ChassisError, PacketTooLargeError
+from roost.chassis.files import open_atomic
 from roost.chassis.logs import get_logger
-from roost.chassis.transfer.file_publisher import FilePublisher
+from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.proplet.adapters.data.mounts import Mounts, mount_names
 from roost.proplet.adapters.logs.egress_log import EgressRecord, ignore_egress_record
 from roost.proplet.adapters.secure_sum.masking import OutputMasker
+from roost.proplet.adapters.stored_outputs import StoredOutputs
 from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.core.data_guard import DataGuard
 from roost.proplet.core.effects import Sweep
@@ -49,6 +53,8 @@ class OutputPublisher:
         clock: Returns the event time in seconds.
         sums: Masks outputs that may leave only as part of a secure sum.
         record_egress: Records data in the egress log before it leaves the device.
+        stored: The record of large outputs on disk.
+        stays_loaded: Returns whether an image is a program whose process outlives its tasks.
     """
 
     proplet_id: str
@@ -58,18 +64,18 @@ class OutputPublisher:
     clock: Callable[[], float]
     sums: OutputMasker
     record_egress: Callable[[EgressRecord], None] = ignore_egress_record
+    stored: StoredOutputs = field(default_factory=lambda: StoredOutputs(time.time))
+    stays_loaded: Callable[[str], bool] = lambda _image: False
 
     def send(self, effect: SendOutputs) -> Iterable[Any]:
         """Publish every output of an attempt: inline, or as a blob above ``INLINE_LIMIT``."""
         key = (effect.task_id, effect.attempt)
-        access = effect.access or DataAccess(tuple(mount_names(effect.spec.mounts)), image="")
-        # Apply the current rules, which may have changed since the guest started.
-        guard = self.mounts.guard(access.mounts, self.mounts.find())
-        guard = replace(guard, summed=effect.spec.is_summed)
+        folder = self.folders.attempt(*key)
+        guard = self._current_guard(effect)
         try:
-            guard = guard.admit(access.image).bind(effect.spec)
-            guard.require_budgets_charged(access.charged)
-            self._send_all(effect, guard, access.image)
+            guard = _admit(guard, effect)
+            for output in effect.spec.outputs:
+                self._send_output(effect, output, guard)
         except (DataRefusedError, SecureSumError) as error:
             message = (
                 _REDACTED_SUM_ERROR
@@ -90,45 +96,85 @@ class OutputPublisher:
             get_logger().warning("outputs.delayed", task=effect.task_id, why=str(error))
             return (OutputsDelayed(self.clock(), *key),)
         else:
+            self._limit_disk_use(folder, effect.task_id)
             return (OutputsSent(self.clock(), *key),)
+        self._stop_serving(folder)
         if refused.reason not in _REPORTABLE_REASONS:
             refused = guard.redact(refused)
         # Log only after redacting: a failed Roost update publishes this log's last reason.
         get_logger().warning("outputs.refused", task=effect.task_id, why=refused.message)
         return (OutputsSent(self.clock(), *key, refused=refused),)
 
-    def _send_all(self, effect: SendOutputs, guard: DataGuard, program: str) -> None:
-        guard.check(output.topic for output in effect.spec.outputs)
+    def _current_guard(self, effect: SendOutputs) -> DataGuard:
+        """Return an attempt's restrictions under the rules, which may have changed since it ran."""
+        guard = self.mounts.guard(_access(effect).mounts, self.mounts.find())
+        return replace(guard, summed=effect.spec.is_summed)
+
+    def _send_output(self, effect: SendOutputs, output: TaskOutput, guard: DataGuard) -> None:
         folder = self.folders.attempt(effect.task_id, effect.attempt)
-        left_s = effect.until - self.clock()
-        for output in effect.spec.outputs:
-            with ExitStack() as stack:
-                source, keep_s = folder.root, output.keep_s
-                check: Callable[[Iterable[str]], None] = guard.check
-                sent = EgressRecord("output", effect.task_id, program, output.topic)
-                if output.sum is None or not self.sums.has_masked_input(folder.root):
-                    source = _open_output(folder, output, stack)
-                if output.sum is not None:
-                    source = self.sums.mask_output(
-                        output, output.sum, source, folder.root, guard.required_lengths
-                    )
-                    # A masked input may go to any topic, since only the total reveals anything.
-                    check, keep_s = _allow_any_topic, None
-                    sent = replace(
-                        sent,
-                        what="part of a sum",
-                        topic=self.sums.topic(output.sum),
-                        sum=output.sum.id,
-                        devices=self.sums.count_planned_devices(output.sum),
-                    )
-                    _delete_unmasked(folder, effect.spec)
-                before_send = partial(self._check_and_record, source, sent, check)
-                if source.stat().st_size <= INLINE_LIMIT:  # for a blob, `offers.send` calls it
-                    before_send(())
-                owner, offer_list = self.proplet_id, folder.blob_list
-                self.offers.send(
-                    source, sent.topic, owner, offer_list, left_s, before_send, keep_s=keep_s
+        sent = EgressRecord("output", effect.task_id, _access(effect).image, output.topic)
+        with ExitStack() as stack:
+            source, keep_s = folder.root, output.keep_s
+            check: Callable[[Iterable[str]], None] = guard.check
+            if output.sum is None or not self.sums.has_masked_input(folder.root):
+                source = _open_output(folder, output, stack)
+            if output.sum is not None:
+                source = self.sums.mask_output(
+                    output, output.sum, source, folder.root, guard.required_lengths
                 )
+                # A masked input may go to any topic, since only the total reveals anything.
+                check, keep_s = _allow_any_topic, None
+                sent = replace(
+                    sent,
+                    what="part of a sum",
+                    topic=self.sums.topic(output.sum),
+                    sum=output.sum.id,
+                    devices=self.sums.count_planned_devices(output.sum),
+                )
+                _delete_unmasked(folder, effect.spec)
+            size = source.stat().st_size
+            on_demand = self._is_on_demand(output, size)
+            if on_demand:
+                if guard.mounts and self.stays_loaded(_access(effect).image):
+                    source = _seal_output(folder, output, source)
+                check = partial(self._begin_serving, effect, output)
+            before_send = partial(self._check_and_record, source, sent, check)
+            if size <= INLINE_LIMIT:  # for a blob, `offers.send` calls it
+                before_send(())
+            self.offers.send(
+                source,
+                sent.topic,
+                self.proplet_id,
+                folder.blob_list,
+                effect.until - self.clock(),
+                before_send,
+                keep_s=keep_s,
+                on_demand=on_demand,
+                progress=partial(
+                    self.stored.record_progress,
+                    folder,
+                    output.file,
+                    is_public=not guard.withholds_details,
+                ),
+            )
+
+    def _is_on_demand(self, output: TaskOutput, size: int) -> bool:
+        is_large = size > max(INLINE_LIMIT, self.offers.on_demand_above)
+        can_serve = self.offers.server is not None and output.sum is None
+        return bool(output.on_demand) and is_large and can_serve
+
+    def _begin_serving(
+        self, effect: SendOutputs, output: TaskOutput, topics: Iterable[str]
+    ) -> None:
+        """Check that an output may be served on ``topics``, now and for as long as it is."""
+        blob_topics = tuple(topics)
+
+        def authorize() -> None:
+            _admit(self._current_guard(effect), effect).check(blob_topics)
+
+        authorize()
+        folder = self.folders.attempt(effect.task_id, effect.attempt)
+        self.stored.begin_serving(folder, effect.task_id, output.file, authorize)
 
     def _check_and_record(
         self,
@@ -141,6 +187,32 @@ class OutputPublisher:
         check(topics)
         self.record_egress(replace(sent, bytes=source.stat().st_size))
 
+    def _limit_disk_use(self, folder: AttemptFolder, task_id: str) -> None:
+        """Record an attempt's blobs, and evict earlier outputs if they take too much space."""
+        with suppress(OSError):  # The attempt was removed meanwhile.
+            if size := sum(manifest.size for manifest in read_blob_list(folder.blob_list)):
+                self.stored.record_size(folder, task_id, size)
+                excess = self.stored.find_excess(shutil.disk_usage(folder.root).free, keep=folder)
+                for attempt in excess:
+                    get_logger().warning("outputs.evicted", folder=str(attempt.root))
+                self._remove(excess)
+
+    def review_served(self) -> None:
+        """Stop serving outputs that the owner's rules no longer allow, and report the unread."""
+        for folder, authorize in self.stored.served():
+            try:
+                authorize()
+            except DataRefusedError as error:
+                get_logger().warning("outputs.withdrawn", folder=str(folder.root), why=str(error))
+                self._stop_serving(folder)
+            except OSError as error:
+                get_logger().warning("outputs.unchecked", folder=str(folder.root), why=str(error))
+        self.stored.announce()
+
+    def _stop_serving(self, folder: AttemptFolder) -> None:
+        if self.stored.stop_serving(folder):
+            self.offers.withdraw([folder.blob_list])
+
     def discard(self, effect: Discard) -> None:
         """Remove task attempts' files, and withdraw the blobs that no other attempt offers."""
         self._remove(
@@ -149,25 +221,69 @@ class OutputPublisher:
             if number < effect.below
         )
 
-    def sweep(self, effect: Sweep, found: Iterable[AttemptFolder]) -> None:
+    def sweep(self, effect: Sweep, found: Iterable[AttemptFolder]) -> list[ResendRequested]:
         """Remove the files of attempts that this proplet no longer tracks.
 
         Args:
             effect: Lists the attempts to keep.
             found: The attempt directories that existed at startup.
+
+        Returns:
+            A request to resend each task with on-demand outputs. Resending checks the owner's
+            current rules, and then serves the outputs again.
         """
-        kept = {self.folders.attempt(task_id, number).root for task_id, number in effect.keep}
-        self._remove(attempt for attempt in found if attempt.root not in kept)
+        kept = {self.folders.attempt(task_id, number): task_id for task_id, number in effect.keep}
+        self._remove(attempt for attempt in found if attempt not in kept)
+        resends = []
+        for folder, task_id in kept.items():
+            if manifests := read_blob_list(folder.blob_list):
+                self.stored.record_size(folder, task_id, sum(blob.size for blob in manifests))
+            if any(manifest.on_demand for manifest in manifests):
+                resends.append(ResendRequested(self.clock(), task_id))
+        return resends
 
     def _remove(self, attempts: Iterable[AttemptFolder]) -> None:
         existing = [attempt for attempt in attempts if attempt.root.is_dir()]
         self.offers.withdraw([attempt.blob_list for attempt in existing])
         for attempt in existing:
+            self.stored.forget(attempt)
             try:
                 self.folders.remove(attempt)
             except OSError as error:
                 # The next start removes them. Do not log file names, which the guest chose.
                 get_logger().error("files.left", folder=str(attempt.root), why=error.strerror)
+
+
+def _access(effect: SendOutputs) -> DataAccess:
+    return effect.access or DataAccess(tuple(mount_names(effect.spec.mounts)), image="")
+
+
+def _admit(guard: DataGuard, effect: SendOutputs) -> DataGuard:
+    """Check that an attempt's outputs may leave the device, and return its program's restrictions.
+
+    Raises:
+        DataRefusedError: If they may not.
+    """
+    access = _access(effect)
+    guard = guard.admit(access.image).bind(effect.spec)
+    guard.require_budgets_charged(access.charged)
+    guard.check(output.topic for output in effect.spec.outputs)
+    return guard
+
+
+def _seal_output(folder: AttemptFolder, output: TaskOutput, source: Path) -> Path:
+    """Replace an output with a copy that its program cannot reach, and return the copy's path.
+
+    A process that stays loaded can keep the original open, and could otherwise release new data
+    with every request for it, without an entry in the egress log or a charge to a budget.
+    """
+    sealed = folder.sealed_output(output.file)
+    if not sealed.exists():
+        with source.open("rb") as original, open_atomic(sealed, mode=0o600) as copy:
+            shutil.copyfileobj(original, copy)
+        with suppress(OSError):
+            (folder.out / output.file).unlink()
+    return sealed
 
 
 def _open_output(folder: AttemptFolder, output: TaskOutput, stack: ExitStack) -> Path:
@@ -176,6 +292,8 @@ def _open_output(folder: AttemptFolder, output: TaskOutput, stack: ExitStack) ->
     Raises:
         FileNotFoundError: If the output no longer exists.
     """
+    if (sealed := folder.sealed_output(output.file)).exists():
+        return sealed
     handle = open_regular_file(folder.out, output.file)
     if sys.platform != "linux":  # only Linux has warm processes that could still create a link
         if handle is None:

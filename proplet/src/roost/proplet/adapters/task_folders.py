@@ -35,6 +35,10 @@ class AttemptFolder:
         """The file that lists the manifests of the output blobs, one JSON line each."""
         return self.root / "offered"
 
+    def sealed_output(self, name: str) -> Path:
+        """Return the path of an output's private copy, whether or not it exists."""
+        return self.root / f"sealed-{name}"
+
 
 @dataclass(frozen=True, slots=True)
 class TaskFolders:

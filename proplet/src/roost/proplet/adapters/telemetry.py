@@ -11,6 +11,7 @@ from roost.chassis.ports import SessionPort
 from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.data.mounts import Mounts
 from roost.proplet.adapters.device_info import sample_telemetry
+from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.events import DataMountsReported
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.protocol.task import topics
@@ -38,6 +39,8 @@ class TelemetrySampler(PeriodicTask):
         is_paused: Callable[[], bool] = bool,
         packet_loss: Callable[[], float | None] = lambda: None,
         is_disk_full: Callable[[], bool] = bool,
+        disk_free_mb: Callable[[], int | None] = lambda: None,
+        transfers: TransferMeter | None = None,
     ) -> None:
         """Set up periodic telemetry sampling and polling of the data mounts.
 
@@ -54,6 +57,8 @@ class TelemetrySampler(PeriodicTask):
             is_paused: Returns whether new tasks are paused.
             packet_loss: Samples the fraction of packets that the connection loses.
             is_disk_full: Returns whether the fault that `trouble` reports is a full disk.
+            disk_free_mb: Returns the disk space available for tasks, in MiB.
+            transfers: The meter of long downloads and uploads.
         """
         super().__init__(period_s, "sampler", self._tick)
         self._session = session
@@ -64,6 +69,7 @@ class TelemetrySampler(PeriodicTask):
         self._is_disk_full = is_disk_full
         self._is_paused, self._reported_paused = is_paused, False
         self._packet_loss = packet_loss
+        self._disk_free_mb, self._transfers = disk_free_mb, transfers or TransferMeter()
         self._known: object = None
         self._rules_stamp: object = None
         self._poll_lock = threading.Lock()
@@ -106,7 +112,12 @@ class TelemetrySampler(PeriodicTask):
             sample = sample_telemetry(self._running(), trouble=trouble, paused=paused)
             code = TroubleCode.DISK_FULL.value if self._is_disk_full() else None
             sample = sample.model_copy(
-                update={"packet_loss": self._packet_loss(), "trouble_code": code}
+                update={
+                    "packet_loss": self._packet_loss(),
+                    "trouble_code": code,
+                    "disk_free_mb": self._disk_free_mb(),
+                    "transfers": self._transfers.current or None,
+                }
             )
             timing = {"clock": round(time.time(), 0), "period_s": self._period_s}
             payload, expiry_s = (
@@ -120,6 +131,11 @@ class TelemetrySampler(PeriodicTask):
     def report_pause_change(self) -> None:
         """Publish a sample immediately if the device has just paused or resumed."""
         if self._is_paused() != self._reported_paused:
+            self.sample()
+
+    def report_transfers(self) -> None:
+        """Publish a sample immediately if a long transfer has advanced, stalled or ended."""
+        if self._transfers.measure():
             self.sample()
 
     def _tick(self) -> None:

@@ -88,6 +88,19 @@ class SharedStreamsChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class UnreadOutputsChanged:
+    """A change in which tasks have an on-demand output that its receiver has yet to read.
+
+    Attributes:
+        at: The time of the event.
+        tasks: The ids of those tasks.
+    """
+
+    at: float
+    tasks: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class SecureSumKeysChanged:
     """A change of this device's public secure sum keys or key certificate.
 

@@ -36,6 +36,7 @@ from roost.proplet.core.events import (
     PrivacyBudgetsReported,
     SecureSumKeysChanged,
     SharedStreamsChanged,
+    UnreadOutputsChanged,
 )
 from roost.proplet.core.lifecycle import LIFE, is_awaiting_files, report_preparing
 from roost.proplet.core.migrations import MIGRATIONS, TASK
@@ -129,6 +130,8 @@ class PropletCore:
                 changes.link = replace(changes.link, keys=keys)
                 if changes.link.connected:
                     self._publish_keys(changes)
+            case UnreadOutputsChanged(tasks=tasks):
+                changes.link = replace(changes.link, serving=tasks)
             case StartRequested():
                 self._start(event, changes)
             case _:
@@ -245,7 +248,8 @@ class PropletCore:
         presence, published = self._current_presence(changes), link.presence
         if not link.connected or presence == published:
             return
-        same_but_tasks = published and published.model_copy(update={"running": presence.running})
+        tasks = {"running": presence.running, "serving": presence.serving}
+        same_but_tasks = published and published.model_copy(update=tasks)
         if at_once or presence.draining or presence != same_but_tasks:
             changes.link = replace(link, presence=presence)
             topic = topics.PRESENCE.format(proplet_id=self.base_presence.proplet_id)
@@ -266,7 +270,11 @@ class PropletCore:
             )
             for task_id, held in changes.open_tasks().items()
         )
-        changed_fields = {"running": running, "draining": changes.draining}
+        changed_fields = {
+            "running": running,
+            "serving": changes.link.serving or None,
+            "draining": changes.draining,
+        }
         return changes.link.fill_presence(self.base_presence).model_copy(update=changed_fields)
 
 

@@ -30,6 +30,7 @@ class ConnectionState:
         presence: The last presence published on this connection, or None if there is none.
         is_presence_pending: Whether a timer is set to publish the current task list.
         sharing: The tasks that currently share messages with other devices.
+        serving: The tasks that have an unread on-demand output.
         keys: The public secure sum keys, if they have changed since startup.
     """
 
@@ -45,6 +46,7 @@ class ConnectionState:
     presence: Presence | None = None
     is_presence_pending: bool = False
     sharing: tuple[str, ...] = ()
+    serving: tuple[str, ...] = ()
     keys: DeviceKeys | None = None
 
     def updated_with(

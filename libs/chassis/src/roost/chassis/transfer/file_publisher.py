@@ -98,7 +98,9 @@ class FilePublisher:
             manifest = self.folder.build_manifest(owner, source)
             check(blob_topics(manifest))
         else:
-            manifest = build_manifest(owner, source, on_demand=True, retained=False, sha256=False)
+            manifest = _find_served(source, listed) or build_manifest(
+                owner, source, on_demand=True, retained=False, sha256=False
+            )
             # Pieces have other topics than chunks, but the same rules for outgoing data apply.
             first_chunk = BLOB_CHUNK.format(owner=owner, sha256=manifest.digest, n=0)
             check([*blob_topics(manifest), first_chunk])
@@ -173,6 +175,15 @@ class FilePublisher:
 
 def _served_path(listed: Path, manifest: Manifest) -> Path:
     return listed.with_name(f".{listed.name}-{manifest.digest[:32]}")
+
+
+def _find_served(source: Path, listed: Path) -> Manifest | None:
+    """Return the manifest under which a file is already served, so that it is hashed only once."""
+    for manifest in read_blob_list(listed):
+        with suppress(OSError):
+            if _served_path(listed, manifest).samefile(source):
+                return manifest
+    return None
 
 
 def _store(source: Path, path: Path) -> Path:

@@ -17,7 +17,7 @@ TRANSFER: Final = "transfer"
 
 def supported_protocols() -> dict[str, int]:
     """Return the protocol versions to announce in a presence."""
-    return {NAME: VERSION}
+    return {NAME: VERSION, TRANSFER: 1}
 
 
 def version_of(protocols: Mapping[str, int]) -> int:

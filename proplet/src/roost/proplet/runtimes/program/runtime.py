@@ -34,7 +34,7 @@ from roost.proplet.runtimes.program.overlay_filesystem import (
     prepare_overlays,
 )
 from roost.proplet.runtimes.program.process import DONE, Command, start_program
-from roost.proplet.runtimes.program.run_as_user import login_name, resolve_user
+from roost.proplet.runtimes.program.run_as_user import is_root, login_name, resolve_user
 from roost.proplet.runtimes.program.sandbox import find_bubblewrap, sandbox_unavailable_reason
 from roost.proplet.runtimes.program.sandbox_mounts import SandboxDirectories
 from roost.proplet.runtimes.program.task_scripts import require_script, with_task_script
@@ -191,6 +191,14 @@ class Program:
         ):
             return False
         return not has_shared_writes(self.entry, self.programs.folder)
+
+    @property
+    def ignores_file_permissions(self) -> bool:
+        """Whether the program could write to a read-only input, as root can without a sandbox."""
+        if not self.entry.unconfined and find_bubblewrap() is not None:
+            return False
+        user = resolve_user(self.name, self.entry)
+        return sys.platform == "win32" or (is_root() if user is None else user.uid == 0)
 
     def mounts(self, wanted: tuple[str, ...]) -> tuple[str, ...]:
         """Return the data mounts that the owner set for this program, or else those requested."""
