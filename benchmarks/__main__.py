@@ -2,19 +2,27 @@
 
 Each value is compared with a baseline from the same run, so only ratios carry over to another
 machine. No test asserts these results.
+
+`large` selects all large-model sections. With any option, their results are printed, not recorded.
 """
 
+import argparse
 import datetime as dt
 import importlib
 import os
 import platform
 import re
+import signal
 import sys
 from pathlib import Path
 from typing import Any
 
+from benchmarks.large.cases import Options
+
+LARGE = ("large-speed", "large-memory", "large-link", "large-checkpoints", "large-sizes")
 TOPICS = (
     "rounds",
+    *LARGE,
     "sums",
     "slowline",
     "slowdevices",
@@ -47,28 +55,53 @@ some under load, so compare ratios rather than absolute times. Ratio is value di
 """
 
 
-def main(wanted: list[str]) -> int:
+def parse_arguments(argv: list[str]) -> tuple[list[str], Options]:
+    """Return the requested topics, and the options of the large-model sections."""
+    parser = argparse.ArgumentParser(prog="benchmarks", description=__doc__)
+    parser.add_argument("topics", nargs="*", help=f"default: all of {', '.join(TOPICS)}")
+    large = parser.add_argument_group("large-model sections")
+    large.add_argument("--millions", type=int, help="parameters of the synthetic model")
+    large.add_argument("--rounds", type=int, help="number of rounds")
+    large.add_argument("--outage-s", type=float, help="length of a network outage")
+    large.add_argument("--only", nargs="+", metavar="CASE", help="run only these cases")
+    arguments = vars(parser.parse_args(argv))
+    names = arguments.pop("topics")
+    topics = [topic for name in names for topic in (LARGE if name == "large" else [name])]
+    options = Options(**arguments)
+    if options != Options() and not set(topics or TOPICS) <= set(LARGE):
+        parser.error(f"options apply only to {', '.join(LARGE)}")
+    return topics, options
+
+
+def main(argv: list[str]) -> int:
     """Run the requested topics (default: all) and update the results page.
 
     Returns:
         The exit code: 1 if a row misses its target, 2 for an unknown topic.
     """
+    wanted, options = parse_arguments(argv)
     unknown = set(wanted) - set(TOPICS)
     if unknown:
         print(f"unknown topic: {', '.join(sorted(unknown))}; choose from {', '.join(TOPICS)}")
         return 2
-    sections, missed = read_sections(), 0
+    missed = 0
     for topic in wanted or TOPICS:
         print(f"measuring {topic} …", flush=True)
         before = os.getloadavg()[0]
-        module = importlib.import_module(f"benchmarks.{topic}.run")
-        rows = module.measure()
+        if topic in LARGE:
+            module = importlib.import_module(f"benchmarks.{topic.replace('-', '.')}")
+            rows = module.measure(options)
+        else:
+            module = importlib.import_module(f"benchmarks.{topic}.run")
+            rows = module.measure()
         missed += sum(not row["met"] for row in rows)
-        sections[topic] = section(topic, module.METHOD, rows, before)
-        print(sections[topic])
-        known = [sections[each] for each in TOPICS if each in sections]
-        RESULTS.write_text(HEADER + "\n".join(known))
-    print(f"wrote {RESULTS}")
+        text = section(topic, module.METHOD, rows, before)
+        print(text)
+        if options == Options():
+            sections = {**read_sections(), topic: text}
+            known = [sections[each] for each in TOPICS if each in sections]
+            RESULTS.write_text(HEADER + "\n".join(known))
+            print(f"wrote {RESULTS}")
     return 1 if missed else 0
 
 
@@ -130,4 +163,5 @@ def number(value: float | str, unit: str) -> str:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # Clean up, as after Ctrl-C.
     sys.exit(main(sys.argv[1:]))

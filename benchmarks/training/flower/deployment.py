@@ -8,8 +8,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
-import sysconfig
 import time
 import urllib.request
 from collections.abc import Iterator, Mapping
@@ -17,6 +15,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
+from benchmarks.environments import create_environment
 from benchmarks.rounds.run import free_port
 
 VERSION = "1.42.0"
@@ -37,10 +36,16 @@ def run_flower(script: Path, folder: Path, devices: int, rounds: int) -> list[di
     Returns:
         The seconds of each round, and the script's compute time within it.
     """
-    install()
     app = folder / "app"
     shutil.copytree(HERE, app, ignore=shutil.ignore_patterns("deployment.py", "__pycache__"))
     shutil.copy(script, app / "digits.py")
+    found: list[dict[str, float]] = run_app(app, folder, devices, f"rounds={rounds}")
+    return found
+
+
+def run_app(app: Path, folder: Path, devices: int, config: str) -> Any:
+    """Run an app with extra run configuration, and return what it writes to `rounds.json`."""
+    install()
     port = free_port()
     home = folder / "home"
     home.mkdir()
@@ -51,7 +56,7 @@ def run_flower(script: Path, folder: Path, devices: int, rounds: int) -> list[di
     path = f"{VENV / 'bin'}{os.pathsep}{os.environ['PATH']}"
     env = {**os.environ, **QUIET, "FLWR_HOME": str(home), "PATH": path, "OMP_NUM_THREADS": "1"}
     done = folder / "rounds.json"
-    run_config = f'devices={devices} rounds={rounds} folder="{folder}"'
+    run_config = f'devices={devices} {config} folder="{folder}"'
     with ExitStack() as stack:
         link = ["--insecure", "--host", "127.0.0.1", "--port", str(port)]
         stack.enter_context(started("superlink", link, env, folder))
@@ -67,20 +72,12 @@ def run_flower(script: Path, folder: Path, devices: int, rounds: int) -> list[di
         while not done.exists():
             assert time.monotonic() < until, "Flower's rounds do not end"
             time.sleep(0.5)
-    found: list[dict[str, float]] = json.loads(done.read_text())
-    return found
+    return json.loads(done.read_text())
 
 
 def install() -> None:
     """Create Flower's virtual environment if it is missing."""
-    done = VENV / "complete"
-    if done.exists():
-        return
-    subprocess.run([sys.executable, "-m", "venv", "--clear", VENV], check=True)
-    subprocess.run([VENV / "bin/pip", "install", "--quiet", f"flwr=={VERSION}"], check=True)
-    packages = next(VENV.glob("lib/python3*/site-packages"))
-    (packages / "torch-of-roost.pth").write_text(sysconfig.get_path("purelib"))
-    done.touch()
+    create_environment(VENV, f"flwr=={VERSION}")
 
 
 @contextmanager

@@ -1,0 +1,147 @@
+"""Round time of a large model in Roost, Flower and a bare paho loop, and of small models."""
+
+import random
+import shutil
+import statistics
+from dataclasses import dataclass
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+
+import numpy as np
+from roost.chassis.mqtt.session import Session
+from roost.chassis.settings import BrokerSettings
+
+from benchmarks.large.cases import Options, Row, row, run_cases
+from benchmarks.large.deployment import SCRIPTS, Deployment
+from benchmarks.large.paho_loop import run_loop
+from benchmarks.large.scripts.synthetic import check_trained
+from benchmarks.large.synthetic_runs import DEFAULT_MILLIONS, add_devices, check_mean, push_model
+from benchmarks.large.usage import UsageMonitor
+from benchmarks.rounds import run as small
+from benchmarks.rounds.floor import run_floor
+from benchmarks.training.flower import deployment as flower
+
+METHOD = (
+    "Time from the end of one round to the end of the next (median, without the first round), "
+    "with float32 NumPy clients that only add a constant. Every final model is checked. Devices "
+    "share no directory with the server, and no system uses TLS. Flower runs deployed, with a "
+    "SuperLink and SuperNodes. The paho loop uses Roost's broker, a process per device, QoS 1 "
+    "chunks, a float64 mean and one fsync. It omits hashes, validation, resumption, the sandbox "
+    "and crash recovery, and holds whole models in memory. The 1M-parameter rows use the guest "
+    "and the transfer floor of the `rounds` section. CPU seconds are per round, summed over "
+    "the devices."
+)
+DEVICES, ROUNDS, FLOWER_ROUNDS = 2, 6, 3
+OF_FLOWER, OF_LOOP, SMALL_OF_FLOOR = 0.2, 1.5, 2
+SMALL_LAYERS = (784, 1000, 200, 10)
+_SAMPLE_S = 0.1
+
+
+@dataclass(frozen=True)
+class Timing:
+    """The duration of each round in seconds, and the CPU seconds per round by role."""
+
+    rounds: list[float]
+    cpu: dict[str, float]
+
+    @classmethod
+    def of(cls, ends: list[float], usage: UsageMonitor) -> "Timing":
+        """Summarize the rounds between the given monotonic times."""
+        rounds = [end - start for start, end in pairwise(ends)]
+        cpu = usage.cpu_seconds(ends[0], ends[-1])
+        return cls(rounds, {role: seconds / len(rounds) for role, seconds in cpu.items()})
+
+    @property
+    def seconds(self) -> float:
+        """The median duration."""
+        return statistics.median(self.rounds)
+
+    def cpu_row(self, name: str) -> Row:
+        """Return the CPU time, with its split by role and the range of durations."""
+        split = ", ".join(f"{role} {used:.2f}" for role, used in self.cpu.items() if used >= 0.01)
+        spread = f"rounds of {min(self.rounds):.2f} to {max(self.rounds):.2f} s"
+        return row(f"{name}, {spread}: CPU ({split})", sum(self.cpu.values()), "s")
+
+
+def measure(options: Options) -> list[Row]:
+    """Run the selected cases. Roost's large rounds run once, for both baselines."""
+    millions, rounds = options.millions or DEFAULT_MILLIONS, max(2, options.rounds or ROUNDS)
+    name = f"{DEVICES} × {millions}M parameters"
+    timings: dict[str, Timing] = {}
+
+    def against_loop(folder: Path) -> list[Row]:
+        with Deployment(folder, tls=False) as server:
+            with UsageMonitor(_SAMPLE_S) as usage:
+                ends = run_loop(server.port, DEVICES, millions, rounds, folder)
+            loop = Timing.of(ends[1:], usage)
+            roost = timings["roost"] = time_roost(server, millions, rounds)
+        return [
+            row(name, roost.seconds, "s", ("bare paho loop", loop.seconds), max_ratio=OF_LOOP),
+            roost.cpu_row("Roost"),
+            loop.cpu_row("paho loop"),
+        ]
+
+    def against_flower(folder: Path) -> list[Row]:
+        other = time_flower(folder, millions, min(rounds, FLOWER_ROUNDS))
+        if "roost" not in timings:
+            with Deployment(folder, tls=False) as server:
+                timings["roost"] = time_roost(server, millions, rounds)
+        baseline = f"Flower {flower.VERSION}", other.seconds
+        return [
+            row(name, timings["roost"].seconds, "s", baseline, max_ratio=OF_FLOWER),
+            other.cpu_row("Flower"),
+        ]
+
+    cases = {"paho": against_loop, "flower": against_flower}
+    cases |= {f"{devices}x1M": partial(small_rounds, devices) for devices in (4, 10)}
+    return run_cases(cases, options)
+
+
+def time_roost(server: Deployment, millions: int, rounds: int) -> Timing:
+    """Time an experiment's rounds."""
+    add_devices(server, DEVICES, millions)
+    push_model(server, millions)
+    with UsageMonitor(_SAMPLE_S) as usage:
+        outcomes = server.train(rounds)
+    check_mean(server.pull(server.folder / "model.safetensors"), millions, rounds, DEVICES)
+    timing = Timing.of([outcome["printed_at"] for outcome in outcomes], usage)
+    reported = statistics.median(outcome["duration_s"] for outcome in outcomes[1:])
+    assert timing.seconds >= 0.8 * reported, f"outcomes were printed late: {outcomes}"
+    return timing
+
+
+def time_flower(folder: Path, millions: int, rounds: int) -> Timing:
+    """Time Flower's rounds."""
+    app = shutil.copytree(Path(__file__).with_name("flower"), folder / "app")
+    shutil.copy(SCRIPTS / "synthetic.py", app)
+    with UsageMonitor(_SAMPLE_S) as usage:
+        result = flower.run_app(app, folder, DEVICES, f"rounds={rounds} millions={millions}")
+    check_trained(np.array(result["changes"]), rounds * (DEVICES + 1) / 2)
+    return Timing.of(result["ends"][1:], usage)
+
+
+def small_rounds(devices: int, folder: Path) -> list[Row]:
+    """Measure the overhead of a round of 1M parameters beyond its guests."""
+    model = small.write_model(folder / "model", SMALL_LAYERS)
+    with Deployment(folder, tls=False) as server:
+        for _ in range(devices):
+            server.add_device()
+            small.write_sample(
+                server.device_folder(server.devices[-1]) / "data/train", SMALL_LAYERS[0]
+            )
+        names = server.devices
+        settings = BrokerSettings(broker=f"mqtt://127.0.0.1:{server.port}")
+        session = Session(settings, "bench", rng=random.Random(1), clean=True)
+        session.start()
+        try:
+            image = small.prepare(session, folder, names, model)
+            rounds = [small.one_round(session, n, names, image) for n in range(small.ROUNDS + 1)]
+        finally:
+            session.stop()
+        floor = run_floor(server.port, devices, model, folder)
+    # The first runs have cold caches.
+    seconds = statistics.median(rounds[1:])
+    guests = statistics.median([small.run_alone(folder, names, model) for _ in range(6)][1:])
+    name = f"{devices} × 1M parameters, overhead beyond {guests:.2f} s of guests"
+    return [row(name, seconds - guests, "s", ("transfer floor", floor), max_ratio=SMALL_OF_FLOOR)]
