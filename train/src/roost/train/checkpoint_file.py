@@ -3,7 +3,6 @@
 import hashlib
 import json
 import os
-import pickle
 import sys
 import time
 from collections.abc import Iterator
@@ -11,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
+from roost.train import checkpoint_pickle
 from roost.train.tasks import Task
 
 _DIGEST_BYTES = 32
@@ -64,10 +64,10 @@ def write(file: Path, training: bytes, saved: object) -> int:
     try:
         with unfinished.open("w+b") as out:
             out.write(bytes(_DIGEST_BYTES))
-            pickle.dump(saved, out, pickle.HIGHEST_PROTOCOL)
+            checkpoint_pickle.dump(saved, out)
             size, digest = out.tell(), _digest(out, training)
             out.seek(0)
-            out.write(digest)
+            out.write(_mark_streamed(digest))
             out.flush()
             os.fsync(out.fileno())
         unfinished.replace(file)
@@ -80,10 +80,16 @@ def write(file: Path, training: bytes, saved: object) -> int:
 def read(file: Path, training: bytes) -> Any:
     """Load a checkpoint; return None if it is corrupt or from another training run."""
     with file.open("rb") as stream:
-        if stream.read(_DIGEST_BYTES) != _digest(stream, training):
+        stored, digest = stream.read(_DIGEST_BYTES), _digest(stream, training)
+        if stored not in (digest, _mark_streamed(digest)):
             return None
         stream.seek(_DIGEST_BYTES)
-        return pickle.load(stream)  # noqa: S301 - written by this script, in its private folder
+        return checkpoint_pickle.load(stream, file)
+
+
+def _mark_streamed(digest: bytes) -> bytes:
+    """Alter the digest, so that releases which expect a plain pickle ignore the checkpoint."""
+    return hashlib.sha256(digest).digest()
 
 
 def _digest(file: BinaryIO, training: bytes) -> bytes:

@@ -11,6 +11,7 @@ import importlib.util
 import itertools
 import math
 import sys
+import zlib
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NoReturn
@@ -125,7 +126,7 @@ class DpSgdSteps:
             optimizer.register_step_post_hook(self._after_step),
         )
         self._drawn: Sequence[int] | None = None
-        self._last_tensors = self._copy()
+        self._last_tensors = self._record()
 
     def batches(self, loader: Any, rows: Sequence[int]) -> Iterator[Any]:
         """Yield a randomly sampled batch for each remaining DP-SGD step of the round.
@@ -260,7 +261,7 @@ class DpSgdSteps:
 
     def _after_step(self, *_step: Any) -> None:
         if self._checking is None:  # a probe's parameters are temporary
-            self._last_tensors = self._copy()
+            self._last_tensors = self._record()
 
     def _check_parameters(self) -> None:
         model_ids = {id(param) for param in self.module.parameters()}
@@ -273,6 +274,8 @@ class DpSgdSteps:
                 raise UsageError(f"{param.dtype} is too imprecise for DP-SGD; train in float32")
 
     def _is_same(self, now: Any, before: Any) -> bool:
+        if isinstance(before, tuple):
+            return self._checksum(now) == before
         return now.shape == before.shape and bool(
             now.isclose(before.to(now), rtol=0, atol=0, equal_nan=True).all()
         )
@@ -280,8 +283,16 @@ class DpSgdSteps:
     def _tensors(self) -> list[Any]:
         return [tensor.detach() for tensor in (*self.module.parameters(), *self.module.buffers())]
 
-    def _copy(self) -> list[Any]:
-        return [tensor.clone() for tensor in self._tensors()]
+    def _record(self) -> list[Any]:
+        """Return a checksum of each tensor, or a copy on an accelerator, where that is faster."""
+        return [
+            self._checksum(tensor) if tensor.device.type == "cpu" else tensor.clone()
+            for tensor in self._tensors()
+        ]
+
+    def _checksum(self, tensor: Any) -> tuple[Any, int]:
+        content = tensor.cpu().contiguous().reshape(-1).view(self._torch.uint8)
+        return tensor.shape, zlib.crc32(content.numpy())
 
 
 def loader_indices(loader: Any) -> Sequence[int]:

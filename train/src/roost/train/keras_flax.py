@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from roost.train.arrays import assign_array, to_numpy
+from roost.train.arrays import ArrayViewer, assign_array
 from roost.train.errors import InvalidModelError
-from roost.train.model import Model
-from roost.train.model_files import Array, Tensors
+from roost.train.model import StreamingModel
+from roost.train.tensors import Tensor, Views
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ def _flax_variables(nnx: Any, model: Any) -> Iterable[Variable]:
             yield Variable(name, node.value, assign, isinstance(node, nnx.Param))
 
 
-class LayerModel(Model):
+class LayerModel(StreamingModel):
     """A model with named variables. Frozen variables and running statistics are indistinguishable.
 
     Args:
@@ -65,18 +65,21 @@ class LayerModel(Model):
     def __init__(self, variables: Callable[[], Iterable[Variable]]) -> None:
         self._variables = variables
 
-    def tensors(self) -> dict[str, Array]:
-        """Return the values of all variables, except random keys."""
+    def views(self) -> dict[str, Tensor]:
+        """Return views of all variables, except random keys."""
         variables = list(self._variables())
         if not variables:
             raise InvalidModelError(
                 "the model is not built, so it has no parameters yet; start it with "
                 "`keras.Input(shape)`, or call `model.build(shape)` before the round"
             )
-        arrays = {variable.name: to_numpy(variable.name, variable.value) for variable in variables}
-        return {name: array for name, array in arrays.items() if array is not None}
+        viewer = ArrayViewer()
+        views = {
+            variable.name: viewer.view(variable.name, variable.value) for variable in variables
+        }
+        return {name: view for name, view in views.items() if view is not None}
 
-    def load(self, tensors: Tensors) -> None:
+    def assign(self, tensors: Views) -> None:
         """Assign the given tensors to the variables of the same names."""
         for variable in self._variables():
             if variable.name in tensors:

@@ -6,8 +6,10 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 import numpy as np
+from roost.train.dtypes import widen
 from roost.train.errors import NonFiniteError
-from roost.train.model_files import Array, Tensors, read_model, write_model
+from roost.train.model_files import open_model, write_model
+from roost.train.tensors import AnyTensors, Array, Tensor, as_tensor, to_arrays
 
 _DEFAULT = "~/.local/state/roost/kept"
 
@@ -33,30 +35,35 @@ class LocalTensors:
         """Return whether a tensor stays on the device."""
         return any(fnmatchcase(name, pattern) for pattern in self._patterns)
 
-    def read(self, own: Tensors) -> dict[str, Array]:
+    def read(self, own: AnyTensors) -> dict[str, Array]:
+        """Read the tensors that ``open`` returns into memory."""
+        return to_arrays(self.open(own))
+
+    def open(self, own: AnyTensors) -> dict[str, Tensor]:
         """Return the stored tensors that still match the script's model in name and shape."""
         if not self._patterns or not self._file.exists():
             return {}
         return {
             name: array
-            for name, array in read_model(self._file).items()
+            for name, array in open_model(self._file).items()
             if name in own and own[name].shape == array.shape
         }
 
-    def check(self, own: Tensors) -> None:
+    def check(self, own: AnyTensors) -> None:
         """Check the local tensors for NaN, which would persist through all later rounds.
 
         Raises:
             NonFiniteError: If one contains NaN. Infinity is allowed, since masks use it.
         """
         for name, array in own.items():
-            if self.has(name) and np.isnan(array).any():
+            blocks = as_tensor(array).blocks() if self.has(name) else ()
+            if any(np.isnan(widen(block)).any() for block in blocks):
                 raise NonFiniteError(
                     f"after training {name!r} contains NaN, which `keep` would store permanently, "
                     "so no update is submitted; lower the learning rate, or check the data for NaN"
                 )
 
-    def write(self, own: Tensors) -> None:
+    def write(self, own: AnyTensors) -> None:
         """Store the local tensors for the next round."""
         local = {name: array for name, array in own.items() if self.has(name)}
         if local:

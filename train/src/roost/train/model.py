@@ -1,10 +1,11 @@
 """The library-independent model interface that a round uses."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext
 
 from roost.train.model_files import Array, Tensors
+from roost.train.tensors import Tensor, Views, as_views, to_arrays
 from roost.train.unchanged_parameters import OTHER_MODEL_HINT, UnchangedDiagnosis
 
 
@@ -18,6 +19,21 @@ class Model(ABC):
     @abstractmethod
     def load(self, tensors: Tensors) -> None:
         """Load these tensors, cast to the model's dtypes; leave the others unchanged."""
+
+    def views(self) -> dict[str, Tensor]:
+        """Return all tensors by name, to be read in blocks."""
+        return as_views(self.tensors())
+
+    def assign(self, tensors: Views) -> None:
+        """Load tensors like ``load``, reading them in blocks if the library allows it."""
+        self.load(to_arrays(tensors))
+
+    def match_names(self, stored: Collection[str]) -> dict[str, str | None]:  # noqa: ARG002 - some need it
+        """Return this model's name for each stored tensor that it knows under another name.
+
+        None marks a tensor that the model's library ignores when it loads a checkpoint.
+        """
+        return {}
 
     def evaluation_context(self) -> AbstractContextManager[None]:
         """Return a context manager that undoes the side effects of an evaluation."""
@@ -62,3 +78,23 @@ class Model(ABC):
     def classes(self) -> list[str]:
         """Return the class label of each output, in order; empty if unknown."""
         return []
+
+
+class StreamingModel(Model):
+    """A model that is read and loaded in blocks, without a copy of its parameters."""
+
+    @abstractmethod
+    def views(self) -> dict[str, Tensor]:
+        """Return all tensors by name, to be read in blocks."""
+
+    @abstractmethod
+    def assign(self, tensors: Views) -> None:
+        """Load these tensors, cast to the model's dtypes; leave the others unchanged."""
+
+    def tensors(self) -> dict[str, Array]:
+        """Return all tensors as arrays, which may be views; BF16 becomes float32."""
+        return to_arrays(self.views())
+
+    def load(self, tensors: Tensors) -> None:
+        """Load these arrays, cast to the model's dtypes; leave the other tensors unchanged."""
+        self.assign(as_views(tensors))

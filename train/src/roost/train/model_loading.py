@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
+from roost.train.base_model import BaseModel
 from roost.train.model_detection import as_model
-from roost.train.model_files import read_model
 from roost.train.tensor_exchange import check_shapes_match, check_tied
 
 
@@ -19,8 +19,8 @@ def load(model: object, file: str | Path) -> None:
             for tensors that are tied in the model.
     """
     script = as_model(model)
-    own = script.tensors()
-    loaded = read_model(Path(file))
+    own = script.views()
+    loaded = BaseModel.open(Path(file), script).tensors
     check_shapes_match(loaded, {name: own[name] for name in loaded if name in own}, str(file))
     check_tied(loaded, script.tied(), str(file))
-    script.load(loaded)
+    script.assign(loaded)

@@ -3,38 +3,48 @@
 import json
 import re
 import sys
-import zlib
 from collections.abc import Callable, Container, Mapping
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Any
 
+import numpy as np
+from roost.train.base_model import BaseModel
+from roost.train.dtypes import BF16
 from roost.train.errors import UsageError
 from roost.train.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.model import Model
-from roost.train.model_files import Array, read_metadata, read_model, write_model, write_update
+from roost.train.model_files import read_metadata, write_model, write_update
 from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
+from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
 from roost.train.repeat_detection import RepeatDetector
 from roost.train.secure_aggregation import SecureAggregationInput, write_contribution
 from roost.train.seeds import seed_all, seed_of
 from roost.train.steps import STEPS_METRIC
 from roost.train.tasks import Task
 from roost.train.tensor_exchange import (
-    cast_to_base_dtypes,
     check_classes,
     check_frozen,
-    check_initial_model,
     check_keep_frozen,
     check_shapes_match,
     check_tied,
+    checked_initial_model,
+    checked_update,
     classes_digest,
     deduplicate_tied,
-    is_f16_saturated,
-    quantize_deltas,
     shared_tensors,
 )
-from roost.train.topk import ResidualStore, encode_top_k
-from roost.train.unchanged_parameters import find_unchanged, format_names
+from roost.train.tensors import AnyTensors, Array, Tensor, Views, as_views, map_blocks
+from roost.train.topk import ResidualStore, stream_top_k
+from roost.train.unchanged_parameters import (
+    BF16_HINT,
+    ROUNDED_AWAY_MESSAGE,
+    find_unchanged,
+    format_names,
+    is_rounded_away,
+    quick_checksum,
+)
 
 EvaluateFunction = Callable[[], Mapping[str, Any]]
 
@@ -59,6 +69,7 @@ class Participation:
 
     Attributes:
         metrics: The latest value of each metric that the script logged.
+        folder: The folder for this device's state and temporary files.
     """
 
     def __init__(
@@ -77,34 +88,36 @@ class Participation:
         self._uri = task.env.get("MODEL_URI", "")
         self._proplet_id = task.env.get("PROPLET_ID", "")
         name = re.sub(r"_v[0-9]+$", "", self._uri.rpartition("/")[2])
-        folder = local_tensors_folder(environ) / (self._proplet_id or "device")
+        self.folder = folder = local_tensors_folder(environ) / (self._proplet_id or "device")
         self._non_trainable_patterns = non_trainable
         self._local_tensors = LocalTensors(keep, folder / f"{name or 'model'}.safetensors")
         self._residuals = ResidualStore(folder / f"{name or 'model'}.rest", self._uri)
         self._repeats = RepeatDetector(folder / f"{name or 'model'}.last", self._uri)
-        self._base: dict[str, Array] = {}
+        self._base = BaseModel()
         self._classes = ""
         self._evaluation: dict[str, float] = {}
         self._submitted_checksums: dict[str, int] = {}
 
     def shared_tensors(self) -> dict[str, Array]:
         """Return a copy of the model tensors that this device sends for aggregation."""
-        shared = shared_tensors(self._script_tensors(), self._local_tensors)
-        return {name: array.copy() for name, array in shared.items()}
+        return {name: tensor.to_array().copy() for name, tensor in self.shared_views().items()}
 
-    def submit_initial_model(self, fresh: dict[str, Array]) -> None:
+    def shared_views(self) -> dict[str, Tensor]:
+        """Return views of the model tensors that this device sends for aggregation."""
+        return shared_tensors(self._script_tensors(), self._local_tensors)
+
+    def submit_initial_model(self, fresh: AnyTensors) -> None:
         """Submit the script's untrained model as the first version of a new model.
 
         Raises:
             NonFiniteError: If it contains NaN or infinity.
         """
-        check_initial_model(fresh)
         _warn_if_sending_frozen(fresh, self._model.frozen())
         frozen = self._model.fingerprint(self._local_tensors.has)
         digests = {_CLASSES: classes_digest(self._model.classes()), _FROZEN: frozen}
         metadata = {name: digest for name, digest in digests.items() if digest}
         metadata[_NON_TRAINABLE] = json.dumps(sorted(self._non_trainable(fresh)))
-        write_model(self._task.outputs / "model", fresh, metadata)
+        write_model(self._task.outputs / "model", checked_initial_model(as_views(fresh)), metadata)
 
     def load(self) -> None:
         """Load the round's parameters and the device-local ones into the script's model.
@@ -117,27 +130,31 @@ class Participation:
             raise UsageError(f"this device has no training data: samples={self._samples}")
         file = self._task.base
         assert file is not None
-        self._base = read_model(file)
+        self._base = BaseModel.open(file, self._model)
+        base = self._base.tensors
         own = self._script_tensors()
         sent = shared_tensors(own, self._local_tensors)
         metadata = read_metadata(file)
         made_with = metadata.get(_FROZEN, "")
         self._classes = metadata.get(_CLASSES, "")
         frozen = self._model.fingerprint(self._local_tensors.has, made_with)
-        check_keep_frozen(self._base, sent, made_with, frozen, self._uri, self._proplet_id)
+        check_keep_frozen(base, sent, made_with, frozen, self._uri, self._proplet_id)
         check_classes(self._classes, self._model.classes(), self._uri)
-        check_shapes_match(self._base, sent, self._uri)
-        check_tied(self._base, self._model.tied(), self._uri)
+        check_shapes_match(base, sent, self._uri)
+        check_tied(base, self._model.tied(), self._uri)
         check_frozen(made_with, frozen, self._uri, self._proplet_id)
-        self._model.load({**self._local_tensors.read(own), **self._base})
+        local = self._local_tensors.open(own)
+        del own, sent  # they would keep replaced arrays alive
+        self._model.assign({**local, **base})
         seed, version = self._task.settings.get("seed"), self._task.version
         seed_all(seed_of(self._round_id if seed is None else f"{seed}:{version}", self._proplet_id))
 
     def evaluate_base(self, function: EvaluateFunction) -> None:
-        """Evaluate the base model, then restore its parameters."""
+        """Evaluate the base model, then restore its parameters for training."""
         with self._model.evaluation_context():
             self._evaluation = dict(function())
-        self._model.load(self._base)
+        if not self._task.is_evaluation:
+            self._model.assign(self._base.tensors)
 
     def submit_evaluation(self) -> Mapping[str, float]:
         """Submit and return the metrics of an evaluation-only task.
@@ -168,17 +185,19 @@ class Participation:
             ModelMismatchError: If training changed the names or shapes of the model's tensors.
             NonFiniteError: If training produced NaN or infinity.
         """
-        own = self._script_tensors()
+        base, own = self._base.tensors, self._script_tensors()
         new = shared_tensors(own, self._local_tensors)
         check_classes(self._classes, self._model.classes(), self._uri)
-        check_shapes_match(self._base, new, self._uri)
+        check_shapes_match(base, new, self._uri)
         self._local_tensors.check(own)
         fixed = self._non_trainable(new)
-        same = find_unchanged(self._base, new)
+        same = find_unchanged(base, new)
         self._warn_if_unchanged(new, same, fixed)
-        self._submitted_checksums = {name: _checksum(new[name]) for name in new.keys() - fixed}
+        self._submitted_checksums = {
+            name: quick_checksum(new[name]) for name in new if name not in fixed
+        }
         # Reuse the base values, or a lower-precision model would submit its rounding as a change.
-        new |= {name: self._base[name] for name in same}
+        new |= {name: base[name] for name in same}
         header = {
             "round_id": self._round_id,
             "base_model_uri": self._uri,
@@ -191,27 +210,40 @@ class Participation:
         metrics: dict[str, Any] = dict(trained)
         if self._evaluation:
             metrics["base"] = self._evaluation
-        typed = cast_to_base_dtypes(self._base, steps.scaled(self._base, new, fixed))
+        scaled = self._base.to_stored(steps.scaled_views(base, new, fixed))
         if self._uses_secure_aggregation:
-            self._write_total(typed, trained)
-            self._local_tensors.write(own)
-            return
-        sent, metadata = self._encode_update(typed, fixed)
-        metadata[_NON_TRAINABLE] = json.dumps(sorted(fixed))
-        write_update(self._task.outputs / "update", header, metrics, sent, metadata)
+            self._write_total(checked_update(self._delta_base, scaled), trained)
+        else:
+            self._write_update(header, metrics, scaled, self._base.stored_non_trainable(fixed))
         self._local_tensors.write(own)
+
+    @property
+    def _update_type(self) -> str:
+        return self._task.env.get("UPDATE_TYPE", "F32")
+
+    @property
+    def _sends_parameters(self) -> bool:
+        """Whether the update holds the parameters themselves, as opposed to their deltas."""
+        kind = self._update_type
+        return kind not in (*QUANTIZED_TYPES, "sum") and not kind.startswith(_TOP)
+
+    @property
+    def _delta_base(self) -> Views:
+        """The base model for computing deltas, which are not rounded to BF16 beforehand."""
+        return {
+            name: tensor.astype(np.dtype(np.float32)) if tensor.dtype == BF16 else tensor
+            for name, tensor in self._base.stored.items()
+        }
 
     @property
     def _uses_secure_aggregation(self) -> bool:
         """Whether the round uses secure aggregation."""
-        return self._task.env.get("UPDATE_TYPE") == "sum"
+        return self._update_type == "sum"
 
-    def _write_total(
-        self, new: Mapping[str, Array], metrics: Mapping[str, float] | None = None
-    ) -> None:
+    def _write_total(self, new: Views, metrics: Mapping[str, float] | None = None) -> None:
         samples, is_private = self._samples if new else 0, self._task.privacy is not None
         result = SecureAggregationInput(
-            samples, metrics or {}, self._evaluation, self._base, new, is_private
+            samples, metrics or {}, self._evaluation, self._base.stored, new, is_private
         )
         write_contribution(self._task.outputs / "total", result, self._task.env)
 
@@ -222,12 +254,11 @@ class Participation:
         """Return whether the script changed its trainable parameters after submitting them."""
         now = self._script_tensors()
         return any(
-            _checksum(now[name]) != checksum for name, checksum in self._submitted_checksums.items()
+            quick_checksum(now[name]) != checksum
+            for name, checksum in self._submitted_checksums.items()
         )
 
-    def _warn_if_unchanged(
-        self, new: Mapping[str, Array], same: list[str], fixed: set[str]
-    ) -> None:
+    def _warn_if_unchanged(self, new: Views, same: list[str], fixed: set[str]) -> None:
         """Warn if training left parameters unchanged or repeated the previous round's result.
 
         Args:
@@ -238,8 +269,13 @@ class Participation:
         learned = new.keys() - fixed
         if idle := [name for name in same if name in learned]:
             names, cause = self._model.diagnose_unchanged(idle, is_whole=len(idle) == len(learned))
+            if any(new[name].dtype == BF16 for name in names):
+                cause += f". {BF16_HINT}"
             if names:
                 warn(f"this round changed nothing in {format_names(names)}: {cause}")
+        changed = {name: new[name] for name in learned.difference(same)}
+        if is_rounded_away(self._base.tensors, changed) and self._sends_parameters:
+            warn(ROUNDED_AWAY_MESSAGE)
         if self._repeats.record_and_compare(new) and len(same) < len(new):
             warn(
                 "this round produced the same parameters as the previous one from a different base "
@@ -247,30 +283,44 @@ class Participation:
                 "rounds will not help. Check whether the script loads a checkpoint in the block"
             )
 
-    def _encode_update(
-        self, new: dict[str, Array], fixed: set[str]
-    ) -> tuple[dict[str, Array], dict[str, str]]:
-        """Encode the tensors in the round's update type; return them with their metadata."""
-        kind = self._task.env.get("UPDATE_TYPE", "F32")
-        if kind.startswith(_TOP):
-            before = self._residuals.read(new)
-            top = encode_top_k(self._base, new, float(kind.removeprefix(_TOP)), before, fixed)
-            self._residuals.write(before, top.rest)
-            return dict(top.sent), dict(top.said)
-        if kind not in ("F16", "I8"):
-            return new, {}
-        sent, metadata = quantize_deltas(self._base, new, kind, fixed)
-        if cut := [name for name, array in sent.items() if is_f16_saturated(array)]:
-            warn(
-                f"the change in {format_names(cut)} exceeds the F16 range and was clipped; use a "
-                "different --update-type, such as I8"
-            )
-        return sent, metadata
+    def _write_update(
+        self, header: Mapping[str, Any], metrics: Mapping[str, Any], new: Views, fixed: set[str]
+    ) -> None:
+        """Encode the tensors in the round's update type and write them, under the stored names."""
+        kind, base = self._update_type, self._base.stored
+        sent = checked_update(base if self._sends_parameters else self._delta_base, new)
+        metadata: dict[str, str] = {}
+        clipped = set[str]()
 
-    def _script_tensors(self) -> dict[str, Array]:
+        def note_clipping(name: str, block: Array) -> Array:
+            if is_f16_saturated(block):
+                clipped.add(name)
+            return block
+
+        if kind.startswith(_TOP):
+            share, before = float(kind.removeprefix(_TOP)), self._residuals.open(sent)
+            sent, metadata, after = stream_top_k(base, sent, share, before, fixed, self.folder)
+            self._residuals.write(before, after)
+        elif kind in QUANTIZED_TYPES:
+            deltas, metadata = stream_deltas(base, sent, kind, fixed)
+            sent = {
+                name: map_blocks(partial(note_clipping, name), delta.dtype, delta)
+                for name, delta in deltas.items()
+            }
+        metadata[_NON_TRAINABLE] = json.dumps(sorted(fixed))
+        accepts = self._task.env.get("UPDATE_FORMAT") == "safetensors"
+        file = self._task.outputs / "update"
+        write_update(file, header, metrics, sent, metadata, accepts_safetensors=accepts)
+        if clipped:
+            warn(
+                f"the change in {format_names(sorted(clipped))} exceeds the F16 range and was "
+                "clipped; use a different --update-type, such as I8"
+            )
+
+    def _script_tensors(self) -> dict[str, Tensor]:
         """Return the script's tensors, with tied ones named as in the round's model."""
         return deduplicate_tied(
-            self._model.tensors(), self._model.tied(), self._local_tensors, self._base
+            self._model.views(), self._model.tied(), self._local_tensors, self._base.tensors
         )
 
     def _non_trainable(self, sent: Container[str]) -> set[str]:
@@ -295,11 +345,7 @@ class Participation:
         return self._task.env.get("ROUND_ID", "")
 
 
-def _checksum(array: Array) -> int:
-    return zlib.crc32(array.tobytes())
-
-
-def _warn_if_sending_frozen(fresh: Mapping[str, Array], frozen: set[str]) -> None:
+def _warn_if_sending_frozen(fresh: AnyTensors, frozen: set[str]) -> None:
     """Warn if a new model would send 1 MB or more of frozen parameters in every round."""
     needless = sum(array.nbytes for name, array in fresh.items() if name in frozen)
     if needless >= _MB:

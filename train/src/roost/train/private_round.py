@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import zlib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -19,7 +20,6 @@ from roost.train.dp_sgd import (
 from roost.train.errors import UsageError
 from roost.train.model import Model
 from roost.train.model_detection import as_model, is_torch_module
-from roost.train.model_files import Array
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.participation import EvaluateFunction, Participation
 from roost.train.privacy import (
@@ -32,6 +32,7 @@ from roost.train.privacy import (
 from roost.train.pytorch import TorchModel
 from roost.train.seeds import seed_all
 from roost.train.tasks import Task
+from roost.train.tensors import Tensor, Views, are_equal
 
 
 class PrivateParticipation(Participation):
@@ -64,13 +65,13 @@ class PrivateParticipation(Participation):
             task, model, self.privacy.noisy_count(samples), keep, environ, non_trainable
         )
         self._rows = samples
-        self._loaded: dict[str, Array] = {}
+        self._loaded: dict[str, int] = {}
         self._steps: DpSgdSteps | None = None
 
     def load(self) -> None:
         """Load the round's parameters, then reseed the random generators with a secret seed."""
         super().load()
-        self._loaded = self.shared_tensors()
+        self._loaded = {name: _checksum(view) for name, view in self.shared_views().items()}
         # Predictable dropout would tie a row's gradient to its position in the batch.
         seed_all(secrets.randbits(63))
 
@@ -102,7 +103,7 @@ class PrivateParticipation(Participation):
                 "rows"
             )
         if self._steps is None:
-            if not is_torch_module(given.model) or not _has_tensors(given.model, self._loaded):
+            if not is_torch_module(given.model) or not _has_checksums(given.model, self._loaded):
                 raise UsageError(
                     f"`{PRIVATE_LOADER_SNIPPET}` needs the round's model with its parameters "
                     "unchanged"
@@ -128,7 +129,7 @@ class PrivateParticipation(Participation):
             raise UsageError(not_private_message("the script took no batch from `fl.private`"))
         self._steps.check_verified()
         self._steps.check_unchanged()
-        if not _has_tensors(self._steps.module, self.shared_tensors()):
+        if not _has_tensors(self._steps.module, self.shared_views()):
             raise UsageError(UNTRACKED_CHANGE_MESSAGE)
         self.metrics.clear()
         super().submit_update()
@@ -138,9 +139,7 @@ class PrivateParticipation(Participation):
         if self._steps is not None:
             self._steps.end()
 
-    def _warn_if_unchanged(
-        self, new: Mapping[str, Array], same: list[str], fixed: set[str]
-    ) -> None:
+    def _warn_if_unchanged(self, new: Views, same: list[str], fixed: set[str]) -> None:
         """Skip the warnings about unchanged parameters in a differentially private round.
 
         Nothing is recorded for the next round either.
@@ -152,13 +151,27 @@ class PrivateParticipation(Participation):
         )
 
 
-def _has_tensors(module: Any, tensors: Mapping[str, Array]) -> bool:
+def _has_tensors(module: Any, tensors: Views) -> bool:
     """Return whether a module's tensors equal the given ones exactly."""
-    own = as_model(module).tensors()
+    own = as_model(module).views()
     return all(
-        name in own and np.array_equal(own[name], array, equal_nan=True)
-        for name, array in tensors.items()
+        name in own and are_equal(own[name], tensor, equal_nan=True)
+        for name, tensor in tensors.items()
     )
+
+
+def _has_checksums(module: Any, checksums: Mapping[str, int]) -> bool:
+    """Return whether a module's tensors have the given checksums."""
+    own = as_model(module).views()
+    return all(name in own and _checksum(own[name]) == known for name, known in checksums.items())
+
+
+def _checksum(tensor: Tensor) -> int:
+    """Return a checksum of a tensor's shape and values that does not depend on its type."""
+    checksum = zlib.crc32(repr(tensor.shape).encode())
+    for block in tensor.astype(np.dtype(np.float64)).blocks():
+        checksum = zlib.crc32(block.data, checksum)
+    return checksum
 
 
 @dataclass(frozen=True, eq=False)

@@ -1,14 +1,15 @@
 """Support for PyTorch modules: all of ``state_dict()``, optionally without frozen parameters."""
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import numpy as np
+from roost.train.checkpoint_names import match_checkpoint_names
 from roost.train.errors import InvalidModelError
-from roost.train.model import Model
-from roost.train.model_files import Array, Tensors
+from roost.train.model import StreamingModel
+from roost.train.tensors import Tensor, Views
+from roost.train.torch_tensors import TorchTensor, to_torch
 from roost.train.unchanged_parameters import OTHER_MODEL_HINT, UnchangedDiagnosis
 
 _COMPILED = "_orig_mod."
@@ -17,7 +18,7 @@ _COPY, _TRAINED = ".original_module.", ".modules_to_save."
 _PARALLEL = ("DataParallel", "DistributedDataParallel")
 
 
-class TorchModel(Model):
+class TorchModel(StreamingModel):
     """The ``Model`` adapter for a PyTorch module.
 
     Args:
@@ -38,20 +39,31 @@ class TorchModel(Model):
         """The underlying module."""
         return self._module
 
-    def tensors(self) -> dict[str, Array]:
-        """Return the tensors; types that NumPy lacks, such as BF16, as float32."""
+    def views(self) -> dict[str, Tensor]:
+        """Return views of the tensors in ``state_dict()``."""
         return {
-            _strip_compile_prefix(name): self._array(name, value) for name, value in self._state()
+            _strip_compile_prefix(name): self._view(name, value) for name, value in self._state()
         }
 
-    def load(self, tensors: Tensors) -> None:
+    def assign(self, tensors: Views) -> None:
         """Copy the tensors into the module, on whichever PyTorch device it is."""
-        names = {_strip_compile_prefix(name): name for name, _ in self._state()}
-        state = self._module.state_dict()
-        for name, array in tensors.items():
-            # PyTorch warns of arrays that are read-only.
-            state[names[name]] = self._torch.from_numpy(np.require(array, requirements="W"))
-        self._module.load_state_dict(state)
+        module = self._module
+        state = module.state_dict()
+        names = {_strip_compile_prefix(name): name for name in state}
+        addresses = {value.data_ptr() for value in (*module.parameters(), *module.buffers())}
+        for name, tensor in tensors.items():
+            value = state[names[name]]
+            if value.data_ptr() in addresses and tuple(value.shape) == tensor.shape:
+                TorchTensor(value).assign(tensor)
+            else:  # the module computes this entry, so only its own code can load it
+                state[names[name]] = to_torch(tensor.to_array())
+        # This runs the module's hooks. PyTorch skips the copy of a tensor onto itself.
+        module.load_state_dict(state)
+
+    def match_names(self, stored: Collection[str]) -> dict[str, str | None]:
+        """Match the names of a Hugging Face checkpoint, as ``from_pretrained`` does."""
+        own = set(map(_strip_compile_prefix, self._module.state_dict()))
+        return match_checkpoint_names(self._module, own, stored)
 
     @contextmanager
     def evaluation_context(self) -> Iterator[None]:
@@ -88,6 +100,7 @@ class TorchModel(Model):
             rounded = value.to(torch.bfloat16) if value.is_floating_point() else value
             digest.update(f"{name} {tuple(value.shape)}\n".encode())
             digest.update(rounded.cpu().contiguous().reshape(-1).view(torch.uint8).numpy())
+            del rounded  # hold one copy at a time
         return digest.hexdigest() if frozen else ""
 
     def frozen(self) -> set[str]:
@@ -114,7 +127,7 @@ class TorchModel(Model):
             _strip_compile_prefix(name)
             for name, value in self._module.named_parameters(remove_duplicate=False)
             if _strip_compile_prefix(name) in idle and value.grad is not None
-            if value.grad.abs().max() > _ROUNDING
+            if value.grad.max() > _ROUNDING or value.grad.min() < -_ROUNDING
         ]
         return forgotten, "they have gradients, so the optimizer may have been created without them"
 
@@ -148,7 +161,7 @@ class TorchModel(Model):
             if isinstance(value, self._torch.Tensor) and name not in local:
                 yield name, value
 
-    def _array(self, name: str, value: Any) -> Array:
+    def _view(self, name: str, value: Any) -> Tensor:
         torch = self._torch
         if torch.nn.parameter.is_lazy(value):
             raise InvalidModelError(
@@ -160,11 +173,7 @@ class TorchModel(Model):
                 f"cannot average the complex tensor {_strip_compile_prefix(name)!r}; store its "
                 "real and imaginary parts in two tensors"
             )
-        known = (torch.float16, torch.float32, torch.float64)
-        if value.is_floating_point() and value.dtype not in known:
-            value = value.float()
-        array: Array = value.detach().cpu().contiguous().numpy()
-        return array
+        return TorchTensor(value)
 
 
 def _strip_compile_prefix(name: str) -> str:

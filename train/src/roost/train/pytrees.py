@@ -5,11 +5,11 @@ from copy import copy
 from dataclasses import fields, is_dataclass
 from typing import Any
 
-from roost.train.arrays import assign_array, is_array, to_numpy
+from roost.train.arrays import ArrayViewer, assign_array, is_array
 from roost.train.errors import InvalidModelError, UsageError
-from roost.train.model import Model
-from roost.train.model_files import Array, Tensors
+from roost.train.model import StreamingModel
 from roost.train.running_stats import is_running_stat
+from roost.train.tensors import Tensor, Views
 from roost.train.unchanged_parameters import RESUMED_HINT, UnchangedDiagnosis
 
 _OPTIMIZER_FIELDS = {"opt_state"}
@@ -25,7 +25,7 @@ def is_tree(model: object) -> bool:
     )
 
 
-class PytreeModel(Model):
+class PytreeModel(StreamingModel):
     """The ``Model`` adapter for a pytree. Nested arrays have dotted names: ``dense.kernel``.
 
     Shared arrays are not treated as tied, since the script may replace only one of them.
@@ -39,11 +39,12 @@ class PytreeModel(Model):
         self._tree = tree
         self._put = put
 
-    def tensors(self) -> dict[str, Array]:
+    def views(self) -> dict[str, Tensor]:
         """Return the arrays by name; scalars count as zero-dimensional arrays."""
-        arrays: dict[str, Array] = {}
+        arrays: dict[str, Tensor] = {}
+        viewer = ArrayViewer()
         for name, value in _leaves(self._tree, ""):
-            array = to_numpy(name, value)
+            array = viewer.view(name, value)
             if array is None:
                 continue
             if name in arrays:
@@ -53,7 +54,7 @@ class PytreeModel(Model):
             arrays[name] = array
         return arrays
 
-    def load(self, tensors: Tensors) -> None:
+    def assign(self, tensors: Views) -> None:
         """Load the tensors in place where possible, so that the script's references see them."""
         new = _load_into(self._tree, "", tensors)
         if new is self._tree:
@@ -68,7 +69,7 @@ class PytreeModel(Model):
 
     def non_trainable(self) -> set[str]:
         """Return the names that conventionally denote running statistics."""
-        return {name for name in self.tensors() if is_running_stat(name)}
+        return {name for name in self.views() if is_running_stat(name)}
 
     def diagnose_unchanged(self, idle: list[str], *, is_whole: bool) -> UnchangedDiagnosis:
         """Return all unchanged arrays, since the script may have trained copies of them."""
@@ -114,27 +115,30 @@ def _leaves(tree: Any, prefix: str, *, strict: bool = True) -> Iterator[tuple[st
             )
 
 
-def _load_into(tree: Any, prefix: str, tensors: Tensors) -> Any:
+def _load_into(tree: Any, prefix: str, tensors: Views) -> Any:
     """Load tensors into a tree; return it, or an updated copy if it is immutable."""
     changed = {}
-    for key, value in _items(tree):
+    # Release each replaced array before the next one is loaded.
+    children = _items(tree)[::-1]
+    while children:
+        key, value = children.pop()
         name = f"{prefix}{key}"
         new = value
         if name in tensors:
             new = assign_array(value, tensors[name])
         elif is_tree(value):
             new = _load_into(value, f"{name}.", tensors)
-        if new is not value:
+        if new is value:
+            continue
+        if isinstance(tree, MutableMapping | MutableSequence):
+            tree[key] = new
+        else:
             changed[key] = new
     return _replace_children(tree, changed) if changed else tree
 
 
 def _replace_children(tree: Any, changed: dict[Any, Any]) -> Any:
-    """Replace some of a tree's children, in place or in a copy if it is immutable."""
-    if isinstance(tree, MutableMapping | MutableSequence):
-        for key, value in changed.items():
-            tree[key] = value
-        return tree
+    """Return a copy of an immutable tree with some of its children replaced."""
     if isinstance(tree, Mapping):
         return type(tree)({**tree, **changed})  # type: ignore[call-arg]
     if hasattr(tree, "_replace"):

@@ -5,7 +5,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from roost.train.model_files import Tensors
+from roost.train.dtypes import widen
+from roost.train.tensors import AnyTensors, as_tensor
 
 _SAMPLED_VALUES = 1000
 
@@ -23,15 +24,17 @@ class RepeatDetector:
         self._file = file
         self._base = base
 
-    def record_and_compare(self, new: Tensors) -> bool:
+    def record_and_compare(self, new: AnyTensors) -> bool:
         """Record a training result, and return whether it repeats the previous round's.
 
         A repeat counts only if the two rounds started from different base models.
         """
         digest = hashlib.sha256()
         for name in sorted(new):
-            values = new[name].reshape(-1)
-            digest.update(values[:: max(1, values.size // _SAMPLED_VALUES)].tobytes())
+            tensor = as_tensor(new[name])
+            step = max(1, tensor.size // _SAMPLED_VALUES)
+            for start, stop in tensor.ranges():
+                digest.update(widen(tensor.read(start, stop)[-start % step :: step]).tobytes())
         current = digest.hexdigest()
         # Skip the check if the program cannot write files.
         with suppress(OSError, ValueError):

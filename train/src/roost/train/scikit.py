@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy as np
 from roost.train.errors import InvalidModelError, UsageError
-from roost.train.model import Model
-from roost.train.model_files import Array, Tensors
+from roost.train.model import StreamingModel
 from roost.train.progress_output import warn
+from roost.train.tensors import Array, ArrayTensor, Tensor, Views
 
 _ENSEMBLE_HINT = "train one per device and combine them by voting, as in examples/recipes/forest.py"
 # Advice for estimators that cannot be averaged, keyed by an attribute that they have once fitted.
@@ -102,7 +102,7 @@ def restore_partial_fit(estimator: Any) -> None:
     vars(estimator).pop("partial_fit", None)
 
 
-class ScikitModel(Model):
+class ScikitModel(StreamingModel):
     """An estimator with ``coef_`` and ``intercept_``, or ``coefs_`` and ``intercepts_``."""
 
     def __init__(self, estimator: Any) -> None:
@@ -136,21 +136,28 @@ class ScikitModel(Model):
         if self._is_deep and hasattr(estimator, "partial_fit"):
             estimator.partial_fit = partial(_partial_fit_without_warm_start, estimator)
 
-    def tensors(self) -> dict[str, Array]:
+    def views(self) -> dict[str, Tensor]:
         """Return weights and biases as float32, the type of the training guest."""
-        return {name: array.astype(np.float32) for name, array in self._layers()}
+        dtype = np.dtype(np.float32)
+        return {name: ArrayTensor(array).astype(dtype) for name, array in self._layers()}
 
-    def load(self, tensors: Tensors) -> None:
+    def tensors(self) -> dict[str, Array]:
+        """Return copies of the weights and biases as float32."""
+        return {name: array.copy() for name, array in super().tensors().items()}
+
+    def assign(self, tensors: Views) -> None:
         """Load the tensors into the estimator."""
         if self._is_deep:
             # In place: the estimator's optimizer refers to these arrays.
             for name, array in self._layers():
-                array[...] = tensors.get(name, array)
+                if name in tensors:
+                    ArrayTensor(array).assign(tensors[name])
             return
         for attribute, name in (("coef_", "layers.0.weight"), ("intercept_", "layers.0.bias")):
             current = np.asarray(getattr(self._estimator, attribute))
             if name in tensors:
-                new = np.array(tensors[name], current.dtype, order="C").reshape(current.shape)
+                new = np.empty(current.shape, current.dtype)
+                ArrayTensor(new).assign(tensors[name])
                 setattr(self._estimator, attribute, new if current.shape else float(new))
 
     def classes(self) -> list[str]:

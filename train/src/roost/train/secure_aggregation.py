@@ -16,7 +16,7 @@ from typing import BinaryIO
 
 import numpy as np
 from roost.train.errors import UsageError
-from roost.train.model_files import Array, Tensors
+from roost.train.tensors import AnyTensors, Array, as_tensor, subtract
 
 _MAX_SAMPLES = 1_000_000_000
 _COMPACT_CAP = 65_536
@@ -62,8 +62,8 @@ class SecureAggregationInput:
     samples: int
     metrics: Mapping[str, float] = field(default_factory=dict)
     evaluation: Mapping[str, float] = field(default_factory=dict)
-    base: Tensors = field(default_factory=dict)
-    new: Tensors = field(default_factory=dict)
+    base: AnyTensors = field(default_factory=dict)
+    new: AnyTensors = field(default_factory=dict)
     is_private: bool = False
 
     @property
@@ -73,10 +73,9 @@ class SecureAggregationInput:
 
     def changes(self, name: str) -> Iterator[Array]:
         """Yield the change of a tensor as flat float64 chunks."""
-        before, after = self.base[name].reshape(-1), self.new[name].reshape(-1)
-        for start in range(0, after.size, _CHUNK):
-            chunk = slice(start, start + _CHUNK)
-            yield np.subtract(after[chunk], before[chunk], dtype=np.float64)
+        for block in subtract(as_tensor(self.new[name]), as_tensor(self.base[name])).blocks():
+            for start in range(0, block.size, _CHUNK):
+                yield block[start : start + _CHUNK]
 
 
 def compact_weight(samples: float, environ: Mapping[str, str]) -> float:
@@ -93,8 +92,8 @@ def write_total(
     shares: tuple[float, float],
     metrics: Mapping[str, float],
     measured: Mapping[str, float],
-    base: Tensors,
-    new: Tensors,
+    base: AnyTensors,
+    new: AnyTensors,
     *,
     is_private: bool = False,
 ) -> None:

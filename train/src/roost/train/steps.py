@@ -3,9 +3,11 @@
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import TypeVar
 
+import numpy as np
+from roost.train.dtypes import BF16, is_float, widen
 from roost.train.errors import UsageError
-from roost.train.model_files import Array
 from roost.train.progress_output import warn
+from roost.train.tensors import Array, Tensor, Views, as_views, map_blocks, to_arrays
 
 Batch = TypeVar("Batch")
 
@@ -63,6 +65,10 @@ class StepBudget:
     def scaled(
         self, base: Mapping[str, Array], new: dict[str, Array], fixed: Container[str]
     ) -> dict[str, Array]:
+        """Return the result of ``scaled_views`` for arrays."""
+        return to_arrays(self.scaled_views(as_views(base), as_views(new), fixed))
+
+    def scaled_views(self, base: Views, new: Views, fixed: Container[str]) -> Views:
         """Return the trained tensors with their deltas multiplied by the round's update scale.
 
         Args:
@@ -73,8 +79,18 @@ class StepBudget:
         if not self.taken or self._scale == 1:
             return new
         return {
-            name: array
-            if name in fixed or array.dtype.kind != "f"
-            else (base[name] + self._scale * (array - base[name])).astype(array.dtype)
-            for name, array in new.items()
+            name: tensor
+            if name in fixed or not is_float(tensor.dtype)
+            else self._scale_tensor(base[name], tensor)
+            for name, tensor in new.items()
         }
+
+    def _scale_tensor(self, base: Tensor, new: Tensor) -> Tensor:
+        dtype = np.dtype(np.float32) if new.dtype == BF16 else new.dtype
+
+        def scale(before: Array, after: Array) -> Array:
+            before = widen(before)
+            scaled: Array = before + self._scale * (widen(after) - before)
+            return scaled.astype(dtype, copy=False)
+
+        return map_blocks(scale, dtype, base, new)

@@ -135,6 +135,11 @@ class TaskSource:
         """Whether a proplet runs this script."""
         return "ROOST_TASK" in self.environ
 
+    @property
+    def stays_loaded(self) -> bool:
+        """Whether this process can receive further tasks."""
+        return "ROOST_CONTROL" in self.environ
+
     def first(self) -> Task:
         """Return the task that this process was started for."""
         if self._first is None:
@@ -155,7 +160,7 @@ class TaskSource:
             The next task, or None if the process should exit.
         """
         if self._control is None:
-            if "ROOST_CONTROL" not in self.environ:
+            if not self.stays_loaded:
                 return None
             self._control = NextTaskSocket(int(self.environ["ROOST_CONTROL"]))
         paths = self._control.next()

@@ -1,27 +1,50 @@
 """Selection, compatibility checks and encoding of the tensors that a device exchanges."""
 
 import hashlib
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import TypeVar
 
-import numpy as np
+from roost.train.dtypes import is_finite, is_float
 from roost.train.errors import InvalidModelError, ModelMismatchError, NonFiniteError, UsageError
 from roost.train.local_tensors import LocalTensors
-from roost.train.model_files import Array, Tensors
+from roost.train.quantization import ROUNDING_MARGIN as ROUNDING_MARGIN  # noqa: PLC0414 - released here
+from roost.train.quantization import is_f16_saturated as is_f16_saturated  # noqa: PLC0414 - released here
+from roost.train.quantization import stream_deltas
+from roost.train.tensors import (
+    AnyTensors,
+    Array,
+    Tensor,
+    Views,
+    are_equal,
+    as_tensor,
+    as_views,
+    map_blocks,
+    to_arrays,
+)
+
+Value = TypeVar("Value", Array, Tensor)
 
 _SIZE_HINT = (
     "If a size depends on the data, such as a vocabulary size, give all devices the same "
     "predefined list of words or classes. "
 )
 _MAX_ITEMS_SHOWN = 3
-_MAX_INT8 = 127
-_MAX_MAGNITUDE = 2.0**120
-ROUNDING_MARGIN = 1 - 2.0**-20
-"""Factor that shrinks the largest magnitude to allow for rounding the step size to float32."""
+_NON_FINITE_INITIAL = (
+    "{name!r} holds NaN or infinity before training; check how the script initializes the model. "
+    "If this is intended, as in a mask, pass keep={name!r}"
+)
+_NON_FINITE_TRAINED = (
+    "after training {name!r} holds NaN or infinity, so no update is submitted; lower the learning "
+    "rate, or check the data for such values"
+)
 
 
 def deduplicate_tied(
-    own: Tensors, tied: Iterable[tuple[str, ...]], kept: LocalTensors, base: Container[str]
-) -> dict[str, Array]:
+    own: Mapping[str, Value],
+    tied: Iterable[tuple[str, ...]],
+    kept: LocalTensors,
+    base: Container[str],
+) -> dict[str, Value]:
     """Return the tensors with each set of tied weights under one name.
 
     Args:
@@ -47,7 +70,7 @@ def deduplicate_tied(
     return {name: array for name, array in own.items() if name not in aliases}
 
 
-def check_tied(base: Tensors, tied: Iterable[tuple[str, ...]], base_name: str) -> None:
+def check_tied(base: AnyTensors, tied: Iterable[tuple[str, ...]], base_name: str) -> None:
     """Check that tensors which are tied in the script are equal in the base model.
 
     Raises:
@@ -56,7 +79,7 @@ def check_tied(base: Tensors, tied: Iterable[tuple[str, ...]], base_name: str) -
     for names in tied:
         present = [name for name in names if name in base]
         for other in present[1:]:
-            if not np.array_equal(base[present[0]], base[other]):
+            if not are_equal(as_tensor(base[present[0]]), as_tensor(base[other])):
                 raise ModelMismatchError(
                     f"{present[0]!r} and {other!r} differ in {base_name}, but are tied in the "
                     "script's model; tie the weights on all devices or on none, and start a new "
@@ -64,7 +87,7 @@ def check_tied(base: Tensors, tied: Iterable[tuple[str, ...]], base_name: str) -
                 )
 
 
-def shared_tensors(own: Tensors, kept: LocalTensors) -> dict[str, Array]:
+def shared_tensors(own: Mapping[str, Value], kept: LocalTensors) -> dict[str, Value]:
     """Return the tensors to average: those that are floating point and not device-local.
 
     Integer tensors are counters or indices, whose mean is meaningless.
@@ -73,7 +96,7 @@ def shared_tensors(own: Tensors, kept: LocalTensors) -> dict[str, Array]:
         InvalidModelError: If there are none.
     """
     shared = {
-        name: array for name, array in own.items() if array.dtype.kind == "f" and not kept.has(name)
+        name: array for name, array in own.items() if is_float(array.dtype) and not kept.has(name)
     }
     if not shared:
         raise InvalidModelError(
@@ -83,7 +106,7 @@ def shared_tensors(own: Tensors, kept: LocalTensors) -> dict[str, Array]:
     return shared
 
 
-def check_shapes_match(base: Tensors, own: Tensors, base_name: str) -> None:
+def check_shapes_match(base: AnyTensors, own: AnyTensors, base_name: str) -> None:
     """Check that the round's model and the script's have the same tensor names and shapes.
 
     Raises:
@@ -137,7 +160,7 @@ def check_classes(made_with: str, classes: Sequence[str], base_name: str) -> Non
 
 
 def check_keep_frozen(
-    base: Tensors, own: Tensors, made_with: str, frozen: str, base_name: str, device: str
+    base: AnyTensors, own: AnyTensors, made_with: str, frozen: str, base_name: str, device: str
 ) -> None:
     """Check that ``keep_frozen`` is used either on all devices or on none.
 
@@ -196,73 +219,54 @@ def check_frozen(base: str, own: str, base_name: str, device: str) -> None:
     )
 
 
-def check_initial_model(made: Tensors) -> None:
+def checked_initial_model(tensors: Views) -> dict[str, Tensor]:
+    """Return views of an initial model that raise `NonFiniteError` on reading NaN or infinity."""
+    return {name: _checked(name, tensor, _NON_FINITE_INITIAL) for name, tensor in tensors.items()}
+
+
+def checked_update(base: Views, new: Views) -> dict[str, Tensor]:
+    """Return views of the trained tensors in the dtypes of the base model.
+
+    Reading a block raises `NonFiniteError` if a value is NaN or infinity, or overflows its dtype.
+    """
+    return {
+        name: _checked(name, tensor.astype(base[name].dtype), _NON_FINITE_TRAINED)
+        for name, tensor in new.items()
+    }
+
+
+def _checked(name: str, tensor: Tensor, message: str) -> Tensor:
+    def check(block: Array) -> Array:
+        if not is_finite(block):
+            raise NonFiniteError(message.format(name=name))
+        return block
+
+    return map_blocks(check, tensor.dtype, tensor)
+
+
+def check_initial_model(made: AnyTensors) -> None:
     """Check that an initial model has only finite values.
 
     Raises:
         NonFiniteError: If it contains NaN or infinity.
     """
-    for name, array in made.items():
-        if not np.isfinite(array).all():
-            raise NonFiniteError(
-                f"{name!r} holds NaN or infinity before training; check how the script initializes "
-                f"the model. If this is intended, as in a mask, pass keep={name!r}"
-            )
+    for tensor in checked_initial_model(as_views(made)).values():
+        for _ in tensor.blocks():
+            pass
 
 
-def cast_to_base_dtypes(base: Tensors, new: Tensors) -> dict[str, Array]:
-    """Cast the trained tensors to the dtypes of the base model.
+def cast_to_base_dtypes(base: AnyTensors, new: AnyTensors) -> dict[str, Array]:
+    """Cast the trained tensors to the dtypes of the base model, in memory.
 
     Raises:
         NonFiniteError: If a value is NaN or infinity, or overflows its dtype.
     """
-    converted = {}
-    for name, array in new.items():
-        with np.errstate(over="ignore"):
-            typed = array.astype(base[name].dtype, copy=False)
-        if not np.isfinite(typed).all():
-            raise NonFiniteError(
-                f"after training {name!r} holds NaN or infinity, so no update is submitted; "
-                "lower the learning rate, or check the data for such values"
-            )
-        converted[name] = typed
-    return converted
-
-
-def is_f16_saturated(difference: Array) -> bool:
-    """Return whether an F16 delta saturated at the largest value of that type."""
-    if difference.dtype != np.float16:
-        return False
-    return bool((np.abs(difference) == np.finfo(np.float16).max).any())
+    return to_arrays(checked_update(as_views(base), as_views(new)))
 
 
 def quantize_deltas(
-    base: Tensors, new: Tensors, kind: str, measured: Container[str] = ()
+    base: AnyTensors, new: AnyTensors, kind: str, measured: Container[str] = ()
 ) -> tuple[dict[str, Array], dict[str, str]]:
-    """Return the quantized deltas from the base model, and the metadata to decode them.
-
-    Args:
-        base: The round's model.
-        new: The trained tensors, all finite.
-        kind: `F16`, or `I8` for one byte per value with a scale per tensor.
-        measured: Tensors whose deltas are rounded toward zero, such as variances, which could
-            otherwise become negative.
-    """
-    deltas: dict[str, Array] = {}
-    metadata = {"differences": "true"}
-    for name, array in new.items():
-        change = array.astype(np.float64) - base[name].astype(np.float64)
-        if kind == "F16":
-            limit = float(np.finfo(np.float16).max)
-            half = np.clip(change, -limit, limit).astype(np.float16)
-            overshoots = (np.abs(half) > np.abs(change)) & (name in measured)
-            deltas[name] = np.where(overshoots, np.nextafter(half, np.float16(0)), half)
-            continue
-        max_abs = min(np.abs(change).max(initial=0.0), _MAX_MAGNITUDE)
-        max_abs, to_integer = (
-            (max_abs * ROUNDING_MARGIN, np.trunc) if name in measured else (max_abs, np.rint)
-        )
-        step = float(np.float32(max_abs / _MAX_INT8)) or 1.0
-        deltas[name] = to_integer(np.clip(change / step, -_MAX_INT8, _MAX_INT8)).astype(np.int8)
-        metadata[f"scale.{name}"] = repr(step)
-    return deltas, metadata
+    """Return the result of `stream_deltas` in memory; ``measured`` is its ``non_trainable``."""
+    deltas, metadata = stream_deltas(as_views(base), as_views(new), kind, measured)
+    return to_arrays(deltas), metadata

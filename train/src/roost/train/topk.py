@@ -3,16 +3,33 @@
 import math
 import os
 import re
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
-from roost.train.model_files import Array, Tensors, write_model
-from roost.train.tensor_exchange import ROUNDING_MARGIN
-from safetensors import SafetensorError, safe_open
+from roost.train.errors import InvalidModelError
+from roost.train.model_files import open_model, read_metadata, write_model
+from roost.train.quantization import MAX_INT8, ROUNDING_MARGIN, to_int8
+from roost.train.stored_tensors import TensorSpool
+from roost.train.tensors import (
+    BLOCK_SIZE,
+    AnyTensors,
+    Array,
+    ComputedTensor,
+    Tensor,
+    Views,
+    as_views,
+    map_blocks,
+    max_magnitude,
+    subtract,
+    to_arrays,
+    zeros,
+)
+from safetensors import SafetensorError
 
-_MAX_INT8 = 127
+_FLOAT32 = np.dtype(np.float32)
+_HALF_BITS = 16
 _MAX_INDEX_GAP = 127
 _BEFORE, _AFTER = "before.", "after."
 
@@ -29,31 +46,32 @@ class ResidualStore:
     file: Path
     uri: str
 
-    def read(self, like: Tensors) -> dict[str, Array]:
+    def read(self, like: AnyTensors) -> dict[str, Array]:
+        """Read the residuals that ``open`` returns into memory."""
+        return to_arrays(self.open(like))
+
+    def open(self, like: AnyTensors) -> dict[str, Tensor]:
         """Return the unsent deltas to add to the next update; zeros where none match.
 
         If the last update had the same base version, it was never aggregated, so the residual from
         before that update is used. If it had a later base version, the model was restarted or the
         site restored, so the residual is discarded.
         """
-        residuals = {name: np.zeros(array.shape, np.float32) for name, array in like.items()}
-        if self.file.exists():
-            try:
-                with safe_open(self.file, "np") as reader:
-                    last_uri = (reader.metadata() or {}).get("uri", "")
-                    if _version(last_uri) > _version(self.uri):
-                        return residuals
-                    is_retry = last_uri == self.uri
-                    for name, zeros in residuals.items():
-                        key = f"{_BEFORE if is_retry else _AFTER}{name}"
-                        if key in reader.keys():  # noqa: SIM118 - it is no dictionary
-                            stored = reader.get_tensor(key)
-                            residuals[name] = stored if stored.shape == zeros.shape else zeros
-            except SafetensorError:
-                return residuals
+        residuals = {name: zeros(tensor.shape) for name, tensor in like.items()}
+        try:
+            last_uri, stored = read_metadata(self.file).get("uri", ""), open_model(self.file)
+        except (FileNotFoundError, SafetensorError, InvalidModelError, ValueError):
+            return residuals
+        if _version(last_uri) > _version(self.uri):
+            return residuals
+        prefix = _BEFORE if last_uri == self.uri else _AFTER
+        for name in like:
+            tensor = stored.get(f"{prefix}{name}")
+            if tensor is not None and tensor.shape == like[name].shape:
+                residuals[name] = tensor
         return residuals
 
-    def write(self, before: Tensors, after: Tensors) -> None:
+    def write(self, before: AnyTensors, after: AnyTensors) -> None:
         """Store the unsent deltas (residuals) as they were before and after this update."""
         os.makedirs(self.file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
         tensors = {
@@ -84,59 +102,147 @@ class TopKUpdate:
 
 
 def encode_top_k(
-    base: Tensors, new: Tensors, share: float, rest: Tensors, measured: Container[str] = ()
+    base: AnyTensors, new: AnyTensors, share: float, rest: AnyTensors, measured: Container[str] = ()
 ) -> TopKUpdate:
+    """Return the result of `stream_top_k` in memory; ``measured`` is its ``non_trainable``."""
+    sent, metadata, residuals = stream_top_k(
+        as_views(base), as_views(new), share, as_views(rest), measured
+    )
+    return TopKUpdate(to_arrays(sent), metadata, to_arrays(residuals))
+
+
+def stream_top_k(
+    base: Views,
+    new: Views,
+    share: float,
+    residuals: Views,
+    non_trainable: Container[str] = (),
+    folder: Path | None = None,
+) -> tuple[dict[str, Tensor], dict[str, str], dict[str, Tensor]]:
     """Encode the largest deltas of each tensor, in the same way as the training guest.
 
     Args:
         base: The round's model.
         new: The trained tensors, all finite.
         share: The fraction of deltas to send, from 0 to 1.
-        rest: The residual of earlier updates, which is added to the deltas.
-        measured: Tensors to send in full, such as variances, which a residual could make negative.
+        residuals: The residuals of earlier updates, which are added to the deltas.
+        non_trainable: AnyTensors to send in full, such as variances, which a residual could make
+            negative.
+        folder: The folder for the temporary file that holds the encoded tensors.
+
+    Returns:
+        The encoded tensors, the metadata needed to decode them, and the new residuals. The
+        residuals are computed from the arguments when they are read.
     """
-    sent, residuals, metadata = {}, {}, {"differences": "true"}
-    for name, array in new.items():
-        change = (array.astype(np.float64) - base[name].astype(np.float64)).astype(np.float32)
-        with np.errstate(over="ignore"):
-            total = np.add(change, rest[name], dtype=np.float32).reshape(-1)
-        if is_dense := name in measured:
-            total = change.reshape(-1).copy()
-        total[~np.isfinite(total)] = 0
-        max_abs = np.abs(total).max(initial=0) * np.float32(ROUNDING_MARGIN if is_dense else 1)
-        step = np.float32(max_abs / np.float32(_MAX_INT8)) or np.float32(1)
-        indices = _top_indices(
-            np.abs(total), total.size if is_dense else math.ceil(share * total.size)
-        )
-        scaled = np.clip(total[indices] / step, -_MAX_INT8, _MAX_INT8)
-        steps = (np.trunc if is_dense else np.rint)(scaled).astype(np.int8)
-        indices, steps = indices[steps != 0], steps[steps != 0]
-        total[indices] -= steps * step
-        if is_dense:
-            total[:] = 0
-        sent[name], residuals[name] = _encode_pairs(indices, steps), total.reshape(array.shape)
-        metadata[f"scale.{name}"] = repr(float(step))
-        metadata[f"shape.{name}"] = ",".join(map(str, array.shape))
-    return TopKUpdate(sent, metadata, residuals)
+    spool = TensorSpool(folder)
+    sent, unsent, metadata = {}, {}, {"differences": "true"}
+    for name, tensor in new.items():
+        change, is_dense = subtract(tensor, base[name]).astype(_FLOAT32), name in non_trainable
+        terms = (change,) if is_dense else (change, residuals[name])
+        selection = _Selection(map_blocks(_finite_sum, _FLOAT32, *terms), share, is_dense=is_dense)
+        sent[name] = spool.add_rows(selection.rows(), np.dtype(np.int8), 2)
+        unsent[name] = selection.residual()
+        metadata[f"scale.{name}"] = repr(float(selection.step))
+        metadata[f"shape.{name}"] = ",".join(map(str, tensor.shape))
+    return sent, metadata, unsent
 
 
-def _top_indices(sizes: Array, wanted: int) -> Array:
-    """Return the indices of the largest values, in ascending order, for top-k selection.
+def _finite_sum(change: Array, residual: Array | None = None) -> Array:
+    with np.errstate(over="ignore"):
+        total = change if residual is None else np.add(change, residual, dtype=np.float32)
+    total[~np.isfinite(total)] = 0
+    return total
 
-    ``wanted`` is the number of indices. Ties go to the first.
+
+class _Selection:
+    """The largest deltas of one tensor. Among equal magnitudes, the first ones are selected.
+
+    Args:
+        total: The float32 deltas, including the residual. Each read returns a new array.
+        share: The fraction to select.
+        is_dense: Whether to select all of them, round toward zero and leave no residual.
     """
-    if not wanted:
-        return np.zeros(0, np.int64)
-    threshold = np.partition(sizes, sizes.size - wanted)[sizes.size - wanted]
-    chosen = sizes > threshold
-    equal = np.flatnonzero(sizes == threshold)
-    chosen[equal[: wanted - np.count_nonzero(chosen)]] = True
-    return np.flatnonzero(chosen)
+
+    def __init__(self, total: Tensor, share: float, *, is_dense: bool) -> None:
+        self._total = total
+        self._is_dense = is_dense
+        wanted = total.size if is_dense else math.ceil(share * total.size)
+        largest, self._threshold, ties = _find_threshold(total, wanted)
+        largest *= np.float32(ROUNDING_MARGIN if is_dense else 1)
+        self.step = np.float32(largest / np.float32(MAX_INT8)) or np.float32(1)
+        # The number of values equal to the threshold that remain to be selected, by block start.
+        self._ties = {0: ties}
+
+    def rows(self) -> Iterator[Array]:
+        """Yield the encoded rows, one block at a time."""
+        previous = -1
+        for start, stop in self._total.ranges():
+            indices, steps = self._select(self._total.read(start, stop), start)
+            if indices.size:
+                yield _encode_pairs(indices + start, steps, previous)
+                previous = start + int(indices[-1])
+
+    def residual(self) -> Tensor:
+        """Return a view of the unsent deltas. Call this after ``rows`` is exhausted."""
+        shape = self._total.shape
+        return zeros(shape) if self._is_dense else ComputedTensor(_FLOAT32, shape, self._unsent)
+
+    def _unsent(self, start: int, stop: int) -> Array:
+        first, blocks = start - start % BLOCK_SIZE, []
+        for offset in range(first, stop, BLOCK_SIZE):
+            block = self._total.read(offset, min(offset + BLOCK_SIZE, self._total.size))
+            indices, steps = self._select(block, offset)
+            block[indices] -= steps * self.step
+            blocks.append(block)
+        return np.concatenate(blocks)[start - first : stop - first]
+
+    def _select(self, block: Array, start: int) -> tuple[Array, Array]:
+        """Return the indices and quantized values of a block's selected, nonzero deltas."""
+        magnitudes = np.abs(block)
+        chosen = magnitudes > self._threshold
+        equal = np.flatnonzero(magnitudes == self._threshold)[: self._ties[start]]
+        chosen[equal] = True
+        self._ties[start + block.size] = self._ties[start] - equal.size
+        indices = np.flatnonzero(chosen)
+        steps = to_int8(self.step, self._is_dense, block[indices])
+        return indices[steps != 0], steps[steps != 0]
 
 
-def _encode_pairs(indices: Array, steps: Array) -> Array:
+def _find_threshold(total: Tensor, wanted: int) -> tuple[np.float32, np.float32, int]:
+    """Find the smallest of the ``wanted`` largest magnitudes, exactly.
+
+    Returns:
+        The largest magnitude, the threshold, and how many values equal to it are wanted.
+    """
+    if not 0 < wanted < total.size:
+        return np.float32(max_magnitude(total)), np.float32(-1 if wanted else np.inf), 0
+    if total.size <= BLOCK_SIZE:
+        magnitudes = np.abs(total.read(0, total.size))
+        threshold = np.partition(magnitudes, total.size - wanted)[total.size - wanted]
+        return magnitudes.max(), threshold, wanted - int(np.count_nonzero(magnitudes > threshold))
+    # Radix selection: magnitudes sort like their bit patterns, so find each half by counting.
+    largest, counts = np.float32(0), np.zeros(2**_HALF_BITS, np.int64)
+    for magnitudes in map(np.abs, total.blocks()):
+        largest = max(largest, magnitudes.max())
+        counts += np.bincount(magnitudes.view(np.int32) >> _HALF_BITS, minlength=counts.size)
+    high, wanted = _find_bucket(counts, wanted)
+    counts[:] = 0
+    for magnitudes in map(np.abs, total.blocks()):
+        bits = magnitudes.view(np.int32)
+        counts += np.bincount(bits[bits >> _HALF_BITS == high] & 0xFFFF, minlength=counts.size)
+    low, wanted = _find_bucket(counts, wanted)
+    return largest, np.int32(high << _HALF_BITS | low).view(np.float32), wanted
+
+
+def _find_bucket(counts: Array, rank: int) -> tuple[int, int]:
+    """Return the histogram bucket of the ``rank``-th largest value, and its rank in the bucket."""
+    bucket = counts.size - 1 - int(np.searchsorted(np.cumsum(counts[::-1]), rank))
+    return bucket, rank - int(counts[bucket + 1 :].sum())
+
+
+def _encode_pairs(indices: Array, steps: Array, previous: int) -> Array:
     """Encode (index gap, value) rows, bridging long gaps with filler rows of value 0."""
-    gaps = np.diff(indices, prepend=-1)
+    gaps = np.diff(indices, prepend=previous)
     fillers = (gaps - 1) // _MAX_INDEX_GAP
     rows = np.zeros((len(indices) + int(fillers.sum()), 2), np.int8)
     rows[:, 0] = _MAX_INDEX_GAP

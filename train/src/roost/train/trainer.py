@@ -18,10 +18,10 @@ from typing import Any, TypeVar
 from roost.train.checkpoint_state import StateAccessors, state_of, state_of_estimator
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
+from roost.train.initial_model import InitialModel
 from roost.train.model import Model
 from roost.train.model_binding import ModelVariableBinding, caller_frame
 from roost.train.model_detection import as_model, is_torch_module
-from roost.train.model_files import Array
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
 from roost.train.partitioning import dirichlet_partition, iid_partition, parse_shard
@@ -37,6 +37,7 @@ from roost.train.scikit import (
     restore_partial_fit,
 )
 from roost.train.tasks import Task, TaskSource
+from roost.train.tensors import as_views
 
 Data = TypeVar("Data")
 Measuring = TypeVar("Measuring", bound=EvaluateFunction)
@@ -139,8 +140,8 @@ class Trainer:
         self.open: Round | None = None
         self._left_round = False
         self._has_own_data = False
-        # The untrained model, which a later task in a loop over rounds may request again.
-        self._initial_tensors: dict[str, Array] | None = None
+        self._initial_model = InitialModel()
+        self._is_looping = False
         self.settings = Settings(self._settings)
 
     @property
@@ -202,6 +203,7 @@ class Trainer:
         Yields:
             The round's hyperparameters.
         """
+        self._is_looping = True
         while True:
             round_ = self.round(
                 model,
@@ -429,11 +431,18 @@ class Trainer:
 
         A task that needs no training is completed here.
         """
-        if self._initial_tensors is None:
-            self._initial_tensors = participation.shared_tensors()
+        initial = self._initial_model
         if task.base is None:
-            participation.submit_initial_model(self._initial_tensors)
+            fresh = initial.saved() if initial.is_overwritten else participation.shared_views()
+            participation.submit_initial_model(fresh)
             return None
+        if not initial.is_overwritten and self._tasks.stays_loaded:
+            initial.save(
+                participation.shared_views(),
+                participation.folder,
+                expects_more_tasks=self._is_looping or task.is_evaluation,
+            )
+        initial.is_overwritten = True
         participation.load()
         if self._evaluate is not None:
             participation.evaluate_base(self._evaluate)
@@ -562,7 +571,7 @@ class Round:
         if is_estimator(current):
             return state_of_estimator(current)
         adapter = as_model(current, keep_frozen=self._keep_frozen, put=put)
-        return StateAccessors(adapter.tensors, adapter.load)
+        return StateAccessors(adapter.views, lambda saved: adapter.assign(as_views(saved)))
 
     def _begin(self) -> None:
         assert self._binding is not None
@@ -602,7 +611,7 @@ class Round:
 
 
 def _shapes(model: Model) -> dict[str, tuple[int, ...]]:
-    return {name: array.shape for name, array in model.tensors().items()}
+    return {name: tensor.shape for name, tensor in model.views().items()}
 
 
 def _print(event: Mapping[str, Any]) -> None:

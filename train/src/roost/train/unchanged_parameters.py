@@ -1,11 +1,14 @@
 """Detection of parameters that training left unchanged, and hints at the cause."""
 
+import zlib
 from collections.abc import Collection
 
 import numpy as np
-from roost.train.model_files import Array, Tensors
+from roost.train.dtypes import BF16
+from roost.train.tensors import AnyTensors, Tensor, Views, are_equal, as_tensor
 
 _MAX_NAMES_SHOWN = 3
+_CHECKSUM_HEAD_BYTES = 4096
 UnchangedDiagnosis = tuple[list[str], str]
 """Names of unchanged parameters, and the likely cause."""
 RESUMED_HINT = (
@@ -19,27 +22,51 @@ OTHER_MODEL_HINT = (
     "`fl.round(Net())` and `fit(Net())` create two"
 )
 """The default hint for a model that is unchanged although the script trained."""
+BF16_HINT = (
+    "bfloat16 also rounds away steps below about 0.3% of a value, so a higher learning rate or "
+    "training in float32 may help"
+)
+"""A further cause of unchanged bfloat16 parameters."""
+ROUNDED_AWAY_MESSAGE = (
+    "this round's whole change was lost in rounding: the global model is bfloat16, which drops "
+    "changes below about 0.3% of a value. Train longer in each round, raise the learning rate, or "
+    "start a new model in float32"
+)
 
 
-def find_unchanged(base: Tensors, new: Tensors) -> list[str]:
+def find_unchanged(base: AnyTensors, new: AnyTensors) -> list[str]:
     """Return the names of the tensors that still equal the base model's."""
-    return [name for name, array in new.items() if _is_same(base[name], array)]
+    return [name for name in new if _is_same(as_tensor(base[name]), as_tensor(new[name]))]
 
 
-def _is_same(base: Array, new: Array) -> bool:
+def _is_same(base: Tensor, new: Tensor) -> bool:
     """Compare tensors, allowing for a script's model with lower precision than the round's."""
-    with np.errstate(over="ignore"):
-        typed = base.astype(new.dtype, copy=False)
-    return np.array_equal(typed, new) or np.array_equal(_as_bf16(typed), new)
+    typed = base.astype(new.dtype)
+    # A float32 array may hold values that passed through bfloat16.
+    return are_equal(typed, new) or (new.dtype == np.float32 and are_equal(typed.astype(BF16), new))
 
 
-def _as_bf16(array: Array) -> Array:
-    """Round a float32 array to BF16 precision; return other dtypes unchanged."""
-    if array.dtype != np.float32:
-        return array
-    bits = np.ascontiguousarray(array).view(np.uint32)
-    rounded = (bits + 0x7FFF + ((bits >> 16) & 1)) & 0xFFFF0000
-    return rounded.astype(np.uint32).view(np.float32)
+def is_rounded_away(base: Views, changed: Views) -> bool:
+    """Return whether there are changed tensors, and rounding to a BF16 base undoes all changes."""
+    return bool(changed) and all(
+        base[name].dtype == BF16 and are_equal(base[name], tensor.astype(BF16))
+        for name, tensor in changed.items()
+    )
+
+
+def quick_checksum(tensor: Tensor) -> int:
+    """Return a checksum that detects accidental changes, at the speed of reading memory.
+
+    It covers the sum of each block's 64-bit words, and the exact bytes at both ends of the block.
+    """
+    checksum = 0
+    for block in tensor.blocks():
+        content = block.view(np.uint8)
+        whole_words = content.size - content.size % 8
+        total = content[:whole_words].view(np.uint64).sum()
+        for part in (total, content[:_CHECKSUM_HEAD_BYTES], content[whole_words:]):
+            checksum = zlib.crc32(part.tobytes(), checksum)
+    return checksum
 
 
 def format_names(names: Collection[str]) -> str:
