@@ -122,7 +122,7 @@ def test_a_module_that_was_not_trained_is_told(
 
 @pytest.mark.parametrize("name", ["bfloat16", "float16", "float32", "float64"])
 def test_each_type_comes_back(torch: Any, name: str) -> None:
-    """BF16 travels as float32, which holds all its numbers."""
+    """As a NumPy array, BF16 is float32, which holds all its values."""
     module = net(torch).to(getattr(torch, name))
     before = {key: value.clone() for key, value in module.state_dict().items()}
     tensors = {key: array.copy() for key, array in as_model(module).tensors().items()}

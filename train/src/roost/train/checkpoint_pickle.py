@@ -63,7 +63,7 @@ class _Unpickler(pickle.Unpickler):
         super().__init__(stream)
         self._open = partial(file.absolute().open, "rb", buffering=0)
         self._loaded: dict[int, Any] = {}
-        with self._open() as content:
+        with file.open("rb") as content:
             content.seek(-_POSITION_BYTES, os.SEEK_END)
             self._position = int.from_bytes(content.read(), "little")
 

@@ -35,6 +35,14 @@ class Model(ABC):
         """
         return {}
 
+    def metadata(self, *, is_complete: bool) -> dict[str, str]:  # noqa: ARG002 - some need it
+        """Return library-specific metadata for version 0.
+
+        Args:
+            is_complete: Whether ``keep`` excludes no tensor from that version.
+        """
+        return {}
+
     def evaluation_context(self) -> AbstractContextManager[None]:
         """Return a context manager that undoes the side effects of an evaluation."""
         return nullcontext()

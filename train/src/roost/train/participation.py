@@ -12,6 +12,7 @@ import numpy as np
 from roost.train.base_model import BaseModel
 from roost.train.dtypes import BF16
 from roost.train.errors import UsageError
+from roost.train.hugging_face import ADAPTER_CONFIG
 from roost.train.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.model import Model
 from roost.train.model_files import read_metadata, write_model, write_update
@@ -116,6 +117,8 @@ class Participation:
         frozen = self._model.fingerprint(self._local_tensors.has)
         digests = {_CLASSES: classes_digest(self._model.classes()), _FROZEN: frozen}
         metadata = {name: digest for name, digest in digests.items() if digest}
+        has_local = any(map(self._local_tensors.has, self._script_tensors()))
+        metadata |= self._model.metadata(is_complete=not has_local)
         metadata[_NON_TRAINABLE] = json.dumps(sorted(self._non_trainable(fresh)))
         write_model(self._task.outputs / "model", checked_initial_model(as_views(fresh)), metadata)
 
@@ -142,7 +145,8 @@ class Participation:
         check_classes(self._classes, self._model.classes(), self._uri)
         check_shapes_match(base, sent, self._uri)
         check_tied(base, self._model.tied(), self._uri)
-        check_frozen(made_with, frozen, self._uri, self._proplet_id)
+        if made_with or ADAPTER_CONFIG not in metadata:  # a pushed adapter has no fingerprint
+            check_frozen(made_with, frozen, self._uri, self._proplet_id)
         local = self._local_tensors.open(own)
         del own, sent  # they would keep replaced arrays alive
         self._model.assign({**local, **base})

@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from roost.train.checkpoint_names import match_checkpoint_names
 from roost.train.errors import InvalidModelError
+from roost.train.hugging_face import config_metadata, match_checkpoint_names
 from roost.train.model import StreamingModel
 from roost.train.tensors import Tensor, Views
 from roost.train.torch_tensors import TorchTensor, to_torch
@@ -64,6 +64,11 @@ class TorchModel(StreamingModel):
         """Match the names of a Hugging Face checkpoint, as ``from_pretrained`` does."""
         own = set(map(_strip_compile_prefix, self._module.state_dict()))
         return match_checkpoint_names(self._module, own, stored)
+
+    def metadata(self, *, is_complete: bool) -> dict[str, str]:
+        """Return the configuration files of a Hugging Face module."""
+        has_local = any(map(self._is_device_local, self._module.parameters()))
+        return config_metadata(self._module, is_complete=is_complete and not has_local)
 
     @contextmanager
     def evaluation_context(self) -> Iterator[None]:

@@ -73,7 +73,7 @@ class TensorSpool:
         if folder is not None:
             with suppress(OSError):
                 folder.mkdir(parents=True, exist_ok=True)
-        usable = folder if folder is not None and os.access(folder, os.W_OK) else None
+        usable = str(folder) if folder is not None and os.access(folder, os.W_OK) else None
         self._file = tempfile.SpooledTemporaryFile(_MAX_SPOOL_MEMORY, dir=usable)  # noqa: SIM115 - closed below
         weakref.finalize(self, self._file.close)
 
