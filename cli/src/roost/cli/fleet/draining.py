@@ -57,6 +57,9 @@ def format_drain_status(presence: Presence) -> str:
     name = presence.proplet_id
     if not presence.draining:
         return f"{name} accepts tasks"
+    if presence.serving and presence.unfinished == presence.serving:
+        count = format_count(len(presence.serving), "task")
+        return f"{name} accepts no new tasks; the outputs of {count} have yet to be read from it"
     if unfinished := presence.unfinished:
         task_ids = ", ".join(unfinished[:_MAX_TASKS_SHOWN]) + (
             ", …" if len(unfinished) > _MAX_TASKS_SHOWN else ""
