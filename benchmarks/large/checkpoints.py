@@ -70,13 +70,14 @@ def simulated(repository: str, rounds: int, folder: Path) -> list[Row]:
 def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path) -> list[Row]:
     """Fine-tune on enrolled devices, with an outage in the first upload unless it is None."""
     checkpoint, name = download(repository), f"{Path(repository).name}, enrolled"
+    size = (checkpoint / "model.safetensors").stat().st_size
     with (
         Deployment(folder) as server,
         ShapedLink(server.tls_port, math.inf, 0, outage_s or 0) as link,
     ):
         if outage_s:
             name += f", outage of {outage_s:g} s"
-            link.up.cut_at = (checkpoint / "model.safetensors").stat().st_size // 2
+            link.up.cut_at = size // 2
         for index in range(DEVICES):
             port = link.port if outage_s and index == 0 else None
             # The snapshot's files are links into the cache.
@@ -88,6 +89,7 @@ def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path)
             (folder / "result").mkdir()
             result = server.pull(folder / "result")
     assert link.outages == bool(outage_s), f"{link.outages} outages happened"
+    assert not outage_s or link.up.sent > 0.9 * rounds * size, "the link was bypassed"
     return [loss_row(name, checkpoint, result), time_row(name, outcomes), *memory_rows(name, usage)]
 
 

@@ -223,8 +223,13 @@ class Deployment:
 
 
 def _environment() -> dict[str, str]:
-    """Return this process's environment without any Roost settings."""
-    return {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
+    """Return this process's environment with default Roost settings, except for mDNS.
+
+    With mDNS, the broker would be advertised on the local network, and a device could bypass its
+    proxy during an outage.
+    """
+    env = {name: value for name, value in os.environ.items() if not name.startswith("ROOST_")}
+    return {**env, "ROOST_MDNS": "off"}
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
