@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 from roost.proplet.adapters.idle_detection import _has_children
+from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
+from roost.proplet.device_resources import DISK_RESERVE_MB
+from roost.proplet.idle.__main__ import reclaimable_disk_mb
 
 
 def test_only_a_process_that_lives_keeps_it_awake() -> None:
@@ -39,3 +42,22 @@ def test_children_are_found_if_the_kernel_does_not_list_them(
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE), monkeypatch.context() as patch:
         patch.setattr(Path, "read_text", missing)
         assert any(_has_children() for _ in range(100))
+
+
+def test_the_idle_process_reports_the_same_free_disk_space(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Cached inputs count as free, so that work is not rejected for their sake (TASK-242)."""
+    free = os.statvfs_result((4096, 2**20, 9000, 1000, 1000, 0, 0, 0, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda _folder: free)
+    cache = InputCache(tmp_path / "cache", tmp_path / "partials")
+    cache.folder.mkdir()
+    with (cache.folder / "input").open("wb") as file:
+        file.truncate(100 * 2**20)
+    disk = {
+        "folder": str(tmp_path),
+        "reserve_mb": DISK_RESERVE_MB,
+        "cache_mb": cache.size_mb(),
+        "step_mb": REPORT_STEP_MB,
+    }
+    assert reclaimable_disk_mb(disk) == cache.reclaimable_disk_mb() == 832

@@ -21,7 +21,6 @@ with gc_paused_for_imports():
     from roost.chassis.logs import LAST_LOG_FILE, copy_logs_to, get_logger
     from roost.chassis.mqtt.packet_loss import PacketLossMeter
     from roost.chassis.service import (
-        PARTIALS_NAME,
         PeriodicTask,
         ServiceComponents,
         ServiceContext,
@@ -282,9 +281,7 @@ def build(
 
 def _create_input_cache(settings: PropletSettings, context: ServiceContext) -> InputCache:
     """Set up the fetcher to request inputs under this proplet's id and to cache the last one."""
-    cache = InputCache(
-        settings.images.absolute() / "last-input", settings.state_dir / PARTIALS_NAME
-    )
+    cache = InputCache.from_settings(settings)
     context.fetcher.reader = settings.proplet_id
     if settings.blobs_dir is None:  # otherwise local Roost services already store it there
         context.fetcher.last = BlobFolder(cache.folder)

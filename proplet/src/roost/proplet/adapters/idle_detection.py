@@ -17,7 +17,9 @@ from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.session import SESSION_EXPIRY_S, Session
 from roost.chassis.service import STORE_NAME, PeriodicTask
 from roost.chassis.storage.store import open_readonly
+from roost.proplet.adapters.input_cache import REPORT_STEP_MB, InputCache
 from roost.proplet.adapters.last_will import clean_shutdown_presence
+from roost.proplet.device_resources import DISK_RESERVE_MB
 from roost.proplet.settings import PropletSettings
 from roost.proplet.worker.process_tree import descendant_pids
 from roost.protocol.task.topics import TELEMETRY
@@ -103,6 +105,12 @@ class IdleWatcher:
             ],
             "telemetry": prefix + TELEMETRY.format(proplet_id=settings.proplet_id),
             "telemetry_s": settings.telemetry_s,
+            "disk": {
+                "folder": str(settings.state_dir.absolute()),
+                "reserve_mb": DISK_RESERVE_MB,
+                "cache_mb": InputCache.from_settings(settings).size_mb(),
+                "step_mb": REPORT_STEP_MB,
+            },
             "files": [str(file.absolute()) for file in files],
             "lock": str(settings.state_dir.absolute() / "lock"),
             "until": until,

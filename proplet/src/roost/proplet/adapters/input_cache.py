@@ -7,11 +7,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.service import PARTIALS_NAME
 from roost.proplet.device_resources import disk_available_mb
+from roost.proplet.settings import PropletSettings
 
 MAX_UNUSED_S: Final = 7 * 86_400.0
 _MB: Final = 1024 * 1024
-_REPORT_STEP_MB: Final = 64
+REPORT_STEP_MB: Final = 64
 """The granularity of the reported free space, which must not reveal the sizes of tasks' files."""
 
 
@@ -26,6 +28,11 @@ class InputCache:
 
     folder: Path
     partials: Path
+
+    @classmethod
+    def from_settings(cls, settings: PropletSettings) -> "InputCache":
+        """Return the cache of a proplet."""
+        return cls(settings.images.absolute() / "last-input", settings.state_dir / PARTIALS_NAME)
 
     def evict(self, unused_since: float | None = None) -> bool:
         """Delete the inputs that no task is using, and return whether there were any.
@@ -42,15 +49,18 @@ class InputCache:
                     evicted = True
         return evicted
 
+    def size_mb(self) -> int:
+        """Return the MiB that deleting the unused inputs and interrupted downloads would free."""
+        files = (*_unlinked_files(self.folder), *_unlinked_files(self.partials))
+        return sum(status.st_size for _, status in files) // _MB
+
     def reclaimable_disk_mb(self) -> int | None:
         """Return the MiB available to tasks, counting the cache as free; None if unknown."""
-        files = (*_unlinked_files(self.folder), *_unlinked_files(self.partials))
         try:
-            available_mb = disk_available_mb(self.partials.parent)
+            total_mb = disk_available_mb(self.partials.parent) + self.size_mb()
         except OSError:
             return None
-        total_mb = available_mb + sum(status.st_size for _, status in files) // _MB
-        return total_mb - total_mb % _REPORT_STEP_MB
+        return total_mb - total_mb % REPORT_STEP_MB
 
 
 def _unlinked_files(folder: Path) -> Iterator[tuple[Path, os.stat_result]]:

@@ -99,9 +99,19 @@ def modification_times(files: list[str]) -> list[int]:
     return [os.stat(file).st_mtime_ns if os.path.exists(file) else 0 for file in files]  # noqa: PTH110, PTH116
 
 
+def reclaimable_disk_mb(disk: dict[str, Any]) -> int:
+    """Return the MiB available to tasks, as ``InputCache`` does without being imported here."""
+    status = os.statvfs(disk["folder"])
+    free_mb = status.f_bavail * status.f_frsize // 2**20
+    total_mb: int = max(0, free_mb - disk["reserve_mb"]) + disk["cache_mb"]
+    return total_mb - total_mb % int(disk["step_mb"])
+
+
 def publish_telemetry(client: IdleClient, config: dict[str, Any]) -> None:
     """Publish telemetry in the same format as the full proplet."""
     stats = {name: value for name, value in read_host_stats().items() if value is not None}
+    if "disk" in config:  # An earlier release's handover file lacks it.
+        stats["disk_free_mb"] = reclaimable_disk_mb(config["disk"])
     properties = Properties(PacketTypes.PUBLISH)  # type: ignore[no-untyped-call]
     properties.MessageExpiryInterval = int(config["telemetry_s"] * _SAMPLES_KEPT)
     timing = {"clock": round(time.time()), "period_s": config["telemetry_s"]}
