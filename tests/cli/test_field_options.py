@@ -109,7 +109,10 @@ def test_each_field_of_a_rounds_policy_has_an_option(group: click.Group) -> None
 def test_each_field_of_a_rounds_policy_can_be_said_in_python() -> None:
     """Under the name that it has there."""
     said: Any = dict.fromkeys(Policy.__annotations__, ())
-    assert set(RoundPolicy.model_fields) - set(round_options_to_fields(said)) == {"max_samples"}
+    assert set(RoundPolicy.model_fields) - set(round_options_to_fields(said)) == {
+        "max_samples",
+        "deadline_s",
+    }
 
 
 def test_each_field_of_a_task_request_has_an_option() -> None:

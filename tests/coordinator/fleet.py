@@ -7,9 +7,9 @@ from typing import Any
 from roost.chassis.effects import Publish
 from roost.coordinator.core.effects import ReadClock
 from roost.coordinator.core.events import (
-    DevicePowerChanged,
     ExperimentRequested,
     PropletPresenceReceived,
+    TelemetryReceived,
     WallClockRead,
 )
 from roost.coordinator.core.external_state import PropletCapabilities
@@ -66,7 +66,7 @@ class Fleet(World):
 
     def feel(self, who: str, **power: bool) -> None:
         """Let a device say what it runs on."""
-        self.happen(DevicePowerChanged(self.now, who, PowerState(**power)))
+        self.happen(TelemetryReceived(self.now, who, PowerState(**power)))
 
     def wake(self, *names: str, **card: Any) -> "Fleet":
         """Connect, and hear all that the broker keeps."""

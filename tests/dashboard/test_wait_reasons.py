@@ -233,6 +233,6 @@ def test_a_bar_for_each_device(
     assert harness.get("now")["at_work"]["r"] == {
         "done": (done or 0.0) / 2,
         "text": "0 of 2 updates received",
-        "devices": [{"proplet": "p", "done": done, "text": text, "waits": None}],
+        "devices": [{"proplet": "p", "done": done, "text": text, "waits": None, "transfer": None}],
         "more": 0,
     }

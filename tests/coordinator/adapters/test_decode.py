@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from typing import Any
 
 import msgpack
 import numpy as np
@@ -9,7 +10,6 @@ import pytest
 from roost.coordinator.adapters.message_decoding import SUBSCRIPTIONS
 from roost.coordinator.core.effects import DropSpools
 from roost.coordinator.core.events import (
-    DevicePowerChanged,
     ExperimentRequested,
     ExperimentStopRequested,
     ModelAdoptionRequested,
@@ -21,6 +21,7 @@ from roost.coordinator.core.events import (
     RoundRequested,
     RoundRequestInvalid,
     TaskStateChanged,
+    TelemetryReceived,
     UpdateArrived,
     UpdateUnreadable,
 )
@@ -348,13 +349,13 @@ def test_telemetry_is_news_only_if_it_changes_who_can_be_invited(harness: Adapte
 
     assert told(b'{"load":0.5}') is None
     assert told(b'{"battery":55}') is None
-    assert told(b'{"battery":19.5}') == DevicePowerChanged(5.0, "p", PowerState(low=True))
+    assert told(b'{"battery":19.5}') == TelemetryReceived(5.0, "p", PowerState(low=True))
     assert told(b'{"battery":12,"load":1}') is None
     charging = PowerState(low=True, charging=True)
-    assert told(b'{"battery":12,"on_power":true}') == DevicePowerChanged(5.0, "p", charging)
-    assert told(b'{"on_power":false}') == DevicePowerChanged(5.0, "p", PowerState(unplugged=True))
-    assert told(b'{"readiness":"standby"}') == DevicePowerChanged(5.0, "p", PowerState(paused=True))
-    assert told(b'{"battery":null}') == DevicePowerChanged(5.0, "p", PowerState())
+    assert told(b'{"battery":12,"on_power":true}') == TelemetryReceived(5.0, "p", charging)
+    assert told(b'{"on_power":false}') == TelemetryReceived(5.0, "p", PowerState(unplugged=True))
+    assert told(b'{"readiness":"standby"}') == TelemetryReceived(5.0, "p", PowerState(paused=True))
+    assert told(b'{"battery":null}') == TelemetryReceived(5.0, "p", PowerState())
 
 
 def test_a_device_is_hot_or_busy_by_its_own_measure(harness: AdapterHarness) -> None:
@@ -367,9 +368,22 @@ def test_a_device_is_hot_or_busy_by_its_own_measure(harness: AdapterHarness) -> 
     resources = {"cpus": 2, "memory_mb": 1, "arch": "x"}
     card = {"proplet_id": "p", "status": "online", "boot_id": "b", "resources": resources}
     said(harness, "proplets/p/presence", json.dumps(card).encode())
-    assert told(b'{"load":2.0}') == DevicePowerChanged(5.0, "p", PowerState(busy=True))
-    assert told(b'{"load":1.9,"thermal":"fair"}') == DevicePowerChanged(5.0, "p", PowerState())
-    assert told(b'{"load":1,"thermal":"serious"}') == DevicePowerChanged(
+    assert told(b'{"load":2.0}') == TelemetryReceived(5.0, "p", PowerState(busy=True))
+    assert told(b'{"load":1.9,"thermal":"fair"}') == TelemetryReceived(5.0, "p", PowerState())
+    assert told(b'{"load":1,"thermal":"serious"}') == TelemetryReceived(
         5.0, "p", PowerState(hot=True)
     )
     assert told(b'{"load":1,"thermal":"critical"}') is None
+
+
+def test_telemetry_reports_transfers_and_coarse_disk_space(harness: AdapterHarness) -> None:
+    """Small changes in free space cause no event; an upload hides a download (ROUND-124)."""
+
+    def decode(**fields: object) -> Any:
+        return said(harness, "proplets/p-1/telemetry", json.dumps(fields).encode())
+
+    assert decode(disk_free_mb=10_000).disk_free_mb == 10_240
+    assert decode(disk_free_mb=10_100) is None
+    upload = {"task_id": "r:p-1", "direction": "upload", "bytes": 1, "total": 9, "rate": 1}
+    event = decode(disk_free_mb=10_100, transfers=[upload, {**upload, "direction": "download"}])
+    assert [transfer.direction for transfer in event.transfers] == ["upload"]

@@ -3,7 +3,7 @@
 from collections import Counter
 
 from roost.chassis.effects import Publish
-from roost.coordinator.core.events import DevicePowerChanged
+from roost.coordinator.core.events import TelemetryReceived
 from roost.coordinator.core.planning.client_sampling import (
     PowerState,
     sample_fairly,
@@ -68,7 +68,7 @@ def test_everybody_has_a_turn() -> None:
 
 def power(world: World, who: str, what: PowerState) -> None:
     """Let a device say what it runs on."""
-    world.happen(DevicePowerChanged(world.now, who, what))
+    world.happen(TelemetryReceived(world.now, who, what))
 
 
 def test_a_round_waits_for_batteries() -> None:

@@ -11,11 +11,11 @@ from roost.coordinator.core.effects import FetchModel, PublishModel
 from roost.coordinator.core.events import (
     BaseModelRead,
     BaseModelUnavailable,
-    DevicePowerChanged,
     ExperimentRequested,
     ExperimentStopRequested,
     RequestRejected,
     RollbackRequested,
+    TelemetryReceived,
 )
 from roost.coordinator.core.experiment.lifecycle import TRANSITIONS
 from roost.coordinator.core.external_state import RetentionLimits
@@ -211,7 +211,7 @@ def test_a_failed_round_ends_the_experiment() -> None:
     world.pass_time(30.0)
     state = world.experiment("e")
     assert (state.state, state.rounds_completed) == (ExperimentStatus.FAILED, 0)
-    assert state.message == "round e:0001: failed, timed_out"
+    assert state.message == f"round e:0001: failed, timed_out: {world.outcome('e:0001').message}"
 
 
 def test_a_stop_ends_it_after_the_running_round() -> None:
@@ -279,7 +279,7 @@ def test_a_stop_ends_an_experiment_that_waits() -> None:
     """No round runs whose end it could wait for (EXP-004)."""
     world = lively()
     for who in ("a", "b"):
-        world.happen(DevicePowerChanged(world.now, who, PowerState(hot=True)))
+        world.happen(TelemetryReceived(world.now, who, PowerState(hot=True)))
     begin(world, choose="fair")
     assert "waiting" in (world.experiment("e").message or "")
     world.happen(ExperimentStopRequested(world.now, "e", "enough"))

@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from roost.chassis.effects import Publish
 from roost.coordinator.core.effects import Average, DropSpools, FetchUpdate, Tidy
 from roost.coordinator.core.events import (
-    DevicePowerChanged,
     EvaluationArrived,
     ExperimentStopRequested,
+    TelemetryReceived,
     UpdateArrived,
     UpdateFetchFinished,
     UpdateManifestArrived,
@@ -297,10 +297,10 @@ def test_fair_choice_among_those_who_are_free() -> None:
     run = Async(choose="fair")
     run.arrive("a", 1)
     for who in ("a", "b"):
-        run.world.happen(DevicePowerChanged(run.world.now, who, PowerState(low=True)))
+        run.world.happen(TelemetryReceived(run.world.now, who, PowerState(low=True)))
     run.arrive("b", 1)
     assert "2 of 4 participants have" in (run.world.experiment("e").message or "")
-    run.world.happen(DevicePowerChanged(run.world.now, "b", PowerState(low=False)))
+    run.world.happen(TelemetryReceived(run.world.now, "b", PowerState(low=False)))
     run.waiting = run.world.pass_time(5.0)
     assert run.next_round() == ("b",)
     run.arrive("c", 1)

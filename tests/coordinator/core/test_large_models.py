@@ -52,7 +52,7 @@ def test_a_large_model_is_not_resent_while_it_is_being_stored() -> None:
     assert len(world.of(PublishModel)) == 2
 
 
-@pytest.mark.parametrize(("size", "kept"), [(10**6, 3), (900 * 10**6, 2), (5 * 10**9, 1)])
+@pytest.mark.parametrize(("size", "kept"), [(10**6, 3), (900 * 10**6, 2), (4 * 10**9, 1)])
 def test_files_of_finished_rounds_fit_the_disk_budget(size: int, kept: int) -> None:
     """The oldest go first, and the last round's always stay (ROUND-025)."""
     world = world_with_model_of(size)

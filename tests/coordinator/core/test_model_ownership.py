@@ -191,7 +191,8 @@ def test_an_experiment_on_an_unknown_lineage_fails_with_its_first_round() -> Non
     ]
     world.order_as(RoundStart.decode(start.payload))
     assert world.experiment("e").state is ExperimentStatus.FAILED
-    assert world.experiment("e").message == "round e:0001: failed, unknown_lineage"
+    why = world.outcome("e:0001").message
+    assert world.experiment("e").message == f"round e:0001: failed, unknown_lineage: {why}"
 
 
 def test_what_was_set_aside_is_shown() -> None:

@@ -9,6 +9,7 @@ from roost.cli.options import CommandContext
 from roost.cli.task_formatting import format_rolling_update_note, format_task_progress_values
 from roost.client.formatting.quantities import shorten_digests
 from roost.client.formatting.timestamps import unix_seconds
+from roost.client.formatting.transfers import format_slowest_transfer, format_transfer
 from roost.client.state.entity_summaries import NaturalKey, natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.task_blockers import Blocker
@@ -117,7 +118,7 @@ def format_last_outage(row: Row, now: float) -> str | None:
 
 def round_rows(site: ReadModel, names: Iterable[str] | None = None) -> list[Row]:
     """Return one row per named round, or for all known rounds if `names` is None."""
-    rounds = [site.round(name).fields for name in _names_or_all(site, EntityKind.ROUND, names)]
+    rounds = [_round_fields(site, name) for name in _names_or_all(site, EntityKind.ROUND, names)]
     return [
         {
             name: fields[wire_name]
@@ -126,6 +127,13 @@ def round_rows(site: ReadModel, names: Iterable[str] | None = None) -> list[Row]
         }
         for fields in rounds
     ]
+
+
+def _round_fields(site: ReadModel, round_id: str) -> Row:
+    """Return a round's fields, with its slowest transfer as the message if there is one."""
+    round_ = site.round(round_id)
+    transfer = {"message": format_slowest_transfer(round_.transfers)} if round_.transfers else {}
+    return {**round_.fields, **transfer}
 
 
 def _names_or_all(site: ReadModel, kind: EntityKind, names: Iterable[str] | None) -> Iterable[str]:
@@ -245,6 +253,7 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
             "reason": state.reason,
             "message": state.message
             or held_up(state)
+            or ((transfer := site.transfer(state)) and format_transfer(transfer))
             or ill.get(state.task_id)
             or format_rolling_update_note(state)
             or (None if state.state.final else format_task_progress_values(state) or None),

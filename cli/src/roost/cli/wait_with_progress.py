@@ -1,14 +1,19 @@
 """Progress reporting for a round, experiment or task until it finishes."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
 from roost.cli.errors import CliError
 from roost.cli.output import CommandOutput
-from roost.cli.rounds.progress import RoundReporter, format_metrics_percent
+from roost.cli.rounds.progress import (
+    RoundReporter,
+    format_experiment_transfers,
+    format_metrics_percent,
+)
 from roost.cli.rounds.training_step_summary import format_device_steps, format_step_range
 from roost.cli.task_formatting import format_task_progress
+from roost.client.formatting.transfers import format_transfer
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.participant_failures import failed_participants
 from roost.client.state.status_reader import SendRequest
@@ -30,6 +35,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.topics import EXPERIMENT_START
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.transfers import TransferProgress
 
 _RESPONSE_TIMEOUT_S = 30.0
 _WAITING_TEXT = {
@@ -117,17 +123,24 @@ class ExperimentReporter:
             order=start,
             quiet_s=round_s + _RESPONSE_TIMEOUT_S,
             tell=self.out.note,
+            on_transfers=self._show_status if self.out.shows_status else None,
         ):
             if isinstance(change, RoundComplete):
                 yield change
                 continue
             self._last_state = change
-            number = change.rounds_completed + 1
-            if not change.state.final:
-                progress = append_time_left(
-                    f"round {number:>2} of {self.rounds}", estimate_time_left(change)
-                )
-                self.out.status(f"{progress}: the devices are training …")
+            self._show_status({})
+
+    def _show_status(self, transfers: Mapping[str, TransferProgress]) -> None:
+        state = self._last_state
+        if state is None or state.state.final:
+            return
+        if transfers:
+            self.out.status(format_experiment_transfers(state, transfers))
+            return
+        number = f"round {state.rounds_completed + 1:>2} of {self.rounds}"
+        progress = append_time_left(number, estimate_time_left(state))
+        self.out.status(f"{progress}: the devices are training …")
 
     @property
     def model(self) -> str:
@@ -208,7 +221,15 @@ def wait_for_task(
     """
     reported: str | None = None
     last: TaskState | None = None
-    for last in task_changes(connection, task_id, answer_s, tell=out.note):
+
+    def show_transfer(transfer: TransferProgress) -> None:
+        if transfer.bytes < transfer.total:
+            out.status(f"task {task_id}: {format_transfer(transfer)}")
+        elif last is not None:
+            out.status(format_task_progress(last))
+
+    on_transfer = show_transfer if out.shows_status and not accepted_only else None
+    for last in task_changes(connection, task_id, answer_s, tell=out.note, on_transfer=on_transfer):
         waiting = _WAITING_TEXT.get(last.state)
         if waiting is not None and last.message not in (None, reported):
             reported = last.message  # Report it now: a typo should not cost the whole deadline.

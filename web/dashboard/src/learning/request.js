@@ -27,7 +27,7 @@
 
 /** Fields that are not copied from an earlier request, because they are specific to it or to its devices. */
 const NOT_COPIED = ["v", "experiment_id", "round_id", "rounds", "participants", "participants_per_round", "k_of_n", "min_updates",
-  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s"];
+  "among", "at_least", "idle", "on_power", "cron", "zone", "within_s", "reserve", "reserve_after_s", "deadline_s"];
 /** Fields that only experiments have. */
 const EXPERIMENT_ONLY = ["choose", "until", "evaluate_every", "test_on", "max_staleness"];
 
@@ -113,7 +113,8 @@ export function buildRequest(values, like) {
 
 /** Return the form's initial values. @param {Record<string, any> | null} like @returns {FormValues} */
 export function initialValues(like) {
-  const { model_uri: model = "", rounds = 10, hyperparams = {}, timeout_s: timeout = "", until, test_on: testOn, on_worse: worse } = like ?? {};
+  const { model_uri: model = "", rounds = 10, hyperparams = {}, timeout_s: seconds = "", deadline_s: limit, until, test_on: testOn, on_worse: worse } = like ?? {};
+  const timeout = limit === undefined ? seconds : ""; // with a hard limit, Roost derived the timeout from the model's size
   const { dataset: data = DEFAULT_DATASET, dp_sgd: noise } = hyperparams;
   const { epochs = "", lr = "", batch_size: batch = "" } = noise ? {} : hyperparams; // with differential privacy, Roost chooses these
   return {

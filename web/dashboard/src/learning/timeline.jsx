@@ -15,6 +15,7 @@ const BAR_LABELS = /** @type {Record<string, string>} */ ({
   waiting: "Queued",
   fetching: "Downloading the model and program",
   training: "Training",
+  uploading: "Uploading its update",
   sent: "Sent its update",
   refused: "Update rejected",
   late: "Too late",
@@ -61,7 +62,7 @@ function Lanes({ timeline, isLive }) {
       </ol>
       <ShowMore shown={limit} total={lanes.length} noun="device" onMore={() => setLimit(limit + 100)} />
       <p class="row text hint">
-        {["waiting", "fetching", "training"].map((phase) => <span key={phase}><i data-state={phase} /> {phase}</span>)}
+        {["waiting", "fetching", "training", ...(lanes.some(({ bars }) => bars.at(-1)?.state === "uploading") ? ["uploading"] : [])].map((phase) => <span key={phase}><i data-state={phase} /> {phase}</span>)}
         {kth && <span><i class="kth" /> {`quorum reached after ${formatDuration(kth.at - from)}`}</span>}
       </p>
     </>

@@ -2,7 +2,7 @@
 
 import time
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -31,6 +31,7 @@ from roost.cli.rounds.progress import (
     format_best_version,
     format_evaluation,
     format_experiment,
+    format_experiment_transfers,
     format_round_outcome,
 )
 from roost.cli.rounds.script_warnings import WarningReporter
@@ -62,6 +63,7 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.topics import EXPERIMENT_START, EXPERIMENT_STATE, MODEL
 from roost.protocol.task.cron import find_misleading_steps
+from roost.protocol.task.transfers import TransferProgress
 from roost.site.output_file import open_output_file
 
 
@@ -285,8 +287,18 @@ def _follow(
     rounds = _RoundReporter(call, connection)
     timeout_s = within_s or call.timeout_s
     latest: ExperimentState | None = None
+
+    def show_transfers(transfers: Mapping[str, TransferProgress]) -> None:
+        if latest is not None:
+            call.out.status(format_experiment_transfers(latest, transfers))
+
     for change in experiment_changes(
-        connection, experiment_id, timeout_s, order=submit, tell=call.out.note
+        connection,
+        experiment_id,
+        timeout_s,
+        order=submit,
+        tell=call.out.note,
+        on_transfers=show_transfers if call.out.shows_status and not detach else None,
     ):
         if isinstance(change, RoundComplete):
             rounds.report(change)
@@ -304,7 +316,7 @@ def _follow(
         if detach:
             break
     assert latest is not None
-    code = _report_outcome(call, connection, latest)
+    code = _report_outcome(call, connection, latest, rounds.last_message)
     if rounds.has_no_metrics:
         call.out.note(
             "No device reported any metrics. In the script, call `fl.log(loss=…)` to report them, "
@@ -318,6 +330,7 @@ class _RoundReporter:
 
     Attributes:
         has_no_metrics: Whether updates arrived, but none of them had metrics.
+        last_message: The message of the last round that was printed.
     """
 
     def __init__(self, call: CommandContext, connection: BrokerConnection) -> None:
@@ -325,12 +338,14 @@ class _RoundReporter:
         self._warned = WarningReporter(call.out, connection)
         self._evaluated: set[str | None] = set()
         self._had_metrics: list[bool] = []
+        self.last_message = ""
 
     @property
     def has_no_metrics(self) -> bool:
         return bool(self._had_metrics) and not any(self._had_metrics)
 
     def report(self, complete: RoundComplete) -> None:
+        self.last_message = complete.message or ""
         faults = describe_failures(self._connection, complete)
         # Do not repeat a version's evaluation when it is the base of the next round.
         is_new = complete.measure_on is not None or complete.base_model not in self._evaluated
@@ -351,13 +366,17 @@ def _final_state(connection: BrokerConnection, experiment_id: str) -> Experiment
 
 
 def _report_outcome(
-    call: CommandContext, connection: BrokerConnection, state: ExperimentState
+    call: CommandContext, connection: BrokerConnection, state: ExperimentState, shown: str = ""
 ) -> int:
+    """Print an experiment's outcome, without repeating the round's message that was `shown`."""
     summary = state.model_dump(mode="json", exclude_none=True)
     line = (
         _model_history(connection, state) if state.state.final and state.rounds_completed else None
     )
-    lines, versions = [format_experiment(state)], line.versions if line else ()
+    lines, versions = (
+        [format_experiment(state).removesuffix(f": {shown}")],
+        line.versions if line else (),
+    )
     newest = next((version for version in versions if version.topic == state.model_topic), None)
     best = best_version(line, state) if line else None
     if newest is not None and (breakdown := epsilon_breakdown(newest, state)):

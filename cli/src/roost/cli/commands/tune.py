@@ -120,7 +120,15 @@ def _base_request(
         )
     # A device trains for the runs in turn, so scale the timeout by their number.
     single_run_s = request.get("timeout_s", RoundPolicy.model_fields["timeout_s"].default)
-    return {"guest_s": single_run_s, **request, "timeout_s": min(_WEEK_S, single_run_s * runs)}
+    scaled = {
+        name: min(_WEEK_S, seconds * runs)
+        for name, seconds in (
+            ("timeout_s", single_run_s),
+            ("deadline_s", request.get("deadline_s")),
+        )
+        if seconds is not None
+    }
+    return {"guest_s": single_run_s, **request, **scaled}
 
 
 def _report_results(

@@ -30,6 +30,7 @@ DEFAULT_ROUNDS = 10
 FIELDS_WITHOUT_OPTION = {
     "strategy_settings": "set through --strategy",
     "max_samples": "protects a model from inflated sample counts, so it is not set per round",
+    "deadline_s": "follows from the model's size unless --time is given",
 }
 
 
@@ -144,7 +145,11 @@ _ROUND_OPTIONS: dict[str, OptionSpec | Option] = {
     "k_of_n": OptionSpec(
         "-k", "Quorum: close the round after this many updates.", "all participants"
     ),
-    "timeout_s": OptionSpec("--time", "Round timeout in seconds."),
+    "timeout_s": OptionSpec(
+        "--time",
+        "Round timeout in seconds.",
+        "300; longer for a model above 8 MB, and extended while its transfers advance",
+    ),
     "work_s": work_option,
     "guest_s": OptionSpec(
         "--guest-time", "Kill a guest after this many seconds.", "same as --time"

@@ -10,6 +10,7 @@ from roost.cli.output import CommandOutput
 from roost.cli.rounds.training_step_summary import format_device_steps
 from roost.client.formatting.quantities import format_percent as format_percent  # noqa: PLC0414 - re-exported for programs
 from roost.client.formatting.text_table import format_number
+from roost.client.formatting.transfers import format_slowest_transfer
 from roost.client.state.device_metrics import Metrics
 from roost.client.state.participant_failures import abbreviate_names, rejection_reason_name
 from roost.client.state.reserve_devices import describe_reserve_calls
@@ -32,6 +33,7 @@ from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskState
+from roost.protocol.task.transfers import TransferProgress
 
 _MAX_NAMES_SHOWN: Final = 3
 _DEVICES_SHOWN: Final = 10
@@ -89,6 +91,10 @@ def format_round_state(
     state: RoundState, *, message: bool = True, tasks: Iterable[TaskState] = (), age_s: float = 0.0
 ) -> str:
     """Format a round's progress on one line, using its tasks to estimate the time remaining."""
+    if state.transfers:
+        # Shown instead of the other details, because terminals truncate long lines.
+        updates = f"{state.updates} of {state.participants} updates"
+        return f"round {state.round_id}: {updates}, {format_slowest_transfer(state.transfers)}"
     parts = [
         f"round {state.round_id}: {state.state}",
         f"{state.updates} of {state.participants} updates"
@@ -201,6 +207,16 @@ def format_experiment(state: ExperimentState) -> str:
     if state.current_round is not None and not (state.state.final or state.waits):
         text += f", now {state.current_round}"
     return f"{text}, {state.message}" if state.message else text
+
+
+def format_experiment_transfers(
+    state: ExperimentState, transfers: Mapping[str, TransferProgress]
+) -> str:
+    """Format the slowest transfer of an experiment's current round, or else its progress."""
+    if not transfers:
+        return format_experiment(state)
+    number = min(state.rounds_ended + 1, state.rounds)
+    return f"round {number} of {state.rounds}: {format_slowest_transfer(transfers)}"
 
 
 def format_best_version(best: ModelVersion, line: ModelLine, end: ExperimentState) -> str:

@@ -9,7 +9,6 @@ from typing import Any, Final, TypeAlias
 from roost.chassis.received_message import ReceivedMessage
 from roost.coordinator.adapters.update_spool import UpdateSpool
 from roost.coordinator.core.events import (
-    DevicePowerChanged,
     EvaluationArrived,
     ExperimentRequested,
     ExperimentStopRequested,
@@ -26,6 +25,7 @@ from roost.coordinator.core.events import (
     SecureTotalArrived,
     SecureTotalManifestArrived,
     TaskStateChanged,
+    TelemetryReceived,
     UpdateArrived,
     UpdateManifestArrived,
     UpdateUnreadable,
@@ -33,6 +33,7 @@ from roost.coordinator.core.events import (
 from roost.coordinator.core.external_state import PropletCapabilities, TaskInfo
 from roost.coordinator.core.legacy_messages import mentions_signal
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
+from roost.coordinator.core.planning.model_fit import DeviceLimits, binding_limits
 from roost.protocol.round.messages import (
     Adopt,
     EvaluationStart,
@@ -64,6 +65,7 @@ from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
 from roost.protocol.task.topics import STATE as TASK_STATE
+from roost.protocol.task.transfers import TransferProgress, largest_by_task
 from roost.protocol.task.workloads import MAX_REFUSED_LAUNCHES, WorkloadsState
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
@@ -96,6 +98,8 @@ _NOT_MAINS: Final = re.compile(
     rb'"battery"\s*:\s*[0-9]|"on_power"\s*:\s*false|"(?:serious|critical|standby|paused)"'
 )
 _LOAD: Final = re.compile(rb'"load"\s*:\s*([0-9]+)')
+_DISK_FREE: Final = re.compile(rb'"disk_free_mb"\s*:\s*([0-9]{1,16})')
+_DISK_PRECISION_BITS: Final = 5
 _HOT: Final = ("serious", "critical")
 _MAX_DETAIL_LENGTH: Final = 300
 _SIGNAL_EXIT_CODES: Final = range(129, 160)
@@ -112,7 +116,7 @@ class MessageDecoder:
     def __init__(self, spool: UpdateSpool) -> None:
         """Create a decoder that stores updates in `spool`."""
         self._spool = spool
-        self._power: dict[str, PowerState] = {}
+        self._readings: dict[str, tuple[PowerState, int | None]] = {}
         self._cpus: dict[str, int] = {}
         self._exact: Mapping[str, Decoder] = {
             ROUND_START.template: _request_decoder(_round_start),
@@ -163,8 +167,8 @@ class MessageDecoder:
 
     def _telemetry(
         self, received: ReceivedMessage, at: float, proplet_id: str
-    ) -> DevicePowerChanged | None:
-        """Decode device telemetry into an event, but only if its power state changed.
+    ) -> TelemetryReceived | None:
+        """Decode device telemetry, but only if it has transfers or its power or disk changed.
 
         All devices report every 10 s.
         """
@@ -179,10 +183,11 @@ class MessageDecoder:
         cpus = self._cpus.get(proplet_id)
         if load is not None and cpus is not None:
             power = replace(power, busy=int(load[1]) >= cpus)
-        if self._power.get(proplet_id, MAINS) == power:
+        readings, transfers = (power, _free_disk_mb(received.payload)), _transfers(received)
+        if self._readings.get(proplet_id, (MAINS, None)) == readings and not transfers:
             return None
-        self._power[proplet_id] = power
-        return DevicePowerChanged(at, proplet_id, power)
+        self._readings[proplet_id] = readings
+        return TelemetryReceived(at, proplet_id, *readings, transfers)
 
     def _update(self, received: ReceivedMessage, at: float) -> Any:
         sources = [value for name, value in received.properties if name == SOURCE_TOPIC]
@@ -220,6 +225,22 @@ class MessageDecoder:
             )
 
 
+def _free_disk_mb(telemetry: bytes) -> int | None:
+    """Return the free disk space in telemetry, rounded up so that small changes cause no event."""
+    if (match := _DISK_FREE.search(telemetry)) is None:
+        return None
+    free_mb = int(match[1])
+    step = 1 << max(0, free_mb.bit_length() - _DISK_PRECISION_BITS)
+    return -(-free_mb // step) * step
+
+
+def _transfers(telemetry: ReceivedMessage) -> tuple[TransferProgress, ...]:
+    """Return the largest transfer of each task in a device's telemetry."""
+    if b'"transfers"' not in telemetry.payload:
+        return ()
+    return tuple(largest_by_task(Telemetry.decode(telemetry.payload).transfers or ()).values())
+
+
 def _capabilities(presence: Presence) -> PropletCapabilities:
     return PropletCapabilities(
         asleep=presence.status is PresenceStatus.ASLEEP,
@@ -231,6 +252,7 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         min_sum_devices=presence.sums_of,
         budgets=frozenset(presence.budgets),
         readers=presence.readers or {},
+        limits=DeviceLimits.of(presence),
         task_prefixes=frozenset(
             task_id.partition(DERIVED_SEPARATOR)[0] for task_id in presence.unfinished
         ),
@@ -322,6 +344,7 @@ def _rejected_starts(received: ReceivedMessage, at: float) -> RoundStartsRejecte
         at,
         {launch.sha256: launch.reason for launch in rejected[-MAX_REFUSED_LAUNCHES:]},
         unbound=not any(matches(topic, ROUND_START.template) for topic in topics),
+        limits=binding_limits(state),
     )
 
 

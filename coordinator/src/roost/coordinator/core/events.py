@@ -18,6 +18,8 @@ from roost.protocol.round.messages import (
     Rollback,
     RoundStart,
 )
+from roost.protocol.task.request import Limits
+from roost.protocol.task.transfers import TransferProgress
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
 
@@ -164,11 +166,20 @@ class PropletPresenceCleared(Event):
 
 
 @dataclass(frozen=True, slots=True)
-class DevicePowerChanged(Event):
-    """A device's power state changed in a way that may affect client sampling."""
+class TelemetryReceived(Event):
+    """A device's telemetry changed in a way that may affect rounds.
+
+    Attributes:
+        proplet_id: The device's id.
+        power: Its power state, which affects client sampling.
+        disk_free_mb: Its free disk space in MiB, rounded up, or None if it reports none.
+        transfers: The progress of its long transfers, at most one per task.
+    """
 
     proplet_id: str
     power: PowerState
+    disk_free_mb: int | None = None
+    transfers: tuple[TransferProgress, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -271,7 +282,9 @@ class RoundStartsRejected(Event):
     Attributes:
         reasons: The reason for each rejected start request, keyed by the SHA-256 of its bytes.
         unbound: Whether the manager has no binding for round start requests.
+        limits: The size limits that its bindings give the tasks of rounds, by start topic.
     """
 
     reasons: Mapping[str, str]
     unbound: bool = False
+    limits: Mapping[str, Limits] = field(default_factory=dict)

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from roost.coordinator.core.planning.model_fit import DeviceLimits
 from roost.protocol.task.state import TaskStatus
 
 # Reason names come from outside and may be published thousands of times, so cap their length.
@@ -40,6 +41,7 @@ class PropletCapabilities:
         budgets: The mounts that have a privacy budget.
         readers: The images that may read each guarded mount, where the proplet announces them.
         task_prefixes: The id prefixes of its unfinished tasks, such as the id of their experiment.
+        limits: Its memory and output limits.
     """
 
     asleep: bool = False
@@ -52,6 +54,7 @@ class PropletCapabilities:
     budgets: frozenset[str] = frozenset()
     readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     task_prefixes: frozenset[str] = frozenset()
+    limits: DeviceLimits = field(default_factory=DeviceLimits)
 
 
 @dataclass(frozen=True, slots=True)

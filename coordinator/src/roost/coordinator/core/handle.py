@@ -21,7 +21,6 @@ from roost.coordinator.core.events import (
     AggregationSucceeded,
     BaseModelRead,
     BaseModelUnavailable,
-    DevicePowerChanged,
     EvaluationArrived,
     ExperimentRequested,
     ExperimentStopRequested,
@@ -39,6 +38,7 @@ from roost.coordinator.core.events import (
     SecureTotalArrived,
     SecureTotalManifestArrived,
     TaskStateChanged,
+    TelemetryReceived,
     UpdateArrived,
     UpdateFetchFinished,
     UpdateManifestArrived,
@@ -65,7 +65,7 @@ from roost.coordinator.core.participants import (
     target_round_id,
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
-from roost.coordinator.core.round import device_speeds, download_queue
+from roost.coordinator.core.round import device_speeds, download_queue, transfers
 from roost.coordinator.core.round.task_tracking import build_cancel_request
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
 from roost.coordinator.core.state_changes import StateChanges
@@ -133,6 +133,9 @@ class CoordinatorCore:
             "index",
             "proplet",
             "power",
+            "disk",
+            "limits",
+            transfers.KIND,
             "task",
             "stray",
             "seen",
@@ -217,13 +220,17 @@ def _proplet_gone(changes: StateChanges, event: PropletPresenceCleared) -> None:
     changes.put("proplet_count", "", changes.get("proplet_count", "") - 1)
 
 
-def _power_changed(changes: StateChanges, event: DevicePowerChanged) -> None:
-    """Record a device's power state, unless it is the default (mains power)."""
+def _telemetry_received(changes: StateChanges, event: TelemetryReceived) -> None:
+    """Record a device's power state (unless it is on mains power), free disk and transfers."""
     changes.put("power", event.proplet_id, None if event.power == MAINS else event.power)
+    changes.put("disk", event.proplet_id, event.disk_free_mb)
+    for progress in event.transfers:
+        round_dispatch.on_transfer_progress(changes, event.proplet_id, progress, event.at)
 
 
 def _starts_rejected(changes: StateChanges, event: RoundStartsRejected) -> None:
     changes.put("unbound", ROUND_START.template, event.unbound or None)
+    changes.put("limits", "", event.limits or None)
     refused: Mapping[str, RejectedRoundStartRequest] = changes.all("refused")
     for sha256 in [digest for digest in refused if digest not in event.reasons]:
         changes.put("refused", sha256, None)
@@ -388,7 +395,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     ModelIndexReceived: _index_read,
     PropletPresenceReceived: _proplet_seen,
     PropletPresenceCleared: _proplet_gone,
-    DevicePowerChanged: _power_changed,
+    TelemetryReceived: _telemetry_received,
     WallClockRead: event_handlers.on_wall_clock_read,
     RoundStartsRejected: _starts_rejected,
     TaskStateChanged: _task_changed,

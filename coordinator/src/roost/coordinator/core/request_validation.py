@@ -104,8 +104,17 @@ def find_policy_error(
         _secure_aggregation_problem(policy) or _quantization_problem(policy) or _dp_problem(policy)
     )
     problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
-    problem = problem or find_step_budget_error(policy)
+    problem = problem or find_step_budget_error(policy) or _deadline_problem(policy)
     return problem or find_strategy_error(policy, Policy.of(policy).sufficient_update_count)
+
+
+def _deadline_problem(policy: RoundStart | ExperimentStart) -> str | None:
+    """Return an error message if the request's hard limit comes before its timeout."""
+    if policy.deadline_s is None or not policy.has_timeout or policy.deadline_s >= policy.timeout_s:
+        return None
+    return (
+        f"deadline_s must be at least timeout_s ({policy.timeout_s:g}), got {policy.deadline_s:g}"
+    )
 
 
 def _reserve_problem(policy: RoundStart | ExperimentStart, id_: str) -> str | None:

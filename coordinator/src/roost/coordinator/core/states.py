@@ -22,6 +22,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
+from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model
 
 _UNMASK_TIMEOUT_S: Final = 70.0
 
@@ -59,6 +60,8 @@ class Policy:
             participants that left. If None, k participants must respond.
         reserve: The proplets to call, in order, if too few participants respond.
         reserve_after_s: Seconds to wait for enough responses before calling the reserve.
+        deadline_s: The deadline of the round's tasks, up to which transfers may extend the
+            timeout, or None if it equals the timeout.
     """
 
     k: int = 0
@@ -75,13 +78,16 @@ class Policy:
     at_least: int | None = None
     reserve: tuple[str, ...] = ()
     reserve_after_s: float = 0.0
+    deadline_s: float | None = None
 
     @classmethod
     def of(cls, policy: RoundPolicy) -> "Policy":
         """Extract the policy from a start request."""
+        deadline_s = policy.deadline_s or (None if policy.has_timeout else DEFAULT_DEADLINE_S)
+        timeout_s = min(policy.timeout_s, deadline_s or policy.timeout_s)
         return cls(
             policy.k_of_n,
-            policy.timeout_s,
+            timeout_s,
             policy.on_timeout,
             policy.min_updates,
             policy.max_samples,
@@ -90,7 +96,8 @@ class Policy:
             is_summed=policy.update_type is UpdateType.SUM,
             at_least=policy.at_least,
             reserve=policy.reserve or (),
-            reserve_after_s=policy.reserve_after_s or policy.timeout_s / 2,
+            reserve_after_s=policy.reserve_after_s or timeout_s / 2,
+            deadline_s=deadline_s,
         )
 
     @property
@@ -234,6 +241,7 @@ class Round:
         privacy: The privacy spend including this round, or None if there is no guarantee.
         carried: The part of that spend incurred by other rounds with the same base model.
         called: The reserve proplets that were called.
+        extension_s: The seconds that transfers have added to the timeout.
     """
 
     round_id: str
@@ -272,11 +280,18 @@ class Round:
     privacy: Spent | None = None
     carried: Mechanisms = ()
     called: tuple[ReserveCallRecord, ...] = ()
+    extension_s: float = 0.0
 
     @property
     def deadline(self) -> float:
         """The time at which the round times out, in epoch seconds."""
-        return self.started_at + self.policy.timeout_s + self.policy.unmask_timeout_s
+        policy = self.policy
+        return self.started_at + policy.timeout_s + self.extension_s + policy.unmask_timeout_s
+
+    @property
+    def has_large_model(self) -> bool:
+        """Whether the base model is known to be so large that its transfers take time."""
+        return self.base is not None and is_large_model(self.base.size)
 
     @property
     def needs_rollback(self) -> bool:

@@ -38,6 +38,7 @@ _LABELS: Final = {
     "update_type": "Updates travel as",
     "work_s": "Seconds of work on each device",
     "timeout_s": "Seconds for a round",
+    "deadline_s": "Hard limit for a round (seconds)",
     "until.accuracy": "Ends at accuracy",
     "until.loss": "Ends at loss",
     "until.patience": "Ends after rounds without progress",

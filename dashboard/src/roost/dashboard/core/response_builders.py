@@ -19,6 +19,7 @@ from roost.dashboard.core.response_models import (
     RoundDetail,
     ScheduleItem,
     TaskItem,
+    Transfer,
 )
 from roost.protocol.round.messages import ExperimentState
 from roost.protocol.round.topics import EXPERIMENT_STATE
@@ -61,6 +62,7 @@ def _task(site: ReadModel, line: EntitySummary) -> Fields:
         "waits": None if waits is None or waits.reason is BlockerCause.FAILED else waits,
         "outputs": state.outputs or (),
         "time_left": (left := estimate_time_left(state)) and str(left),
+        "transfer": Transfer.of(site.transfer(state)),
         "round_id": round_id_of_task(site, line.id),
         "devices": None if state.tally is None else state.tally.proplets,
     }
@@ -76,6 +78,7 @@ def _round(site: ReadModel, line: EntitySummary) -> Fields:
         **round_.fields,
         "experiment_id": experiment_id_of_round(line.id),
         "started_at": started_at,
+        "transfers": {name: Transfer.of(progress) for name, progress in round_.transfers.items()},
         "reserve_told": describe_reserve_calls(latest)
         if (latest := round_.outcome or round_.state)
         else (),

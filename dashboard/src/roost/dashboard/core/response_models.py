@@ -10,6 +10,7 @@ from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
 from roost.protocol.task.state import Durations
+from roost.protocol.task.transfers import TransferDirection, TransferProgress
 
 Timestamp = Annotated[
     float | None,
@@ -64,6 +65,23 @@ class DataEgress(ResponseModel):
     caution: str
 
 
+class Transfer(ResponseModel):
+    """The progress of a download or upload that takes more than a few seconds."""
+
+    direction: TransferDirection = Field(description="as seen from the device")
+    bytes: int = Field(description="bytes transferred so far")
+    total: int = Field(description="size of the file in bytes")
+    rate: int = Field(description="bytes per second; 0 if stalled")
+    time_left_s: float | None = Field(description="at the current rate; null if stalled")
+
+    @classmethod
+    def of(cls, progress: TransferProgress | None) -> "Transfer | None":
+        """Convert a device's report, or return None if there is none."""
+        if progress is None:
+            return None
+        return cls(**{name: getattr(progress, name) for name in cls.model_fields})
+
+
 class DeviceProgress(ResponseModel):
     """One device's progress in a round."""
 
@@ -73,6 +91,9 @@ class DeviceProgress(ResponseModel):
     )
     text: str = Field(description="status, as a phrase that follows the device's name")
     waits: Blocker | None
+    transfer: Transfer | None = Field(
+        default=None, description="its download or upload, to which `done` then refers"
+    )
 
 
 class PropletItem(ResponseModel):
@@ -167,6 +188,7 @@ class TaskItem(ResponseModel):
     time_left: str | None = Field(
         default=None, description="as text, if its progress counts epochs or steps"
     )
+    transfer: Transfer | None = Field(default=None, description="its download or upload")
     usage: Usage | None = None
     durations: Durations = Durations()
     outputs: tuple[TaskOutput, ...] = Field(
@@ -232,6 +254,9 @@ class RoundDetail(RoundItem):
     )
     staleness: Mapping[str, int] = Field(
         default={}, description="per late participant: how many rounds earlier it started training"
+    )
+    transfers: Mapping[str, Transfer] = Field(
+        default={}, description="per participant: its download or upload in progress"
     )
     order: dict[str, object] | None = Field(default=None, description="the request that started it")
 

@@ -5,6 +5,7 @@ from typing import Final
 
 from pydantic import Field
 from roost.client.formatting.quantities import format_count
+from roost.client.formatting.transfers import format_transfer
 from roost.client.state.entity_summaries import natural_sort_key
 from roost.client.state.read_model import EntityKind, ReadModel
 from roost.client.state.task_blockers import BlockerCause
@@ -14,10 +15,11 @@ from roost.client.state.time_left import (
     estimate_time_left,
     parse_progress,
 )
-from roost.dashboard.core.response_models import DeviceProgress, ResponseModel
+from roost.dashboard.core.response_models import DeviceProgress, ResponseModel, Transfer
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.transfers import TransferDirection
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.name_lists import abbreviate_names
 
@@ -67,7 +69,7 @@ def round_progress(
         needed: The quorum. The round's progress is the mean over that many of the fastest devices.
         left: The estimated time remaining.
     """
-    shares = sorted((device.done or 0.0 for device in devices), reverse=True)[:needed]
+    shares = sorted(map(_share_of_work, devices), reverse=True)[:needed]
     urgent = sorted(
         devices, key=lambda e: (e.waits is None, e.done or 0.0, natural_sort_key(e.proplet))
     )
@@ -81,13 +83,22 @@ def round_progress(
     )
 
 
+def _share_of_work(device: DeviceProgress) -> float:
+    """Return the fraction of its training that a device has done, whatever it is transferring."""
+    if device.transfer is None:
+        return device.done or 0.0
+    return float(device.transfer.direction is TransferDirection.UPLOAD)
+
+
 def device_progress(
     site: ReadModel, proplet: str, task: TaskState, *, is_evaluation: bool
 ) -> DeviceProgress:
     """Return a device's progress in a round. `is_evaluation` marks an evaluation-only round."""
     waits = site.task_blocker(task)
     done: float | None = float(task.state is TaskStatus.SUCCEEDED)
-    if task.state is TaskStatus.RUNNING:
+    if (transfer := site.transfer(task)) is not None:
+        done, text = transfer.bytes / transfer.total, f"is {format_transfer(transfer)}"
+    elif task.state is TaskStatus.RUNNING:
         done, text = _running_progress(task, "is evaluating" if is_evaluation else "is training")
     elif task.state is TaskStatus.DISPATCHED:
         text = "is downloading the model and program"
@@ -97,7 +108,11 @@ def device_progress(
             or f"is waiting: {task.message or 'the manager gave no reason'}"
         )
     return DeviceProgress(
-        proplet=proplet, done=done, text=waits.text if waits else text, waits=waits
+        proplet=proplet,
+        done=done,
+        text=waits.text if waits else text,
+        waits=waits,
+        transfer=Transfer.of(transfer),
     )
 
 

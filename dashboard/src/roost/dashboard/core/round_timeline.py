@@ -12,7 +12,7 @@ from roost.client.state.read_model import EntityKind, ReadModel, format_topic
 from roost.client.state.stragglers import ACCEPTED, MISSING
 from roost.client.state.task_blockers import Blocker
 from roost.dashboard.core.response_builders import build_entity_response
-from roost.dashboard.core.response_models import ResponseModel, RoundDetail
+from roost.dashboard.core.response_models import ResponseModel, RoundDetail, Transfer
 from roost.dashboard.core.round_progress_summary import device_progress
 from roost.protocol.round.messages import RoundStatus
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -21,7 +21,7 @@ from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
 _UNINVITED: Final = "("
 
-Phase = Literal["waiting", "fetching", "training", "sent", "refused", "late"]
+Phase = Literal["waiting", "fetching", "training", "uploading", "sent", "refused", "late"]
 
 
 class Bar(ResponseModel):
@@ -47,6 +47,7 @@ class Lane(ResponseModel):
     done: float | None = Field(default=None, description="from 0 to 1; null if unknown")
     text: str = Field(default="", description="status, as a phrase that follows the device's name")
     waits: Blocker | None = Field(default=None, description="why it is blocked or failed")
+    transfer: Transfer | None = Field(default=None, description="its download or upload")
 
 
 class ClosingUpdate(ResponseModel):
@@ -68,10 +69,14 @@ class Timeline(ResponseModel):
 
 
 class _Run(NamedTuple):
-    """The state of a participant's task, and the time when that state arrived."""
+    """The state of a participant's task, and the time when that state arrived.
+
+    `is_transferring` stays true after the task has succeeded, until its update has been uploaded.
+    """
 
     state: TaskState
     at: float
+    is_transferring: bool
 
     @property
     def begin(self) -> float:
@@ -117,7 +122,7 @@ def _progress_fields(
     if run is None:
         return {}
     progress = device_progress(site, name, run.state, is_evaluation=round_.measure_on is not None)
-    return {"done": progress.done, "text": progress.text, "waits": progress.waits}
+    return {name: getattr(progress, name) for name in ("done", "text", "waits", "transfer")}
 
 
 def _reported_metrics(run: _Run | None) -> dict[str, int | float]:
@@ -137,7 +142,14 @@ def _runs(site: ReadModel, round_id: str, round_: RoundDetail) -> Iterator[tuple
         task_id = derive_id(call.launch if call else _origin_round(round_id, late), name)
         state = site.read(STATE, TaskState, task_id)
         if state is not None:
-            yield name, _Run(state, site.retained[format_topic(STATE, task_id)].at)
+            yield (
+                name,
+                _Run(
+                    state,
+                    site.retained[format_topic(STATE, task_id)].at,
+                    site.transfer(state) is not None,
+                ),
+            )
 
 
 def _origin_round(round_id: str, late: int) -> str:
@@ -175,6 +187,9 @@ def _bars(run: _Run | None, begin: float, verdict: str | None) -> Iterator[Bar]:
         if lasted:
             yield Bar(state=doing, from_=at, to=at + lasted)
         at += lasted
+    if run.is_transferring and verdict is None:
+        yield Bar(state="uploading", from_=at, to=None)
+        return
     yield Bar(state=_final_phase(status, verdict), from_=at, to=at)
 
 

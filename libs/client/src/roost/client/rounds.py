@@ -58,7 +58,8 @@ class Policy(TypedDict, total=False):
         labels: Instead of `participants`, invite the online proplets that have all these labels.
         hyperparams: The hyperparameters for the guest, such as `{"lr": 0.05}`.
         k: Close the round after this many updates. Defaults to the number of participants.
-        timeout_s: End the round after this many seconds.
+        timeout_s: End the round after this many seconds. Defaults to 300, or for a model above
+            8 MB to a longer time that follows from its size and that transfers extend.
         work_s: Instead of a number of epochs, give each device as many steps as it can run in
             about this many seconds.
         guest_s: Stop a guest after this many seconds.

@@ -17,8 +17,9 @@ from roost.coordinator.core.participants import (
     TRAINING,
     InvitedParticipants,
     participant_key,
+    target_round_id,
 )
-from roost.coordinator.core.round import device_speeds, privacy_accounting, state_machine
+from roost.coordinator.core.round import device_speeds, privacy_accounting, state_machine, transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import Transition
 from roost.coordinator.core.round.reports import (
@@ -28,13 +29,15 @@ from roost.coordinator.core.round.reports import (
     outcome_message,
     state_message,
 )
-from roost.coordinator.core.round.task_tracking import retain_updates
+from roost.coordinator.core.round.task_tracking import release_updates
 from roost.coordinator.core.secure_aggregation import SUMMED
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Round, UsedRoundIdRecord
 from roost.coordinator.core.status import publish_running_rounds
 from roost.protocol.round.messages import ModelIndex, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
+from roost.protocol.task.transfers import TransferProgress
+from roost.wire.ids import DERIVED_SEPARATOR
 
 PUBLISH_EVERY_S: Final = 0.2
 PUBLISH_TIMER: Final = "state"
@@ -119,6 +122,25 @@ def on_presence_changed(changes: StateChanges, proplet_id: str, at: float) -> No
             _publish_state(context)
 
 
+def on_transfer_progress(
+    changes: StateChanges, proplet_id: str, progress: TransferProgress, at: float
+) -> None:
+    """Apply a device's transfer progress to the round that waits for that task's update, if any."""
+    launch = progress.task_id.removesuffix(DERIVED_SEPARATOR + proplet_id)
+    round_: Round | None = changes.get("round", target_round_id(changes, launch, proplet_id))
+    if round_ is None or round_.status is not RoundStatus.OPEN or not round_.has_large_model:
+        return
+    context = RoundContext(changes, round_, at)
+    participant = context.participant(proplet_id)
+    if participant is None or participant.accepted or participant.cannot_contribute:
+        return
+    transfers.record_progress(context, proplet_id, progress)
+    if context.changed:
+        commit_round(context)
+    else:
+        _publish_state(context)
+
+
 def _finish(context: RoundContext) -> None:
     changes, round_id = context.changes, context.round.round_id
     outcome = make_outcome(context, device_speeds.update_speeds(context))
@@ -127,12 +149,13 @@ def _finish(context: RoundContext) -> None:
     changes.put("start", round_id, None)
     changes.put("shapes", round_id, None)
     changes.put("seen", round_id, None)
+    transfers.forget_transfers(context)
     done = [
         proplet_id
         for proplet_id, participant in context.participants()
         if participant.accepted or not context.round.max_staleness
     ]
-    retain_updates(context, done)
+    release_updates(context, done)
     for proplet_id in done:
         context.forget_task(proplet_id)
     privacy_accounting.carry_over_spend(changes, context.round)

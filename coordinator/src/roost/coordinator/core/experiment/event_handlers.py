@@ -31,8 +31,9 @@ from roost.coordinator.core.states import (
     UsedRoundIdRecord,
 )
 from roost.coordinator.core.status import count_refusal, publish_running_rounds
-from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus
+from roost.protocol.round.messages import ExperimentStatus, ModelIndex, RoundStatus, UpdateType
 from roost.protocol.round.refusals import BAD_EXPERIMENT
+from roost.protocol.round.timeouts import default_timeout_fields, is_large_model
 from roost.protocol.round.topics import unquantized_topic
 
 _MAX_FINISHED_EXPERIMENTS = 100
@@ -48,7 +49,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     experiment = Experiment(
         order.experiment_id,
         event.sha256,
-        event.payload,
+        _with_default_timeout(changes, event),
         order.rounds,
         ExperimentStatus.RUNNING,
         unquantized_topic(order.model_uri),
@@ -69,6 +70,19 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         transition = lifecycle.request_next_round(experiment, event.at, FleetSnapshot.of(changes))
         changes.emit(note("experiment.started", experiment_id=order.experiment_id))
     _apply_change(changes, transition, event.at)
+
+
+def _with_default_timeout(changes: StateChanges, event: ExperimentRequested) -> str:
+    """Return an experiment's request, with a timeout that suits a large model if it has none."""
+    request = event.request
+    version = FleetSnapshot.of(changes).latest_version(request.model_uri)
+    size = version.size if version else 0
+    if request.has_timeout or not (is_large_model(size) or request.deadline_s):
+        return event.payload
+    fields = default_timeout_fields(
+        size, deadline_s=request.deadline_s, is_summed=request.update_type is UpdateType.SUM
+    )
+    return request.model_copy(update=fields).encode().decode()
 
 
 def _publish_id_of(changes: StateChanges, model_uri: str) -> str | None:

@@ -246,7 +246,8 @@ def advance_after_round(
         reason = f"round {round_.round_id}: {reason}"
         if experiment.timetable is not None and experiment.status is _S.RUNNING:
             return _continue_schedule(experiment, reason, at, fleet, last)
-        ended, effects = _abort(experiment, reason)
+        details = f": {round_.message}" if ours and round_.message else ""
+        ended, effects = _abort(experiment, reason + details)
         ended, final_effects = _evaluate_final(ended, at, last) if ended.completed else (ended, ())
         return ended, (*effects, *final_effects)
     after = replace(experiment, completed=experiment.completed + 1, model_uri=_next_base(round_))

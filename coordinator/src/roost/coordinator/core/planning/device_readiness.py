@@ -1,7 +1,7 @@
 """Readiness checks for experiments with `at_least`: which devices can take part, and why not."""
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from roost.coordinator.core.external_state import (
@@ -9,11 +9,22 @@ from roost.coordinator.core.external_state import (
     PropletCapabilities,
     PropletInfo,
 )
+from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
+from roost.coordinator.core.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
-from roost.protocol.round.messages import Choose, ExperimentStart, UpdateType
+from roost.protocol.round.messages import (
+    Choose,
+    ExperimentStart,
+    ModelIndex,
+    ModelVersion,
+    RoundStart,
+    UpdateType,
+)
+from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
+from roost.protocol.task.request import Limits
 from roost.protocol.task.runtimes import SUMS, can_run_image
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
@@ -30,19 +41,34 @@ class FleetSnapshot:
         power: The power state of each device whose telemetry differs from the default.
         is_complete: Whether the broker has delivered all retained messages about them.
         wall: The wall-clock time, or None if it was not read.
+        index: The model index, if it has arrived.
+        task_limits: The size limits of a round's tasks, by start topic.
     """
 
     proplets: Mapping[str, PropletInfo]
     power: Mapping[str, PowerState]
     is_complete: bool
     wall: float | None = None
+    index: ModelIndex | None = None
+    task_limits: Mapping[str, Limits] = field(default_factory=dict)
 
     @classmethod
     def of(cls, changes: StateChanges, wall: float | None = None) -> "FleetSnapshot":
         """Take a snapshot of the fleet."""
         return cls(
-            changes.all("proplet"), changes.all("power"), has_all_device_states(changes), wall
+            changes.all("proplet"),
+            changes.all("power"),
+            has_all_device_states(changes),
+            wall,
+            changes.get("index", ""),
+            changes.get("limits", "") or {},
         )
+
+    def latest_version(self, model_uri: str) -> ModelVersion | None:
+        """Return the latest version of the model that a topic belongs to, if it is listed."""
+        name = model_name(unquantized_topic(model_uri))
+        line = self.index.models.get(name) if self.index else None
+        return line.versions[-1] if line and line.versions else None
 
 
 def has_all_device_states(changes: StateChanges) -> bool:
@@ -110,9 +136,31 @@ def _unable_reason(request: ExperimentStart, fleet: FleetSnapshot, proplet_id: s
     absence = _unavailable_reason(
         fleet.proplets.get(proplet_id), fleet.power.get(proplet_id, MAINS)
     )
-    return absence or next(
-        _unmet_requirements(request, fleet.proplets[proplet_id].capabilities), None
+    if absence is not None:
+        return absence
+    capabilities = fleet.proplets[proplet_id].capabilities
+    needs = ModelNeeds.of(request, fleet.latest_version(request.model_uri), fleet.task_limits)
+    problem = find_model_fit_problem(request, needs, capabilities, None)
+    return next(
+        _unmet_requirements(request, capabilities), problem and f"{problem.reason} ({problem.fix})"
     )
+
+
+def find_model_fit_problem(
+    request: RoundStart | ExperimentStart,
+    needs: ModelNeeds | None,
+    capabilities: PropletCapabilities,
+    disk_free_mb: int | None,
+) -> FitProblem | None:
+    """Return why a model does not fit on a proplet with any image that it can run, or None."""
+    if needs is None:
+        return None
+    images = [
+        image
+        for image in request.task_wasm_image.split(" ")
+        if can_run_image(image, capabilities.runtimes, capabilities.programs)
+    ]
+    return find_fit_problem(needs, images, capabilities.limits, disk_free_mb)
 
 
 def _unmet_requirements(

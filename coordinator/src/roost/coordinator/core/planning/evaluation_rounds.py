@@ -123,6 +123,7 @@ def build_request(
         hyperparams=hyperparams,
         k_of_n=k,
         timeout_s=min(request.timeout_s, within_s or request.timeout_s),
+        deadline_s=request.deadline_s,
         guest_s=request.guest_s,
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=request.max_samples,

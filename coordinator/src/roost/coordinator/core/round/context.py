@@ -269,10 +269,10 @@ class RoundContext:
         return (
             not self.has_presence_from(proplet_id)
             and not self.has_task_from_other_request(proplet_id)
-            and not self._has_participated(proplet_id)
+            and not self.has_participated(proplet_id)
         )
 
-    def _has_participated(self, proplet_id: str) -> bool:
+    def has_participated(self, proplet_id: str) -> bool:
         """Return whether the proplet had an update accepted in another round that is still stored.
 
         The broker may have lost its presence message, which reappears within a minute.

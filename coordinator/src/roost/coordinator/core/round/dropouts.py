@@ -4,6 +4,7 @@ from typing import Final
 
 from roost.coordinator.core.external_state import PropletInfo
 from roost.coordinator.core.planning import device_readiness
+from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import build_cancel_request, record_failure
 from roost.protocol.task.state import TaskStatus
@@ -12,6 +13,8 @@ DROPOUT_AFTER_S: Final = 15.0
 """Seconds offline before a proplet counts as gone. A restart or reconnect takes less time."""
 DROPOUT_REASON: Final = "left: it became unavailable, and the round continued without it"
 _STARTED_STATUSES: Final = (TaskStatus.RUNNING, TaskStatus.SUCCEEDED)
+_TRANSFER_STATUSES: Final = (TaskStatus.DISPATCHED, TaskStatus.SUCCEEDED)
+"""The statuses of a task while its device downloads the model and uploads the update."""
 
 
 def has_dropped_out(context: RoundContext, proplet_id: str) -> bool:
@@ -20,10 +23,19 @@ def has_dropped_out(context: RoundContext, proplet_id: str) -> bool:
     if info is None:
         return False  # Its presence may not have arrived yet after a connect.
     if info.unavailable_since is not None:
-        return info.unavailable_since <= max(context.round.started_at, context.at - DROPOUT_AFTER_S)
+        left_by = context.at - _tolerated_outage_s(context, proplet_id)
+        return info.unavailable_since <= max(context.round.started_at, left_by)
     task = context.task(proplet_id)
     has_begun = task is not None and task.status in _STARTED_STATUSES
     return not has_begun and not device_readiness.is_available(context.changes, proplet_id)
+
+
+def _tolerated_outage_s(context: RoundContext, proplet_id: str) -> float:
+    """Return how long a participant may be offline, which is longer during a large transfer."""
+    task = context.task(proplet_id)
+    is_transferring = task is not None and task.status in _TRANSFER_STATUSES
+    is_long = is_transferring and context.round.has_large_model
+    return transfers.OUTAGE_TOLERANCE_S if is_long else DROPOUT_AFTER_S
 
 
 def stop_waiting_for_dropouts(context: RoundContext) -> None:

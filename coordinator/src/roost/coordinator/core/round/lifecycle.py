@@ -16,8 +16,10 @@ from roost.coordinator.core.round.reports import (
     participants_with_masked_updates,
     start_request_fields,
 )
+from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.protocol.round.messages import ModelVersion, RoundStatus
 from roost.protocol.round.refusals import (
+    MODEL_TOO_LARGE,
     NO_SUM,
     NOT_FINITE,
     NOT_LAUNCHED,
@@ -129,7 +131,7 @@ def _guard_preparing(context: RoundContext) -> Transition | None:
     if refused is not None:
         return refused
     if connection is not None and is_listed and all_seen:
-        return Transition(TransitionTrigger.READY)
+        return _check_model_fits(context) or Transition(TransitionTrigger.READY)
     if context.at < context.round.deadline:
         return None
     if connection is None:
@@ -169,6 +171,16 @@ def _check_can_open(context: RoundContext, *, all_seen: bool, is_listed: bool) -
     if not is_listed and (waited_enough or time_up):
         return Transition(TransitionTrigger.IMPOSSIBLE, UNKNOWN_MODEL, _not_listed_message(context))
     return None
+
+
+def _check_model_fits(context: RoundContext) -> Transition | None:
+    """Return a failure if the model fits on too few devices for the round to complete."""
+    round_, unfit = context.round, find_unfit_devices(context)
+    able = round_.invited + len(round_.policy.reserve) - len(unfit)
+    if not unfit or able >= round_.policy.sufficient_update_count:
+        return None
+    message = f"{round_.model_uri} does not fit on {'. '.join(_summarize_problems(unfit))}"
+    return Transition(TransitionTrigger.IMPOSSIBLE, MODEL_TOO_LARGE, message)
 
 
 def _not_owned_message(context: RoundContext) -> str:
@@ -334,6 +346,8 @@ def _at_deadline(context: RoundContext) -> Transition | None:
 def _timeout_transition(context: RoundContext, awaited: list[str]) -> Transition:
     round_ = context.round
     head = f"{_progress(context)} within {round_.policy.timeout_s:g} s"
+    if round_.extension_s:
+        head += f" and {round_.extension_s:.0f} s more for transfers"
     more = [round_.message] if round_.message else []
     message = "; ".join([head, *more, *awaited]) + _dropout_hint(context)
     return Transition(TransitionTrigger.TIME_UP, TIMED_OUT, message)

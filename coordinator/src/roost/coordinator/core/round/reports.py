@@ -6,7 +6,9 @@ from typing import Final, TypeAlias
 
 from roost.chassis.effects import Note, Publish, note
 from roost.coordinator.core.external_state import TaskInfo
+from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.planning import evaluation_rounds
+from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import MAX_DETAILED_FAILURES
 from roost.coordinator.core.states import PublishedRoundOutcome, Round
@@ -165,6 +167,7 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         staleness=dict(islice(staleness_by_participant(context).items(), MAX_MISSING_SHOWN)),
         missing=missing,
         offline=tuple(name for name in missing if context.is_offline(name)),
+        transfers=dict(transfers.unfinished_transfers(context, missing)) or None,
         failed=first_task_failures(context),
         failures=round_.failures,
         refusals=dict(round_.refusals),
@@ -306,7 +309,7 @@ def participant_verdicts(context: RoundContext) -> dict[str, str]:
     by_participant = {
         name: ACCEPTED
         if participant.accepted
-        else participant.failure_reason or absent.get(name, default)
+        else _failure_reason(context, name, participant) or absent.get(name, default)
         for name, participant in context.participants()
     }
     uninvited = context.round.uninvited
@@ -329,10 +332,18 @@ def participants_with_masked_updates(context: RoundContext) -> list[str]:
 def failure_reasons(context: RoundContext) -> dict[str, str]:
     """Return each participant's known failure or rejection, in the order of the start request."""
     return {
-        proplet_id: participant.failure_reason
+        proplet_id: reason
         for proplet_id, participant in context.participants_without_update()
-        if participant.failure_reason is not None
+        if (reason := _failure_reason(context, proplet_id, participant)) is not None
     }
+
+
+def _failure_reason(context: RoundContext, proplet_id: str, participant: Participant) -> str | None:
+    """Return a participant's failure or rejection, with how far an interrupted transfer got."""
+    reason = participant.failure_reason
+    if reason and (transfer := transfers.describe_unfinished_transfer(context, proplet_id)):
+        return f"{reason}; {transfer}" if ": " in reason else f"{reason}: {transfer}"
+    return reason
 
 
 def absence_reasons(context: RoundContext) -> dict[str, str]:
@@ -359,6 +370,8 @@ def _absence_reason(context: RoundContext, proplet_id: str, *, in_full: bool) ->
     away = "it is offline, " if context.is_offline(proplet_id) else ""
     if context.task(proplet_id) is None and context.changes.get("unbound", ROUND_START.template):
         return f"{MISSING}: {away}no binding handles {ROUND_START.template}; run `roost doctor`"
+    if transfer := transfers.describe_unfinished_transfer(context, proplet_id):
+        return f"{MISSING}: {away}{transfer}"
     return f"{MISSING}: {away}{_describe_task(context.task(proplet_id), in_full=in_full)}"
 
 

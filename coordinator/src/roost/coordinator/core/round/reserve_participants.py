@@ -14,6 +14,7 @@ from roost.coordinator.core.planning import device_readiness
 from roost.coordinator.core.round import device_speeds
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.dropouts import has_dropped_out
+from roost.coordinator.core.round.unfit_participants import find_unfit_devices
 from roost.coordinator.core.states import ReserveCallRecord
 from roost.protocol.round.device_speeds import plan_steps, speed_record_key, update_scale_factors
 from roost.protocol.round.messages import RoundStart
@@ -42,7 +43,11 @@ def invite_reserves_if_needed(context: RoundContext) -> None:
         responses = round_.updates + round_.held
         answered = f"{responses} of {policy.target_update_count} participants had responded"
         reason = f"{answered} after {policy.reserve_after_s:g} s"
-    for proplet_id in available[: max(0, policy.target_update_count - expected)]:
+    if expected >= policy.target_update_count:
+        return
+    unfit = find_unfit_devices(context)
+    suitable = [proplet_id for proplet_id in available if proplet_id not in unfit]
+    for proplet_id in suitable[: policy.target_update_count - expected]:
         _call_proplet(context, proplet_id, reason)
 
 
@@ -122,6 +127,9 @@ def build_reserve_start_request(context: RoundContext, reserve_call: ReserveCall
         "k_of_n": RawJsonNumber("1"),
         "timeout_s": RawJsonNumber(f"{left_s:.3f}"),
     }
+    if round_.policy.deadline_s is not None:
+        limit_s = max(left_s, round_.policy.deadline_s - reserve_call.after_s)
+        fields["deadline_s"] = RawJsonNumber(f"{limit_s:.3f}")
     for name, value in (
         ("steps", reserve_call.steps),
         ("update_scales", _update_scale(context, reserve_call)),

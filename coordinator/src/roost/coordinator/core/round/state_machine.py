@@ -31,7 +31,7 @@ from roost.coordinator.core.events import (
 from roost.coordinator.core.model import versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
-from roost.coordinator.core.round import dropouts, reserve_participants
+from roost.coordinator.core.round import dropouts, reserve_participants, transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.lifecycle import (
     GRACE_S,
@@ -47,6 +47,7 @@ from roost.coordinator.core.round.status_entry_actions import ENTRY_ACTIONS, fet
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     build_secure_total_request,
+    cancel_running_tasks,
     is_quorum_unreachable,
     on_task_changed,
     request_missing_data,
@@ -123,6 +124,8 @@ def _offered(context: RoundContext, event: UpdateManifestArrived) -> None:
         return  # The size limit is not known yet, so the update is requested again later.
     elif not context.fetch_large_update(event.sender, event.manifest):
         count_refusal(context, DUPLICATE, f"{event.sender}: another update is queued for download")
+    elif (participant := context.participant(event.sender)) and participant.refused is None:
+        transfers.allow_upload(context, event.manifest.size)
 
 
 def _total_arrived(context: RoundContext, event: SecureTotalArrived) -> None:
@@ -196,7 +199,15 @@ def _timer_fired(context: RoundContext, event: TimerFired) -> None:
 def _check_dropouts(context: RoundContext) -> None:
     """Check for dropouts periodically if the round has a reserve or `at_least`."""
     round_ = context.round
-    if not (round_.policy.reserve or round_.policy.at_least):
+    policy = round_.policy
+    if (
+        policy.is_summed
+        and policy.deadline_s
+        and context.at >= round_.started_at + policy.timeout_s
+    ):
+        cancel_running_tasks(context)  # The sum is then unmasked without them.
+        return
+    if not (policy.reserve or policy.at_least):
         return
     if has_all_device_states(context.changes):
         reserve_participants.invite_reserves_if_needed(context)

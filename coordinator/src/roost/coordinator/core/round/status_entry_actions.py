@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from roost.chassis.effects import ClearTimer
+from roost.chassis.effects import ClearTimer, SetTimer
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -16,6 +16,7 @@ from roost.coordinator.core.round import (
     device_speeds,
     privacy_accounting,
     secure_aggregation_limits,
+    transfers,
 )
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import (
@@ -30,6 +31,7 @@ from roost.coordinator.core.round.training_warnings import (
     non_finite_warning,
     unchanged_parameters_warning,
 )
+from roost.coordinator.core.round.unfit_participants import exclude_unfit_participants
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.states import BaseModelVersion, Round
 from roost.protocol.round.messages import RoundStatus
@@ -48,6 +50,11 @@ def _open(context: RoundContext) -> None:
     binary = entry.form == ModelFormat.SAFETENSORS
     base = BaseModelVersion(entry.version, entry.digest, entry.size, binary)
     context.update_round(base=base)
+    transfers.scale_default_timeout(context)
+    exclude_unfit_participants(context)
+    if (policy := context.round.policy).is_summed and policy.deadline_s is not None:
+        # A sum closes at its tasks' deadline, which is later than the round's.
+        context.emit(SetTimer(f"attend/{round_.round_id}", round_.started_at + policy.timeout_s))
     privacy_accounting.record_spend(context)
     context.emit(ClearTimer(f"prepare/{round_.round_id}"))
     schedule_missing_data_check(context, context.at + FIRST_CHECK_S)

@@ -11,7 +11,7 @@ from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.states import Round
-from roost.protocol.round.refusals import OTHER_LAUNCH
+from roost.protocol.round.refusals import MODEL_TOO_LARGE, OTHER_LAUNCH
 from roost.protocol.round.topics import ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.request import CancelTask
 from roost.protocol.task.state import TaskStatus
@@ -42,6 +42,9 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
         unwanted = participant is None or participant.accepted is None or foreign
         if unwanted and not task.status.final:
             context.emit(build_cancel_request(task, "no longer needed"))
+        is_over = round_.status.final and participant is not None and not foreign
+        if is_over and task.status is TaskStatus.SUCCEEDED and _discards_at_end(round_):
+            context.emit(_build_discard_request(task.task_id))
         if round_.is_collecting_updates and participant is not None:
             record_failure(context, proplet_id, OTHER_LAUNCH.name)
     elif participant.accepted is None and task.status is TaskStatus.SUCCEEDED:
@@ -58,6 +61,10 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
         context.update_participant(
             proplet_id, failed_by_numbers=mentions_divergence(task.failure_text)
         )
+    elif participant.accepted is None and (participant.failed or "").startswith(
+        MODEL_TOO_LARGE.name
+    ):
+        context.emit(build_cancel_request(task, "the model does not fit on the device"))
 
 
 def record_failure(context: RoundContext, proplet_id: str, why: str) -> None:
@@ -101,24 +108,40 @@ def discard_updates(context: RoundContext) -> None:
     name = model_name(context.round.model_uri)
     if context.round.is_evaluation or not (tasks := context.changes.get("read", name)):
         return
-    for task_id in tasks:
-        topic = DISCARD.format(task_id=task_id)
-        context.emit(Publish(topic, expiry_s=_CANCEL_EXPIRY_S, durable=False))
+    context.emit(*map(_build_discard_request, tasks))
     context.changes.put("read", name, None)
 
 
-def retain_updates(context: RoundContext, participants: Iterable[str]) -> None:
-    """Retain a finished round's large updates until the next round, so others can read them.
+def _build_discard_request(task_id: str) -> Publish:
+    return Publish(DISCARD.format(task_id=task_id), expiry_s=_CANCEL_EXPIRY_S, durable=False)
+
+
+def _discards_at_end(round_: Round) -> bool:
+    """Return whether devices should delete their updates as soon as the round has finished.
+
+    They would otherwise store a large model's update, or any update until a distant deadline.
+    """
+    is_inline = round_.is_evaluation or round_.base is None or round_.base.size <= INLINE_LIMIT
+    return round_.has_large_model or (round_.policy.deadline_s is not None and is_inline)
+
+
+def release_updates(context: RoundContext, participants: Iterable[str]) -> None:
+    """Discard a finished round's updates now, or mark them to be discarded in the next round.
+
+    Updates of medium size are retained until then, so that others can read them from the broker.
 
     Args:
         context: The finished round.
         participants: The participants from which nothing more is expected.
     """
     round_ = context.round
-    if round_.is_evaluation or round_.base is None or round_.base.size <= INLINE_LIMIT:
-        return
-    tasks = [task.task_id for proplet_id in participants if (task := context.task(proplet_id))]
-    context.changes.put("read", model_name(round_.model_uri), tuple(tasks))
+    tasks = (task for proplet_id in participants if (task := context.task(proplet_id)))
+    if _discards_at_end(round_):
+        succeeded = (task for task in tasks if task.status is TaskStatus.SUCCEEDED)
+        context.emit(*(_build_discard_request(task.task_id) for task in succeeded))
+    elif not round_.is_evaluation and round_.base is not None and round_.base.size > INLINE_LIMIT:
+        task_ids = tuple(task.task_id for task in tasks)
+        context.changes.put("read", model_name(round_.model_uri), task_ids)
 
 
 def is_quorum_unreachable(round_: Round) -> bool:

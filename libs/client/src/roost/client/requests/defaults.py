@@ -2,7 +2,9 @@
 
 import json
 import math
+import re
 import shlex
+from numbers import Integral, Real
 from typing import Any, Final, TypeVar
 
 from roost.client.errors import UsageError
@@ -12,6 +14,7 @@ from roost.client.mqtt.connection import BrokerConnection, image_reference, list
 from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
 from roost.client.requests.guest_compatibility import add_fallback_guest_images, is_training_guest
 from roost.client.requests.initial_model_creation import ensure_program_model
+from roost.client.requests.model_fit import find_base_version, find_fit_problems
 from roost.client.requests.privacy_notices import report_disclosures
 from roost.client.requests.readiness_rule import (
     AMONG_FIELD,
@@ -50,6 +53,7 @@ RequestFields = dict[str, Any]
 
 SITE_IMAGE: Final = feature_compatibility.SITE_IMAGE
 """The image that a whole site runs when it acts as one participant."""
+_PERCENTAGE: Final = re.compile(r"([0-9]{1,3})%")
 
 
 def apply_defaults(
@@ -78,7 +82,7 @@ def apply_defaults(
             or with its devices' policies or budgets.
     """
     is_experiment = "experiment_id" in given
-    given = save_device_selector(given) if is_experiment else given
+    given = save_device_selector(_parse_sample_size(given)) if is_experiment else given
     check_feature_conflicts(given, extra)
     check_test_device(wire, given.get("test_on"))
     check_reserve_devices(wire, given.get("reserve"))
@@ -97,10 +101,32 @@ def apply_defaults(
     guest = image if is_training_guest(image) else default_image()
     preview, presences = _preview(filled, given, guest), list_retained(wire, PRESENCE, Presence)
     check_required_secure_aggregation(preview, presences, extra)
-    check_devices(preview, presences, extra, tell)
+    check_devices(preview, presences, extra, tell, find_fit_problems(wire, preview, presences))
     report_disclosures(wire, filled, tell)
     filled = apply_epsilon(wire, filled, tell, preview=preview, is_fresh=_is_fresh(given))
     return restore_device_selector(filled, given, guest) if is_experiment else filled
+
+
+def _parse_sample_size(given: RequestFields) -> RequestFields:
+    """Convert a `participants_per_round` such as `"50%"` to a fraction, and validate it.
+
+    Raises:
+        UsageError: If it is not a count, a fraction below 1 or a percentage.
+    """
+    value = given.get("participants_per_round")
+    is_count = isinstance(value, Integral) and not isinstance(value, bool) and int(value) > 0
+    if value is None or is_count:
+        return given
+    percentage = _PERCENTAGE.fullmatch(value) if isinstance(value, str) else None
+    share = int(percentage[1]) / 100 if percentage else value
+    if percentage and share == 1:
+        return {**given, "participants_per_round": None}
+    if isinstance(share, Real) and 0 < float(share) < 1:
+        return {**given, "participants_per_round": float(share)}
+    raise UsageError(
+        "per_round (participants_per_round) must be a count such as 5, a fraction such as 0.2 or "
+        f"a percentage such as '20%', got {value!r}"
+    )
 
 
 def _preview(filled: RequestFields, given: RequestFields, guest: str) -> TrainingRequest:
@@ -122,14 +148,16 @@ def _is_fresh(given: RequestFields) -> bool:
 
 
 def apply_time_budget(wire: BrokerConnection, filled: RequestFields) -> RequestFields:
-    """Give a request with a time budget (`work_s`) a timeout and, for one round, step counts.
+    """Give a request its default timeout and, for one round with `work_s`, step counts.
 
     Raises:
         UsageError: If the work cannot fit into the time allowed.
     """
+    if "timeout_s" not in filled:
+        version = find_base_version(wire, str(filled.get("model_uri")))
+        filled = with_default_timeout(filled, version.size if version else 0)
     if filled.get("work_s") is None or "measure_on" in filled:
         return filled
-    filled = with_default_timeout(filled)
     if "experiment_id" in filled:
         problem = find_step_budget_error(build_request(ExperimentStart, filled))
     else:

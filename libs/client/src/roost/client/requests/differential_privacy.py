@@ -277,6 +277,7 @@ def _count_rows(
         hyperparams={**order.hyperparams, DP_SGD: counting.model_dump()},
         k_of_n=min(order.k_of_n, len(order.participants)),
         timeout_s=min(order.timeout_s, _COUNT_TIMEOUT_S),
+        deadline_s=order.deadline_s,
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=order.max_samples,
         update_type=UpdateType.SUM if is_summed else None,

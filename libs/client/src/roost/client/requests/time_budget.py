@@ -1,10 +1,11 @@
-"""Requests that size each device's work to a time budget (`work_s`)."""
+"""Default timeouts, and requests that size each device's work to a time budget (`work_s`)."""
 
 from typing import Any, Final
 
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.protocol.round.device_speeds import plan_steps, speed_record_key, update_scale_factors
-from roost.protocol.round.messages import RoundPolicy, RoundStart, Speeds
+from roost.protocol.round.messages import RoundStart, Speeds, UpdateType
+from roost.protocol.round.timeouts import BASE_TIMEOUT_S, default_timeout_fields, is_large_model
 from roost.protocol.round.topics import SPEEDS
 from roost.wire.message import MAX_SECONDS
 
@@ -13,16 +14,20 @@ _TIMEOUT_FACTOR: Final = 10
 
 def round_timeout_s(work_s: float) -> float:
     """Return a round timeout that is long enough even for a device that has slowed down."""
-    default_s: float = RoundPolicy.model_fields["timeout_s"].default
-    return float(min(max(default_s, _TIMEOUT_FACTOR * work_s), MAX_SECONDS))
+    return float(min(max(BASE_TIMEOUT_S, _TIMEOUT_FACTOR * work_s), MAX_SECONDS))
 
 
-def with_default_timeout(order: dict[str, Any]) -> dict[str, Any]:
-    """Give a request with a time budget (`work_s`) a default timeout, unless it already has one."""
-    work_s = order.get("work_s")
-    if not isinstance(work_s, int | float) or "timeout_s" in order:
+def with_default_timeout(order: dict[str, Any], size: int = 0) -> dict[str, Any]:
+    """Give a request without a timeout one that suits its `work_s` and a model of `size` bytes."""
+    work_s, deadline_s = (
+        value if isinstance(value, int | float) else None
+        for value in (order.get("work_s"), order.get("deadline_s"))
+    )
+    if "timeout_s" in order or not (work_s or deadline_s or is_large_model(size)):
         return order
-    return {**order, "timeout_s": round_timeout_s(work_s)}
+    is_summed = order.get("update_type") == UpdateType.SUM
+    base_s = round_timeout_s(work_s or 0.0)
+    return order | default_timeout_fields(size, base_s, deadline_s=deadline_s, is_summed=is_summed)
 
 
 def step_count_fields(wire: BrokerConnection, start: RoundStart, work_s: float) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM
 from roost.client.state.service_faults import Notify
+from roost.coordinator.core.planning.model_fit import FitProblem
 from roost.protocol.round.feature_compatibility import (
     REQUIREMENTS,
     Feature,
@@ -73,6 +74,7 @@ def check_devices(
     presences: Iterable[Presence],
     extra: Features = frozenset(),
     tell: Notify | None = None,
+    unfit: Mapping[str, FitProblem] | None = None,
 ) -> None:
     """Reject a request that too few of its devices can run, and warn about the others.
 
@@ -81,6 +83,7 @@ def check_devices(
         presences: The presences of all devices.
         extra: Features that the request does not show, such as tuning.
         tell: Receives the warnings; None issues them as `DeviceExcludedWarning`.
+        unfit: The devices on which the model does not fit, with the reason.
 
     Raises:
         RoostError: If the request is bound to fail.
@@ -98,6 +101,8 @@ def check_devices(
     for name in (*request.participants, *(request.reserve or ())):
         if name in known and (obstacle := _find_obstacle(request, features, known[name])):
             blocked.setdefault(obstacle, []).append(name)
+        elif unfit and name in unfit:
+            blocked.setdefault(_Obstacle(unfit[name].reason, unfit[name].fix), []).append(name)
     can_finish = has_quorum(request, {name for names in blocked.values() for name in names})
     for obstacle, names in blocked.items():
         exclude = _EXCLUDE if names[0] in request.participants else _EXCLUDE_RESERVE

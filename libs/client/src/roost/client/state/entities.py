@@ -9,6 +9,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.protocol_versions import version_of
+from roost.protocol.task.transfers import TransferProgress
 
 _TELEMETRY_FIELDS: Final = (
     "load", "memory_free_mb", "trouble", "battery", "on_power", "thermal", "readiness",
@@ -158,6 +159,11 @@ class Round:
         latest = self.outcome or self.state
         assert latest is not None
         return latest.updates
+
+    @property
+    def transfers(self) -> Mapping[str, TransferProgress]:
+        """The long downloads and uploads in progress, by participant."""
+        return {} if self.outcome or self.state is None else self.state.transfers or {}
 
     @property
     def fields(self) -> dict[str, Any]:

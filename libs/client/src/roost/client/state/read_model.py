@@ -45,6 +45,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState, TaskStatus
+from roost.protocol.task.transfers import TransferDirection, TransferProgress, largest_by_task
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
@@ -60,6 +61,7 @@ ALL_EXPERIMENTS: Final = ""
 _MAX_BLOCKED_TASKS: Final = 100
 """The maximum number of tasks reported as changed when their device's wait reason changes."""
 _ONLINE: Final = PresenceStatus.ONLINE
+_UPLOADING: Final = (TaskStatus.RUNNING, TaskStatus.SUCCEEDED)
 _BOM: Final = BYTE_ORDER_MARK.encode()
 
 AnyMessage = TypeVar("AnyMessage", bound=Message)
@@ -347,6 +349,23 @@ class ReadModel:
         others = self._busy_with(task) if is_next else 0
         return task_blockers.task_blocker(task, None if device is None else device.waits, others)
 
+    def transfer(self, task: TaskState) -> TransferProgress | None:
+        """Return the long download or upload that a task is in the middle of, or None.
+
+        Its rate is 0 while the device is offline.
+        """
+        telemetry = self.read(tasks.TELEMETRY, Telemetry, task.proplet or "")
+        reported = telemetry.transfers if telemetry else None
+        transfer = largest_by_task(reported or ()).get(task.task_id)
+        if transfer is None or transfer.bytes >= transfer.total:
+            return None
+        is_upload = transfer.direction is TransferDirection.UPLOAD
+        if task.state not in (_UPLOADING if is_upload else (TaskStatus.DISPATCHED,)):
+            return None
+        device = self._summaries[EntityKind.PROPLET].get(task.proplet or "")
+        is_online = device is not None and device.status == _ONLINE
+        return transfer if is_online else transfer.model_copy(update={"rate": 0})
+
     def _busy_with(self, task: TaskState) -> int:
         """Return how many tasks run on a task's device if it is at capacity, otherwise 0."""
         presence = self.presence(task.proplet or "")
@@ -420,14 +439,14 @@ class ReadModel:
     def _on_device_changed(
         self, id_: str, before: EntitySummary | None, line: EntitySummary | None
     ) -> Iterator[EntityChange]:
-        """Update a device's history, and yield its unfinished tasks if its wait reason changed."""
+        """Update a device's history, and yield its unfinished tasks if they may look different."""
         if line is None:
             del self._histories[id_]
             return
         telemetry = self.read(tasks.TELEMETRY, Telemetry, id_) if line.status == _ONLINE else None
         history = self._histories.setdefault(id_, DeviceHistory())
         history.record(line, self.time, None if telemetry is None else telemetry.load)
-        if line.waits != (before and before.waits):
+        if line.waits != (before and before.waits) or (telemetry and telemetry.transfers):
             held = takewhile(_is_unfinished, self.tasks_on(id_).descending())
             yield from (
                 EntityChange(EntityKind.TASK, task.id) for task in islice(held, _MAX_BLOCKED_TASKS)

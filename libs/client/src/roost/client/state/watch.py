@@ -2,7 +2,7 @@
 
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from roost.client._legacy_messages import NO_PARTICIPANTS
 from roost.client.errors import RoostError
@@ -23,7 +23,9 @@ from roost.protocol.round.messages import (
     RoundState,
 )
 from roost.protocol.task import topics as tasks
+from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.state import TaskState
+from roost.protocol.task.transfers import TransferProgress, largest_by_task
 from roost.protocol.task.workloads import WorkloadsState
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 
@@ -112,6 +114,7 @@ def experiment_changes(
     order: SendRequest | None = None,
     quiet_s: float | None = None,
     tell: Notify = noop_notify,
+    on_transfers: Callable[[Mapping[str, TransferProgress]], None] | None = None,
 ) -> Iterator[ExperimentState | RoundComplete]:
     """Yield each new state of a subscribed experiment, and the outcomes of its rounds.
 
@@ -125,6 +128,8 @@ def experiment_changes(
         order: Publishes the idempotent start request; retried until a state arrives.
         quiet_s: The timeout for each later message; None waits indefinitely.
         tell: Receives service faults that block the experiment, such as a full disk.
+        on_transfers: Receives the long transfers of the current round by device, whenever they
+            change. They are empty once the last one has ended.
 
     Raises:
         WaitTimeoutError: If no state arrives in time.
@@ -135,6 +140,7 @@ def experiment_changes(
         wire, about, answer_s, ROUND_SERVICES, order=order, quiet_s=quiet_s, tell=tell
     )
     seen: set[str] = set()
+    report_transfers = _follow_transfers(wire, experiment_id, on_transfers)
     while True:
         received = news.next()
         if complete := decode_received(rounds.ROUND_COMPLETE, received, RoundComplete):
@@ -158,8 +164,31 @@ def experiment_changes(
             yield state
             if state.state.final:
                 return
+        elif round_state := decode_received(rounds.ROUND_STATE, received, RoundState):
+            report_transfers(round_state)
         elif coordinator := decode_received(rounds.COORDINATOR_STATE, received, CoordinatorState):
             news.check_refusal(experiment_id, coordinator.last_refusal, was_there=received.retain)
+
+
+def _follow_transfers(
+    wire: BrokerConnection,
+    experiment_id: str,
+    on_transfers: Callable[[Mapping[str, TransferProgress]], None] | None,
+) -> Callable[[RoundState], None]:
+    """Subscribe to round states, and return a handler that reports an experiment's transfers."""
+    if on_transfers is None:
+        return lambda _state: None
+    wire.subscribe(rounds.ROUND_STATE.filter, retained=False)
+    last: Mapping[str, TransferProgress] = {}
+
+    def report(state: RoundState) -> None:
+        nonlocal last
+        transfers = state.transfers or {}
+        if state.round_id.startswith(experiment_id + DERIVED_SEPARATOR) and transfers != last:
+            last = transfers
+            on_transfers(transfers)
+
+    return report
 
 
 def _check_rule_supported(wire: BrokerConnection, state: ExperimentState) -> None:
@@ -193,6 +222,7 @@ def task_changes(
     *,
     answers: Callable[[TaskState], bool] = lambda _: True,
     tell: Notify = noop_notify,
+    on_transfer: Callable[[TransferProgress], None] | None = None,
 ) -> Iterator[TaskState]:
     """Yield each new state of a subscribed task, ending with its final state.
 
@@ -203,20 +233,28 @@ def task_changes(
         answers: Whether a state results from our request. Until one does, a refusal that names
             the task counts as ours.
         tell: Receives faults that block the manager or the task's proplet.
+        on_transfer: Receives the progress of the task's long downloads and uploads.
 
     Raises:
         WaitTimeoutError: If no such state arrives within `answer_s`.
         RoostError: If the manager rejects the request.
     """
     news = StatusReader(wire, f"task {task_id}", answer_s, TASK_SERVICES, tell=tell)
+    watched: str | None = None
     while True:
         received = news.next()
         if state := decode_received(tasks.STATE, received, TaskState):
             news.answered = news.answered or answers(state)
             news.troubles.track([state.proplet] if state.proplet else ())
+            if on_transfer is not None and state.proplet not in (None, watched):
+                watched = state.proplet
+                wire.subscribe(tasks.TELEMETRY.format(proplet_id=watched or ""), retained=False)
             yield state
             if state.state.final:
                 return
+        elif on_transfer and (telemetry := decode_received(tasks.TELEMETRY, received, Telemetry)):
+            if transfer := largest_by_task(telemetry.transfers or ()).get(task_id):
+                on_transfer(transfer)
         elif workloads := decode_received(tasks.WORKLOADS_STATE, received, WorkloadsState):
             news.check_refusal(task_id, workloads.last_refusal, was_there=received.retain)
 

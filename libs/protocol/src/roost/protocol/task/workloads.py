@@ -3,6 +3,7 @@
 from typing import Final
 
 from pydantic import Field
+from roost.protocol.task.request import Limits
 from roost.wire.ids import Id, Sha256
 from roost.wire.message import Message, MessagePart
 
@@ -20,6 +21,11 @@ class BindingState(MessagePart):
     services: tuple[str, ...] = Field(default=(), description="names of its services")
     defaults: tuple[str, ...] = Field(
         default=(), description="fields of launch messages for which it has a default"
+    )
+    limits: dict[str, Limits] | None = Field(
+        default=None,
+        description="size limits of the tasks that it launches, by topic, unless they depend on "
+        "the message",
     )
 
 

@@ -8,6 +8,8 @@ from typing import Annotated, Final, Self, TypeAlias
 
 from pydantic import Field, StringConstraints
 from roost.protocol.round.privacy import Mechanisms, Spent
+from roost.protocol.round.timeouts import BASE_TIMEOUT_S
+from roost.protocol.task.transfers import TransferProgress
 from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
 from roost.wire.message import MAX_SAFE_INT, AnyJson, Count, Message, MessagePart, Seconds
@@ -96,10 +98,18 @@ class RoundPolicy(MessagePart):
         ge=1, le=MAX_SAFE_INT, description="quorum: the number of updates that closes the round"
     )
     timeout_s: float = Field(
-        default=300.0,
+        default=BASE_TIMEOUT_S,
         gt=0,
         le=604_800,
-        description="round timeout in seconds, from receipt of the request",
+        description="round timeout in seconds, from receipt of the request. If omitted, a model "
+        "above 8 MB gets a longer one, which transfers extend",
+    )
+    deadline_s: float | None = Field(
+        default=None,
+        gt=0,
+        le=604_800,
+        description="hard limit in seconds, up to which the transfers of a model above 8 MB extend "
+        "timeout_s while they advance; default: timeout_s, or one day if that is omitted too",
     )
     guest_s: float = Field(
         default=604_800.0, gt=0, le=604_800, description="time limit of each guest in seconds"
@@ -171,6 +181,11 @@ class RoundPolicy(MessagePart):
         description="train for about this many seconds instead of a number of epochs, with steps "
         "assigned by device speed. A single round also requires `steps`",
     )
+
+    @property
+    def has_timeout(self) -> bool:
+        """Whether the request specifies `timeout_s`, rather than leaving it to the coordinator."""
+        return "timeout_s" in self.model_fields_set
 
 
 class RoundStart(Message, RoundPolicy):
@@ -274,6 +289,10 @@ class RoundState(Message):
     )
     offline: tuple[str, ...] = Field(
         default=(), description="missing participants that are offline"
+    )
+    transfers: dict[str, TransferProgress] | None = Field(
+        default=None,
+        description="long downloads and uploads of missing participants; omitted if there are none",
     )
     failed: dict[str, str] = Field(
         default_factory=dict, description="task failure reasons by participant (truncated)"

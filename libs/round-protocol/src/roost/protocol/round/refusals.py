@@ -41,6 +41,9 @@ NO_SUM: Final = Refusal(
     "no_sum",
     "Start a new round once all devices are online, or list the online ones in `participants`.",
 )
+MODEL_TOO_LARGE: Final = Refusal(
+    312, "model_too_large", "Raise that limit or invite other devices, and use a new id."
+)
 
 # Updates
 DUPLICATE: Final = Refusal(320, "duplicate", "No action needed: the first update counts.")

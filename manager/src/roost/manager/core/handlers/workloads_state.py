@@ -5,11 +5,14 @@ from typing import Final
 
 from roost.chassis.core import DeadLettered
 from roost.chassis.effects import Publish, SetTimer, note
-from roost.manager.core.bindings.model import Binding
+from roost.manager.core.bindings.launch_expansion import render
+from roost.manager.core.bindings.model import Binding, LaunchRule, TemplateObject
+from roost.manager.core.bindings.string_templates import TemplateContext
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused, ForwardDropped
 from roost.manager.core.states import BINDINGS, SINGLETON_ID, WORKLOADS, WorkloadsRecord
+from roost.protocol.task.request import Limits
 from roost.protocol.task.topics import WORKLOADS_STATE
 from roost.protocol.task.workloads import (
     MAX_REFUSED_LAUNCHES,
@@ -141,7 +144,20 @@ def _binding_state(binding: Binding) -> BindingState:
         schedules=tuple(rule.name for rule in binding.schedules),
         services=tuple(rule.name for rule in binding.services),
         defaults=tuple(sorted({name for rule in binding.launches for name, _ in rule.defaults})),
+        limits={rule.topic: fixed for rule in binding.launches if (fixed := _size_limits(rule))}
+        or None,
     )
+
+
+def _size_limits(rule: LaunchRule) -> Limits | None:
+    """Return the memory and output limits of a rule's tasks, or None if a message can set them."""
+    node, no_message = rule.task.get("limits"), TemplateContext({}, {})
+    items = node.items if isinstance(node, TemplateObject) else ()
+    try:
+        fields = {name: render(item, no_message) for name, item in items if name != "wall_s"}
+    except RejectedError:
+        return None
+    return Limits.model_validate(fields)
 
 
 def on_bindings_rejected(changes: ManagerChanges, event: BindingsRefused) -> None:

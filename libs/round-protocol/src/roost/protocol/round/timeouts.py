@@ -1,0 +1,66 @@
+"""Default timeouts of a round, which follow from the size of its model (ROUND-120)."""
+
+import math
+from typing import Final
+
+from roost.protocol.task.request import MAX_DEADLINE_S
+
+BASE_TIMEOUT_S: Final = 300.0
+"""The default timeout of a round with a small model."""
+DEFAULT_DEADLINE_S: Final = 86_400.0
+"""The hard limit of a round whose request has no timeout. The shipped binding uses the same."""
+SMALL_MODEL_BYTES: Final = 8_000_000
+"""Up to this size, a model's transfers are too short to affect a round's timeout."""
+_LINK_BYTES_PER_S: Final = 2_500_000  # 20 Mbit/s
+_WORK_BYTES_PER_S: Final = 1_000_000  # loading, training and saving the model
+_MASKED_SIZE_FACTOR: Final = 5
+_DEADLINE_FACTOR: Final = 4
+_MINUTE_S: Final = 60
+
+
+def is_large_model(size: int) -> bool:
+    """Return whether a model of `size` bytes needs more time than a small one."""
+    return size > SMALL_MODEL_BYTES
+
+
+def transfer_time_s(size: int) -> float:
+    """Return the seconds allowed for transferring `size` bytes in one direction."""
+    return size / _LINK_BYTES_PER_S
+
+
+def default_timeout_s(
+    size: int, base_s: float = BASE_TIMEOUT_S, *, is_summed: bool = False
+) -> float:
+    """Return the timeout of a round whose request has none.
+
+    Args:
+        size: The size of the model's file in bytes.
+        base_s: The timeout that the round would have with a small model.
+        is_summed: Whether the round uses secure aggregation, whose uploads are larger.
+    """
+    if not is_large_model(size):
+        return base_s
+    upload = size * (_MASKED_SIZE_FACTOR if is_summed else 1)
+    extra_s = transfer_time_s(size + upload) + size / _WORK_BYTES_PER_S
+    return min(MAX_DEADLINE_S, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
+
+
+def default_timeout_fields(
+    size: int,
+    base_s: float = BASE_TIMEOUT_S,
+    *,
+    deadline_s: float | None = None,
+    is_summed: bool = False,
+) -> dict[str, float]:
+    """Return `timeout_s` and, if transfers may extend it, `deadline_s` for a request without them.
+
+    A secure sum closes at its tasks' deadline, so its timeout is never extended. `deadline_s` is
+    the request's own hard limit, if any. The other arguments are as for `default_timeout_s`.
+    """
+    timeout_s = default_timeout_s(size, base_s, is_summed=is_summed)
+    if deadline_s is not None:
+        return {"timeout_s": min(timeout_s, deadline_s)}
+    if is_summed or not is_large_model(size):
+        return {"timeout_s": timeout_s}
+    deadline_s = min(MAX_DEADLINE_S, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
+    return {"timeout_s": timeout_s, "deadline_s": deadline_s}

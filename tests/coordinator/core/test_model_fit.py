@@ -1,0 +1,154 @@
+"""Rejection of a model that does not fit on its devices."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from roost.coordinator.core.effects import FetchModel
+from roost.coordinator.core.events import RoundStartsRejected, TelemetryReceived
+from roost.coordinator.core.planning.client_sampling import MAINS
+from roost.coordinator.core.planning.model_fit import (
+    DeviceLimits,
+    ModelNeeds,
+    binding_limits,
+    find_fit_problem,
+)
+from roost.protocol.round.feature_compatibility import SITE_IMAGE
+from roost.protocol.round.messages import EvaluationStart, RoundStart, RoundStatus
+from roost.protocol.task.request import Limits
+from roost.protocol.task.state import TaskStatus
+from roost.protocol.task.workloads import BindingState, WorkloadsState
+
+from tests.coordinator.fleet import Fleet
+from tests.coordinator.world import BASE, IMAGE, sha, version
+
+MIB = 2**20
+SCRIPT = "program:llm"
+SHIPPED = Limits(out_mb=321, auto=True)
+CURRENT = DeviceLimits(memory_mb=16_384, scales_limits=True)
+RELEASED = replace(CURRENT, scales_limits=False)
+LIMITED = replace(CURRENT, program_memory_mb={"llm": 1000})
+RUNS_SCRIPT: dict[str, Any] = {"runtimes": ("program",), "programs": ("llm",)}
+OWNER_LIMIT = (
+    "the model needs at least 2,000 MiB of memory, but the owner limits the program 'llm' to 1,000 "
+    "MiB; ask the owner to run `roost program allow llm` again with a higher --memory-mb"
+)
+
+
+@pytest.mark.parametrize(
+    ("size_mb", "images", "device", "limits", "expected"),
+    [
+        (2000, [SCRIPT], CURRENT, SHIPPED, None),
+        (2000, [SCRIPT], LIMITED, SHIPPED, OWNER_LIMIT),
+        (1000, [SCRIPT], LIMITED, SHIPPED, None),
+        (2000, [SCRIPT, IMAGE], LIMITED, SHIPPED, None),
+        (2000, [], LIMITED, SHIPPED, None),
+        (2000, [SCRIPT], replace(LIMITED, has_gpu=True), SHIPPED, None),
+        (20_000, [SITE_IMAGE], CURRENT, SHIPPED, None),
+        (20_000, [SCRIPT], CURRENT, SHIPPED, "the device has only 16,384 MiB"),
+        (5000, [IMAGE], CURRENT, SHIPPED, "address only 4,096 MiB; train it with a script"),
+        (300, [IMAGE], CURRENT, SHIPPED, None),
+        (300, [IMAGE], RELEASED, SHIPPED, "a guest is limited to 256 MiB; upgrade Roost"),
+        (300, [SCRIPT], RELEASED, SHIPPED, None),
+        (400, [SCRIPT], RELEASED, SHIPPED, "output is limited to 321 MiB; upgrade Roost"),
+        (400, [SCRIPT], RELEASED, Limits(out_mb=2000), None),
+        (400, [SCRIPT], RELEASED, None, None),
+        (5000, [SCRIPT], RELEASED, None, "output is limited to 4,096 MiB"),
+        (400, [SCRIPT], CURRENT, Limits(out_mb=321), "321 MiB; add `auto = true`"),
+        (100, [IMAGE], replace(CURRENT, output_mb=64), SHIPPED, "raise ROOST_OUTPUT_MAX_MB"),
+    ],
+)
+def test_only_a_limit_that_is_bound_to_fail_is_a_problem(
+    size_mb: int, images: list[str], device: DeviceLimits, limits: Limits | None, expected: str
+) -> None:
+    """The message names the limit and how to raise it (ROUND-125)."""
+    problem = find_fit_problem(ModelNeeds(size_mb, size_mb, size_mb, limits), images, device, None)
+    assert problem is None if expected is None else expected in str(problem)
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "expected"),
+    [
+        (RoundStart, {}, (400, 400, 400)),
+        (RoundStart, {"update_type": "I8", "model_uri": "fl/models/I8/m_v0"}, (400, 100, 0)),
+        (EvaluationStart, {}, (400, 400, 0)),
+    ],
+)
+def test_compression_and_evaluation_need_less(
+    kind: type[RoundStart], fields: dict[str, str], expected: tuple[int, int, int]
+) -> None:
+    """The limits are those of the binding that launches the round's tasks (ROUND-125)."""
+    usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": IMAGE, "k_of_n": 1}
+    start = kind.model_validate({**usual, "participants": ("a",), **fields})
+    binding = BindingState(file="fl.toml", sha256="a" * 64, limits={"fl/rounds/+": SHIPPED})
+    limits = binding_limits(WorkloadsState(bindings=(binding,)))
+    model = version(0).model_copy(update={"size": 400 * MIB})
+    assert ModelNeeds.of(start, model, limits) == ModelNeeds(*expected, SHIPPED)
+    assert ModelNeeds.of(start, model.model_copy(update={"form": "json"}), limits) is None
+
+
+def fleet_with_limited(*names: str) -> Fleet:
+    """Return a fleet of a, b, c and d, in which the named devices have too little memory."""
+    fleet = Fleet(versions=[version(0).model_copy(update={"size": 2000 * MIB})])
+    fleet.wake(*"abcd", limits=CURRENT, **RUNS_SCRIPT)
+    fleet.come(*names, limits=LIMITED, **RUNS_SCRIPT)
+    fleet.happen(RoundStartsRejected(fleet.now, {}, limits={"fl/rounds/start": SHIPPED}))
+    return fleet
+
+
+def test_a_round_that_needs_an_unfit_device_fails_before_it_opens() -> None:
+    """Tasks that the manager has launched are cancelled (ROUND-126)."""
+    fleet = fleet_with_limited("b")
+    fleet.order(who="ab", task_wasm_image=SCRIPT)
+    fleet.task("a", TaskStatus.DISPATCHED)
+    assert fleet.outcome().reason == "model_too_large"
+    assert (fleet.outcome().message or "").startswith(f"{BASE} does not fit on b: {OWNER_LIMIT}")
+    assert fleet.told("tasks/r:a/cancel")
+    assert not fleet.of(FetchModel)
+
+
+@pytest.mark.parametrize("is_launched_first", [False, True])
+def test_a_round_continues_without_an_unfit_device(is_launched_first: bool) -> None:
+    """Its download is cancelled, and an unfit reserve is skipped (ROUND-126)."""
+    fleet = fleet_with_limited("b", "c")
+    start = RoundStart(
+        round_id="r", model_uri=BASE, task_wasm_image=SCRIPT, participants=("a", "b"), k_of_n=2,
+        reserve=("c", "d"),
+    )  # fmt: skip
+    launch = {"start": sha(start.encode().decode())}
+    if is_launched_first:
+        fleet.task("b", TaskStatus.DISPATCHED, **launch)
+    fleet.order_as(start)
+    if not is_launched_first:
+        fleet.task("b", TaskStatus.DISPATCHED, **launch)
+    assert fleet.told("tasks/r:b/cancel")
+    fleet.arrive("a")
+    fleet.train("r.reserve1")
+    assert fleet.outcome().verdicts == {
+        "a": "accepted", "b": f"model_too_large: {OWNER_LIMIT}", "d": "accepted",
+    }  # fmt: skip
+
+
+def test_free_disk_space_is_checked_only_before_a_devices_first_round() -> None:
+    """Afterwards it is reduced by files that the next round replaces (ROUND-126)."""
+    fleet = fleet_with_limited()
+    fleet.order("first", "a", 1, task_wasm_image=SCRIPT)
+    fleet.arrive("a", "first")
+    for name in "ab":
+        fleet.happen(TelemetryReceived(fleet.now, name, MAINS, disk_free_mb=500))
+    fleet.order(who="ab", k=1, task_wasm_image=SCRIPT)
+    assert fleet.round().status is RoundStatus.OPEN
+    assert fleet.state().failed == {
+        "b": "model_too_large: the model needs 2,000 MiB of free disk space, but the device has "
+        "only 500 MiB; free some disk space there"
+    }
+
+
+def test_an_experiment_with_at_least_waits_for_devices_that_fit() -> None:
+    """Its message says why the others are not ready (ROUND-126)."""
+    fleet = fleet_with_limited("b", "c", "d")
+    fleet.begin(task_wasm_image=SCRIPT)
+    assert "1 of 2 devices ready; the model needs at least 2,000 MiB of memory" in fleet.message
+    fleet.come("c", limits=CURRENT, **RUNS_SCRIPT)
+    fleet.pass_time(5.0)
+    assert fleet.asked("e:0001") == "ac"
