@@ -22,11 +22,13 @@ METHODS: Final = {
     "_handle_publish": [],
     "_handle_pubackcomp": ["cmd"],
     "_packet_queue": ["command", "packet", "mid", "qos", "info"],
+    "_packet_read": [],
     "_reset_sockets": ["sockpair_only"],
     "_send_publish": [
         "mid", "topic", "payload", "qos", "retain", "dup", "info", "properties",
     ],
     "_sock_close": [],
+    "_sock_recv": ["bufsize"],
     "_ssl_wrap_socket": ["tcp_sock"],
     "_update_inflight": [],
 }  # fmt: skip
@@ -35,9 +37,11 @@ ATTRIBUTES: Final = {
     "_host": str,
     "_in_packet": dict,
     "_inflight_messages": int,
+    "_last_bytes_received": float,
     "_max_inflight_messages": int,
     "_out_message_mutex": type(threading.RLock()),
     "_out_messages": dict,
+    "_ping_t": float,
 }
 
 
@@ -64,7 +68,8 @@ def test_a_private_attribute_is_of_the_kind_that_it_was(client: paho.Client, nam
 
 def test_an_arriving_packet_has_its_parts(client: paho.Client) -> None:
     """``read_publish`` gets them by these names."""
-    assert {"command", "packet"} <= client._in_packet.keys()
+    parts = {"command", "packet", "have_remaining", "remaining_length", "to_process"}
+    assert parts <= client._in_packet.keys()
 
 
 @pytest.mark.parametrize("kind", [Client, DiscoveringClient])

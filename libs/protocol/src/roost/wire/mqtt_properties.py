@@ -106,7 +106,7 @@ def _binary(data: bytes, at: int) -> tuple[bytes, int]:
     return data[start:end], end
 
 
-def read_varint(data: bytes | bytearray, at: int) -> tuple[int, int]:
+def read_varint(data: bytes | bytearray | memoryview, at: int) -> tuple[int, int]:
     """Decode a variable byte integer, and return it with the offset just past it.
 
     Raises:

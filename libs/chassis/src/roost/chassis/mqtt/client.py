@@ -2,7 +2,9 @@
 
 import socket
 import ssl
+import time
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, Final, Literal
 
 import paho.mqtt.client as paho
@@ -12,6 +14,12 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.broker_locator import BrokerLocator
+from roost.chassis.mqtt.large_packets import (
+    LARGE_PACKET_BYTES,
+    MAX_BUFFER_BYTES,
+    PacketBuffer,
+    keep_freed_buffers,
+)
 from roost.chassis.mqtt.packets import ExpiringProperties, publish_properties, read_publish
 from roost.chassis.mqtt.tls import tls_context
 from roost.chassis.settings import BrokerSettings
@@ -22,6 +30,7 @@ SEND_MAXIMUM: Final = 20
 """The maximum number of outgoing messages in flight, unless the broker's limit is lower."""
 
 _MID_BYTES: Final = 2
+_PACKET_TYPE: Final = 0xF0
 _FAILURE: Final = b"\x80"
 _SUCCESS: Final = ReasonCode(PacketTypes.PUBACK)
 _NO_PROPERTIES: Final = Properties(PacketTypes.PUBACK)  # type: ignore[no-untyped-call]
@@ -39,6 +48,53 @@ class Client(paho.Client):
 
     on_expired: Callable[[int], None] = staticmethod(lambda _mid: None)
     resends = True
+
+    @cached_property
+    def _buffer(self) -> PacketBuffer:
+        return PacketBuffer()
+
+    def _sock_recv(self, bufsize: int) -> bytes:
+        """Read for paho, except the body of a large PUBLISH, which ``_packet_read`` reads."""
+        if bufsize > 1 and self._is_reading_large_body():
+            raise BlockingIOError
+        data = super()._sock_recv(bufsize)
+        if data:
+            self._ping_t = 0.0  # See ``_packet_read``.
+        return data
+
+    def _is_reading_large_body(self) -> bool:
+        packet = self._in_packet
+        return (
+            LARGE_PACKET_BYTES <= packet["remaining_length"] <= MAX_BUFFER_BYTES
+            and bool(packet["have_remaining"])
+            and packet["command"] & _PACKET_TYPE == paho.PUBLISH
+            and isinstance(self._sock, socket.socket)
+        )
+
+    def _packet_read(self) -> MQTTErrorCode:
+        """Read a packet, using a reusable buffer if it is a large PUBLISH.
+
+        Any received byte counts as the response to a ping. On a slow link, the real response can
+        wait behind a large packet for longer than the keep-alive interval.
+        """
+        if not self._is_reading_large_body():
+            error_code = super()._packet_read()
+            if error_code != MQTTErrorCode.MQTT_ERR_AGAIN or not self._is_reading_large_body():
+                return error_code
+        packet = self._in_packet
+        size = packet["remaining_length"]
+        before = size - packet["to_process"]
+        try:
+            filled = self._buffer.receive(self._sock, before, size)  # type: ignore[arg-type]
+        except (OSError, AttributeError):  # Another thread may have closed the socket.
+            return MQTTErrorCode.MQTT_ERR_CONN_LOST
+        if filled > before:
+            self._ping_t, self._last_bytes_received = 0.0, time.monotonic()
+        packet["to_process"] = size - filled
+        if filled < size:
+            return MQTTErrorCode.MQTT_ERR_AGAIN
+        packet["packet"] = self._buffer.view(size)  # type: ignore[typeddict-item]
+        return super()._packet_read()
 
     def _handle_publish(self) -> MQTTErrorCode:
         """Parse an incoming PUBLISH without using paho's parser.
@@ -83,6 +139,8 @@ class Client(paho.Client):
 
     def _packet_queue(self, command: int, packet: Any, *more: Any) -> MQTTErrorCode:
         """Queue a packet as a memoryview, or paho would copy the rest after each partial write."""
+        if len(packet) >= LARGE_PACKET_BYTES:
+            keep_freed_buffers()
         return super()._packet_queue(command, memoryview(packet), *more)  # type: ignore[arg-type]
 
     def _update_inflight(self) -> MQTTErrorCode:

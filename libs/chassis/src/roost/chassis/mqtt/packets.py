@@ -100,7 +100,7 @@ class UnpackedProperties(Properties):
         vars(self).update(unpack_properties(data))
 
 
-def read_publish(first: int, packet: bytes | bytearray) -> paho.MQTTMessage:
+def read_publish(first: int, packet: bytes | bytearray | memoryview) -> paho.MQTTMessage:
     """Parse a PUBLISH packet (MQTT 5.0, section 3.3).
 
     Args:
@@ -115,7 +115,7 @@ def read_publish(first: int, packet: bytes | bytearray) -> paho.MQTTMessage:
     properties = topic_end + (2 if qos else 0)
     length, start = read_varint(packet, properties)
     # Some brokers forward topics that are not valid UTF-8, which would crash paho's thread.
-    topic = packet[2:topic_end].decode(errors="replace").encode()
+    topic = str(packet[2:topic_end], errors="replace").encode()
     message = paho.MQTTMessage(int.from_bytes(packet[topic_end:properties]), topic)
     message.qos, message.retain, message.dup = qos, bool(first & 1), bool(first & 8)
     message.properties = UnpackedProperties(bytes(packet[start : start + length]))

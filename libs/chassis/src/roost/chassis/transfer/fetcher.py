@@ -373,7 +373,7 @@ def _unread_part(manifest: Manifest, chunk: bytes, offset: int) -> memoryview:
 
 
 def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: float) -> None:
-    """Publish messages, limiting how many are in flight, and wait until the broker acks all.
+    """Publish messages, limiting the bytes in flight, and wait until the broker acks all.
 
     Args:
         session: A session that is connected or connecting. Nothing is published until it is
@@ -389,14 +389,18 @@ def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: fl
     if not session.wait_connected(timeout_s):
         raise BrokerUnavailableError(f"timed out after {timeout_s:g} s connecting to the broker")
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-    in_flight = 0
+    window = Window(time.monotonic())
+    in_flight: deque[int] = deque()  # The payload sizes.
     for message in messages:
-        session.publish(message, answers.put)
-        in_flight += 1
-        if in_flight >= SEND_WINDOW:
+        size = len(message.payload)
+        while in_flight and (
+            len(in_flight) >= SEND_WINDOW or sum(in_flight) + size > window.size(time.monotonic())
+        ):
             _await_ack(answers, timeout_s)
-            in_flight -= 1
-    for _ in range(in_flight):
+            window.record(in_flight.popleft(), time.monotonic())
+        session.publish(message, answers.put)
+        in_flight.append(size)
+    for _ in in_flight:
         _await_ack(answers, timeout_s)
 
 

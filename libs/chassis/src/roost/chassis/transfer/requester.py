@@ -15,6 +15,7 @@ from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,
+    MAX_PIECE_BYTES,
     PIECE_HEADER,
     TRANSFER_EXPIRY_S,
     BlobRequest,
@@ -87,7 +88,7 @@ class PieceRequester:
         while True:
             deadline.check_cancelled(f"blob {self._manifest.name}")
             if self._session.connected:
-                self._fill(window.size(time.monotonic()))
+                self._fill(window)
                 if time.monotonic() >= retry_at:
                     # Request little, because the link may be slow instead of lossy.
                     self._probe_end = self._request(self.offset, _PROBE_BYTES)
@@ -107,12 +108,14 @@ class PieceRequester:
                     f"check that {self._manifest.owner} is online"
                 )
 
-    def _fill(self, window_bytes: int) -> None:
+    def _fill(self, window: Window) -> None:
         """Send requests until the window is full."""
         if self._generation != self._session.generation:  # The broker queues no pieces.
             self._generation, self._requested = self._session.generation, self.offset
         self._requested = max(self._requested, self.offset)
+        window_bytes = window.size(time.monotonic())
         length = max(_MIN_PIECE_BYTES, window_bytes // _PIECES_PER_WINDOW)
+        length = MAX_PIECE_BYTES if window.is_local else length
         last_start = min(self._manifest.size - 1, self.offset + window_bytes - length)
         while self._requested <= last_start:
             self._requested = self._request(self._requested, length)
