@@ -35,6 +35,7 @@ ORDERS = ("start", "launch", "cancel", "stop", "resend", "reload", "rollback", "
 _SUMMING = [{"id": n, "sign": "04" + "a" * 128, "agree": "04" + "a" * 128, "signature": "a" * 128}
             for n in ("a", "b", "c")]  # fmt: skip
 NEEDED = {
+    "Manifest": {"sha256": "a" * 64},
     "TaskInput": {"text": "x"},
     "TaskStream": {"topics": ["a"], "to": "b"},
     "OrderSum": {"at_least": 3},
@@ -82,7 +83,7 @@ def text(schema: dict[str, Any]) -> str:
     """Return a text that matches the schema's pattern; there are few patterns."""
     constraints = StringConstraints(pattern=schema.get("pattern"))
     adapter = TypeAdapter(Annotated[str, constraints])
-    for each in ("x1", "a" * 64, "a" * 22, "file:x", "fl/models/m_v1", f"o/{'a' * 64}",
+    for each in ("x1", "a" * 64, "a" * 22, "a" * 16, "file:x", "fl/models/m_v1", f"o/{'a' * 64}",
                  "04" + "a" * 128, "a" * 128, ""):  # fmt: skip
         with contextlib.suppress(ValidationError):
             return str(adapter.validate_python(each))
@@ -149,7 +150,7 @@ def test_a_higher_version_is_refused(message: type[Message]) -> None:
     content = smallest(message)
     assert message.decode(json.dumps(content).encode()).v == 1
     assert message.decode(json.dumps({**content, "v": 1}).encode()).v == 1
-    assert refusal(message, {**content, "v": 2}) is NEWER_VERSION
+    assert refusal(message, {**content, "v": message.VERSION + 1}) is NEWER_VERSION
 
 
 @pytest.mark.parametrize("message", MESSAGES)

@@ -94,7 +94,8 @@ def message(name: str, payload: bytes) -> bool | None:
         return None  # its spelling decides (ROUND-063)
     described = schema(name)
     known = {field: each for field, each in value.items() if field in described["properties"]}
-    if not fits(known, described, described) or known.get("v", 1) > 1:
+    newest = 2 if name == "Manifest" else 1
+    if not fits(known, described, described) or known.get("v", 1) > newest:
         return False
     return _beyond_schema(name, known)
 
@@ -110,9 +111,20 @@ def _beyond_schema(name: str, value: Mapping[str, Any]) -> bool:
         topics = [item.get("topic") for item in task.get("inputs") or ()]
         topics += [item["topic"] for item in task.get("outputs") or ()]
         return all(sendable(topic) for topic in topics if topic is not None)
+    if name == "Manifest":
+        return _is_fetchable(value)
     if name == "TaskState" and value.get("launch"):
         return sendable(value["launch"]["topic"])
     return True
+
+
+def _is_fetchable(manifest: Mapping[str, Any]) -> bool:
+    """Return whether a manifest has a digest and a source for its bytes (BLOB-018, BLOB-020)."""
+    if not (manifest.get("sha256") or (manifest.get("v") == 2 and manifest.get("blake3"))):
+        return False
+    if manifest.get("retained", True):
+        return bool(manifest["size"] <= 10**7 * manifest.get("chunk_bytes", 262_144))
+    return bool(manifest.get("on_demand"))
 
 
 def sendable(topic: str) -> bool:

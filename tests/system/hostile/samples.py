@@ -21,7 +21,7 @@ from roost.protocol.task.report import Report
 from roost.protocol.task.request import CancelTask, RerunTask, TaskRequest
 from roost.protocol.task.state import TaskState
 from roost.protocol.task.workloads import ReloadWorkloads
-from roost.wire.blob import Manifest
+from roost.wire.blob import BlobRequest, Manifest
 from roost.wire.message import Message
 
 from .shapes import BASE, update_map
@@ -148,6 +148,7 @@ MESSAGES: Final[Mapping[type[Message], dict[str, Any]]] = {
         "time_left_s": 1.5,
     },
     Manifest: {"owner": "p1", "sha256": SHA, "size": 3_000_000, "chunk_bytes": 262_144},
+    BlobRequest: {"digest": SHA, "stream": "0123456789abcdef", "offset": 4096, "length": 65_536},
 }
 
 

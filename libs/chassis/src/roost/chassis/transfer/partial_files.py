@@ -50,23 +50,21 @@ class PartialFiles:
         """
         claimed = self._claim(manifest)
         path, file = claimed or _temporary_file(into.parent)
-        is_kept = False
         try:
             with file:
                 self._reserve(manifest, manifest.size - os.fstat(file.fileno()).st_size, path)
-                try:
-                    yield file
-                except BaseException as error:
-                    is_useless = isinstance(error, CorruptBlobError | OSError) or not file.tell()
-                    is_kept = claimed is not None and not is_useless
-                    raise
+                yield file
                 file.flush()
                 if sys.platform == "win32":  # It cannot rename an open file.
                     file.close()
                 _move(path, into)
-        except BaseException:
-            if not is_kept:
-                _delete_unless_locked(path)
+        except BaseException as error:
+            with suppress(OSError):
+                is_useless = isinstance(error, CorruptBlobError | OSError)
+                if claimed is None:
+                    path.unlink()
+                elif is_useless or not path.stat().st_size:
+                    _delete_unless_locked(path)
             raise
         finally:
             self.prune()

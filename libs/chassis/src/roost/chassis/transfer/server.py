@@ -24,6 +24,7 @@ from roost.wire.blob import (
 )
 from roost.wire.refusal import RejectedError
 
+MAX_REQUEST_BYTES: Final = 1024
 MAX_QUEUED_PER_READER: Final = 256
 MAX_QUEUED: Final = 16_384
 MAX_IN_FLIGHT: Final = 12
@@ -123,7 +124,7 @@ class BlobServer:
         """Queue a valid request. Any other is dropped, as is one that exceeds a queue's limit."""
         self._session.ack(token)
         ids = BLOB_REQUEST.match(received.topic)
-        if ids is None:
+        if ids is None or len(received.payload) > MAX_REQUEST_BYTES:
             return
         try:
             request = BlobRequest.decode(received.payload)

@@ -1,0 +1,56 @@
+"""Large packets that arrive in parts, as they do on a slow link."""
+
+import random
+import socket
+from collections.abc import Iterator
+
+import paho.mqtt.client as paho
+import pytest
+from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
+from roost.chassis.mqtt.client import Client
+from roost.chassis.mqtt.large_packets import LARGE_PACKET_BYTES, MAX_BUFFER_BYTES
+from roost.wire.mqtt_properties import varint
+
+PART_BYTES = 30_000
+
+
+@pytest.fixture
+def pair() -> Iterator[tuple[Client, socket.socket]]:
+    """Return a client and the broker's end of its connection."""
+    client = Client(CallbackAPIVersion.VERSION2, protocol=paho.MQTTv5)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.settimeout(0)
+        client._sock = ours
+        yield client, theirs
+
+
+def publish_packet(payload: bytes) -> bytes:
+    """Return a PUBLISH packet with QoS 0 on the topic ``t``."""
+    return b"\x30" + varint(4 + len(payload)) + b"\0\1t\0" + payload
+
+
+def test_packets_of_all_sizes_arrive_intact(pair: tuple[Client, socket.socket]) -> None:
+    """A later packet does not overwrite an earlier payload, and each part answers a ping."""
+    client, broker = pair
+    sizes = [LARGE_PACKET_BYTES - 5, LARGE_PACKET_BYTES - 4, 3, MAX_BUFFER_BYTES - 4]
+    sent = [random.Random(size).randbytes(size) for size in (*sizes, MAX_BUFFER_BYTES - 3, 200_000)]
+    received: list[bytes] = []
+    client.on_message = lambda _client, _userdata, message: received.append(message.payload)
+    stream = b"".join(map(publish_packet, sent))
+    for start in range(0, len(stream), PART_BYTES):
+        client._ping_t = 1.0
+        broker.sendall(stream[start : start + PART_BYTES])
+        while (error_code := client._packet_read()) == MQTTErrorCode.MQTT_ERR_SUCCESS:
+            pass
+        assert error_code == MQTTErrorCode.MQTT_ERR_AGAIN
+        assert client._ping_t == 0
+    assert received == sent
+
+
+def test_a_connection_that_closes_in_mid_packet_is_lost(pair: tuple[Client, socket.socket]) -> None:
+    """The client reconnects instead of waiting for the rest."""
+    client, broker = pair
+    broker.sendall(publish_packet(bytes(200_000))[:PART_BYTES])
+    broker.close()
+    assert client._packet_read() == MQTTErrorCode.MQTT_ERR_CONN_LOST
