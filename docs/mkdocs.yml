@@ -75,6 +75,7 @@ nav:
           - guides/training/evaluation.md
           - guides/training/client-sampling.md
           - guides/training/stragglers.md
+          - guides/training/timeouts.md
           - guides/training/strategies.md
           - guides/training/compression.md
           - guides/training/checkpoints.md

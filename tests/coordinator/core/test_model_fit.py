@@ -7,7 +7,7 @@ import pytest
 from roost.coordinator.core.effects import FetchModel
 from roost.coordinator.core.events import RoundStartsRejected, TelemetryReceived
 from roost.coordinator.core.planning.client_sampling import MAINS
-from roost.coordinator.core.planning.model_fit import (
+from roost.coordinator.core.model_fit import (
     DeviceLimits,
     ModelNeeds,
     binding_limits,

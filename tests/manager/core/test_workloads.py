@@ -193,3 +193,22 @@ def test_a_timer_that_comes_early_is_set_again(world: World) -> None:
     world.wait(0)
     assert world.timers["task t"] == deadline
     assert world.state("t")["state"] == TaskStatus.QUEUED
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [
+        ('{ wall_s = "{time}", out_mb = 321, auto = true }', {"out_mb": 321, "auto": True}),
+        ('{ out_mb = "{size}" }', None),
+    ],
+)
+def test_fixed_size_limits_are_published(
+    world: World, limits: str, expected: dict[str, Any] | None
+) -> None:
+    """Senders can then tell whether their inputs and outputs fit (TASK-050)."""
+    text = EACH_BINDING.replace("[launch.task.env]", f"limits = {limits}\n[launch.task.env]")
+    world.handle(BindingsRead(world.at, bindings_of(text), "x1"))
+    world.handle(BindingsApplied(world.at, "x1"))
+    assert world.shown()["bindings"][0].get("limits") == (
+        expected and {"jobs/start": {"memory_mb": 256, "stdout_mb": 16, **expected}}
+    )

@@ -9,9 +9,8 @@ from roost.coordinator.core.external_state import (
     PropletCapabilities,
     PropletInfo,
 )
-from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
-from roost.coordinator.core.planning.model_fit import FitProblem, ModelNeeds, find_fit_problem
+from roost.coordinator.core.model_fit import FitProblem, ModelNeeds, find_fit_problem
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (
@@ -22,7 +21,7 @@ from roost.protocol.round.messages import (
     RoundStart,
     UpdateType,
 )
-from roost.protocol.round.topics import unquantized_topic
+from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import ANY_READER, image_reader_id, matches_labels
 from roost.protocol.task.request import Limits
 from roost.protocol.task.runtimes import SUMS, can_run_image
@@ -66,7 +65,7 @@ class FleetSnapshot:
 
     def latest_version(self, model_uri: str) -> ModelVersion | None:
         """Return the latest version of the model that a topic belongs to, if it is listed."""
-        name = model_name(unquantized_topic(model_uri))
+        name = (MODEL.match(unquantized_topic(model_uri)) or {}).get("name", "")
         line = self.index.models.get(name) if self.index else None
         return line.versions[-1] if line and line.versions else None
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.state.queries import model_index
-from roost.coordinator.core.planning.model_fit import (
+from roost.coordinator.core.model_fit import (
     DeviceLimits,
     FitProblem,
     ModelNeeds,

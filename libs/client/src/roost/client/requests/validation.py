@@ -8,7 +8,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.ids import SITE_PROGRAM
 from roost.client.state.service_faults import Notify
-from roost.coordinator.core.planning.model_fit import FitProblem
+from roost.coordinator.core.model_fit import FitProblem
 from roost.protocol.round.feature_compatibility import (
     REQUIREMENTS,
     Feature,

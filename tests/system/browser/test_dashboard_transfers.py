@@ -1,0 +1,38 @@
+"""The progress of downloads and uploads on the dashboard."""
+
+from pathlib import Path
+
+import pytest
+from roost.chassis.effects import Publish
+from roost.chassis.received_message import ReceivedMessage
+
+from tests.conftest import Mosquitto
+from tests.dashboard.messages import telemetry
+from tests.dashboard.test_transfers import DOWNLOAD, DOWNLOADING, UPLOADING, round_with_transfers
+from tests.ios_bridge.conftest import Operator
+
+from .dashboards import FITS, SAID, shown, visit
+
+pytestmark = pytest.mark.system
+
+
+def test_a_round_shows_bytes_rate_and_time_left(broker: Mosquitto, tmp_path: Path) -> None:
+    """The page follows the devices' reports, and fits a phone's screen (ROUND-124)."""
+    operator = Operator(broker.url)
+
+    def publish(*messages: ReceivedMessage) -> None:
+        for message in messages:
+            operator.session.publish(Publish(message.topic, message.payload, retain=True))
+
+    try:
+        publish(*round_with_transfers())
+        with shown(tmp_path, broker.url) as (page, _):
+            visit(page, "rounds/r")
+            page.when(SAID, ".lanes", DOWNLOADING)
+            page.when(SAID, ".lanes", UPLOADING)
+            assert page.run(FITS)
+            page.screenshot(tmp_path / "transfers.png")
+            publish(telemetry("attic", transfers=(DOWNLOAD.model_copy(update={"rate": 0}),)))
+            page.when(SAID, ".lanes", "downloading 500 MB of 2.0 GB, stalled")
+    finally:
+        operator.session.stop()
