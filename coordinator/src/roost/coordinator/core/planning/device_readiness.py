@@ -9,8 +9,8 @@ from roost.coordinator.core.external_state import (
     PropletCapabilities,
     PropletInfo,
 )
-from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.coordinator.core.model_fit import FitProblem, ModelNeeds, find_fit_problem
+from roost.coordinator.core.planning.client_sampling import MAINS, MIN_BATTERY_PERCENT, PowerState
 from roost.coordinator.core.state_changes import StateChanges
 from roost.protocol.round.feature_compatibility import REQUIREMENTS, Feature, request_features
 from roost.protocol.round.messages import (

@@ -43,11 +43,10 @@ def invite_reserves_if_needed(context: RoundContext) -> None:
         responses = round_.updates + round_.held
         answered = f"{responses} of {policy.target_update_count} participants had responded"
         reason = f"{answered} after {policy.reserve_after_s:g} s"
-    if expected >= policy.target_update_count:
-        return
-    unfit = find_unfit_devices(context)
+    shortfall = max(0, policy.target_update_count - expected)
+    unfit = find_unfit_devices(context) if shortfall else {}
     suitable = [proplet_id for proplet_id in available if proplet_id not in unfit]
-    for proplet_id in suitable[: policy.target_update_count - expected]:
+    for proplet_id in suitable[:shortfall]:
         _call_proplet(context, proplet_id, reason)
 
 
