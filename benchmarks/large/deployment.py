@@ -72,7 +72,7 @@ def roost(*arguments: object, cwd: Path | None = None) -> list[Event]:
     return events
 
 
-def completed_rounds(events: list[Event], rounds: int, devices: int) -> list[Event]:
+def _completed_rounds(events: list[Event], rounds: int, devices: int) -> list[Event]:
     """Return the outcomes of training rounds, asserting that every device counted in each."""
     outcomes = [event for event in events if "verdicts" in event and not event.get("measure_on")]
     assert len(outcomes) == rounds, f"expected {rounds} rounds: {events}"
@@ -184,7 +184,7 @@ class Deployment:
         self.await_devices()
         request = ["--program", program, "--model", PROGRAM, "--rounds", rounds, *options]
         events = self.roost("experiment", "start", *request)
-        return completed_rounds(events, rounds, len(self.devices))
+        return _completed_rounds(events, rounds, len(self.devices))
 
     def pull(self, target: Path) -> Path:
         """Download the latest version."""

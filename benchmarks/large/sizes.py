@@ -8,7 +8,7 @@ from pathlib import Path
 from safetensors import safe_open
 
 from benchmarks.large.cases import Options, Row, memory_rows, row, run_cases
-from benchmarks.large.deployment import SCRIPTS, Deployment, completed_rounds, roost
+from benchmarks.large.deployment import SCRIPTS, Deployment, roost
 from benchmarks.large.synthetic_runs import (
     add_devices,
     check_mean,
@@ -51,7 +51,12 @@ def simulate(
     options = ["--devices", DEVICES, "--rounds", rounds, "--python", python]
     with UsageMonitor() as usage:
         events = roost("try", *options, *script, cwd=folder)
-    outcomes = completed_rounds(events, rounds, DEVICES)
+    outcomes = [
+        {**event, "duration_s": event["seconds"]}
+        for event in events
+        if event.get("event") == "round"
+    ]
+    assert [outcome["updates"] for outcome in outcomes] == [DEVICES] * rounds, events
     model = folder / events[-1]["model"]
     baseline = "the model", model.stat().st_size / MB
     disk = row(f"{name}: disk left", disk_mb(folder), "MB", baseline, at_most=baseline[1] + 50)
