@@ -117,7 +117,7 @@ def run(
             mounts=_parse_mounts(mounts),
             keep=keep,
             checkpoint=checkpoint,
-            **_parse_limits(limits).model_dump(),
+            **_parse_limits(limits).model_dump(include=set(_LIMITS)),
         )
         outcome = run_guest(
             guest_run,
