@@ -2,6 +2,7 @@
 
 import itertools
 import os
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,9 +11,9 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.testing import MemoryBroker
-from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest, file_sha256
+from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
-from roost.model_server.adapters import effect_handlers, model_files
+from roost.model_server.adapters import effect_handlers, model_files, submissions
 from roost.model_server.adapters.effect_handlers import EffectHandlers
 from roost.model_server.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
 from roost.model_server.adapters.model_files import ModelFiles
@@ -24,6 +25,7 @@ from roost.model_server.core.effects import (
     OfferBlob,
     PublishCopy,
     PublishIndex,
+    Quantize,
     Refresh,
     Refuse,
     Release,
@@ -31,6 +33,7 @@ from roost.model_server.core.effects import (
 )
 from roost.model_server.core.events import (
     BrokerRepublished,
+    CopyPublished,
     ExperimentStateReceived,
     InvalidModelSubmitted,
     ModelManifestArrived,
@@ -100,7 +103,7 @@ class Bench:
     def version(self, payload: bytes, number: int = 0) -> tuple[Release, Version]:
         """Take a model in and return what releases it."""
         version = self.version_of(self.publish(payload), number)
-        return Release(version), version
+        return Release(version, retained=True), version
 
     @staticmethod
     def version_of(event: ModelSubmitted, number: int = 0) -> Version:
@@ -116,6 +119,7 @@ class Bench:
             parent=None,
             publish_id="r",
             file=event.file,
+            blake3=event.blake3,
         )
 
     def blob(self, payload: bytes) -> Manifest:
@@ -144,7 +148,7 @@ class Bench:
 @pytest.fixture
 def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
     """Return adapters that do not wait long for what is not there."""
-    monkeypatch.setattr(effect_handlers, "FETCH_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(submissions, "FETCH_TIMEOUT_S", 0.05)
     monkeypatch.setattr(effect_handlers, "COPY_TIMEOUT_S", 0.05)
     monkeypatch.setattr(effect_handlers, "SEND_TIMEOUT_S", 0.05)
     return Bench(tmp_path)
@@ -155,6 +159,7 @@ def test_it_subscribes_to_what_it_understands() -> None:
     assert [row.filter for row in SUBSCRIPTIONS] == [
         "fl/experiments/+/state",
         "fl/rounds/+/state",
+        "blobs/model-server/+/manifest",
         "fl/models/index",
         "fl/models/publish",
         "fl/rounds/start",
@@ -163,7 +168,7 @@ def test_it_subscribes_to_what_it_understands() -> None:
 
 def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
     """All that touches topics is done in order."""
-    assert set(bench.performers.table()) == set(SERVICE_EFFECTS) == set(ModelServerCore(1).effects)
+    assert set(bench.performers.table()) == set(SERVICE_EFFECTS) == set(ModelServerCore.effects)
     _, version = bench.version(JSON)
     effects = (
         FetchSubmission(Manifest(owner="a", sha256="ab" * 32, size=1)),
@@ -177,7 +182,15 @@ def test_every_effect_has_a_lane_and_a_performer(bench: Bench) -> None:
         Tidy((), 0.0),
     )
     lanes = [each.lane for each in effects]
-    assert lanes == ["intake", *["models"] * 5, "refuse", "files", "files"]
+    assert lanes == [
+        "intake/operator/short",
+        "models",
+        "chunks",
+        *["models"] * 3,
+        "refuse",
+        "files",
+        "files",
+    ]
 
 
 @pytest.mark.parametrize(("payload", "form"), [(JSON, "json"), (BINARY, "safetensors")])
@@ -238,6 +251,7 @@ def test_open_rounds_are_read_from_their_states(bench: Bench) -> None:
             round_id="r",
             state=status,
             model_uri="fl/models/m_v1",
+            retain_models=(),
             k_of_n=1,
             participants=1,
             updates=0,
@@ -280,15 +294,15 @@ def test_a_small_model_is_retained_as_it_is(bench: Bench, payload: bytes) -> Non
 
 
 def test_a_large_model_is_retained_as_a_manifest(bench: Bench) -> None:
-    """Its chunks are there before it (MODEL-004)."""
+    """It announces chunks and on-demand transfers (MODEL-004)."""
     release, version = bench.version(LARGE)
     bench.perform(release)
     bench.perform(OfferBlob(version))
     message = bench.broker.retained["fl/models/m_v0"]
     assert message.content_type == MANIFEST_CONTENT_TYPE
-    assert bench.broker.published[-1] == message
     manifest = Manifest.decode(message.payload)
     assert (manifest.owner, manifest.size) == ("model-server", len(LARGE))
+    assert (manifest.v, manifest.on_demand, manifest.retained) == (1, True, True)
 
 
 def test_nobody_of_this_machine_waits_for_chunks(tmp_path: Path) -> None:
@@ -302,13 +316,13 @@ def test_nobody_of_this_machine_waits_for_chunks(tmp_path: Path) -> None:
         process.broker.published.clear()
         process.perform(OfferBlob(version))
         names = [each.topic.rpartition("/")[2] for each in process.broker.published]
-        assert names == [*map(str, range(5)), "manifest"]
+        assert names == ["manifest", *map(str, range(5)), "manifest"]
 
 
 def test_what_refers_to_a_blob_goes_before_it(bench: Bench) -> None:
-    """The version's topic, the blob's manifest, its chunks, the file (MODEL-033, BLOB-006).
+    """The version's topic, its chunks, the blob's manifest, the file (MODEL-033, MODEL-061).
 
-    So whoever finds a manifest still finds its chunks, and a broker that is away loses nothing.
+    No chunk is left without a manifest, and a broker that is away loses nothing.
     """
     release, version = bench.version(LARGE)
     bench.perform(release)
@@ -323,7 +337,7 @@ def test_what_refers_to_a_blob_goes_before_it(bench: Bench) -> None:
     assert not bench.files.path(version).exists()
     cleared = [each.topic for each in bench.broker.published]
     assert cleared[:2] == ["fl/models/m_v0", "fl/models/I8/m_v0"]
-    assert cleared[2] == f"blobs/model-server/{version.sha256}/manifest"
+    assert cleared[-1] == f"blobs/model-server/{version.sha256}/manifest"
     assert len(cleared) > 3
 
 
@@ -338,7 +352,7 @@ def test_only_the_index_that_the_broker_kept_is_read() -> None:
 
 
 def test_a_broker_that_forgot_gets_everything_and_the_index_last(bench: Bench) -> None:
-    """Small topics in any case, blobs only if it forgot (MODEL-036)."""
+    """A refresh sends no chunks, which are reconciled separately (MODEL-036)."""
     (small, one), (large, two) = bench.version(JSON, 0), bench.version(LARGE, 1)
     bench.perform(small)
     bench.perform(large)
@@ -354,7 +368,7 @@ def test_a_broker_that_forgot_gets_everything_and_the_index_last(bench: Bench) -
     ]
     bench.broker.forget()
     bench.broker.published.clear()
-    bench.perform(Refresh((one, two), '{"v":1}', blobs=True))
+    bench.perform(Refresh((one, two), '{"v":1}', blobs=True, retained=(two.sha256,)))
     assert bench.broker.retained == kept
     assert bench.broker.published[-1].topic == "fl/models/index"
 
@@ -429,6 +443,8 @@ def test_a_damaged_file_is_mended_from_the_brokers_copy(bench: Bench, damage: st
     for number, payload in enumerate([JSON, LARGE]):
         release, version = bench.version(payload, number)
         bench.perform(release)
+        if payload is LARGE:
+            bench.perform(OfferBlob(version))
         versions.append(version)
         path = bench.files.path(version)
         if damage == "missing":
@@ -474,11 +490,11 @@ def test_a_large_file_is_hashed_once_in_a_process(
     """While it is fetched; before it is published only by the next process (MODEL-053)."""
     hashed: list[str] = []
 
-    def note(path: Path) -> str:
+    def note(path: Path, _manifest: Manifest) -> bool:
         hashed.append(path.name)
-        return file_sha256(path)
+        return True
 
-    monkeypatch.setattr(model_files, "file_sha256", note)
+    monkeypatch.setattr(model_files, "_matches", note)
     (event,) = bench.perform(FetchSubmission(bench.blob(LARGE)))
     version = bench.version_of(event)
     assert bench.perform(Release(version)) == [VersionReleased(7.0, "m", 0)]
@@ -507,12 +523,12 @@ def test_a_full_disk_refuses_a_blob_and_the_next_is_fetched(
     manifest = bench.blob(LARGE)
     with monkeypatch.context() as patched:
 
-        def full(*_args: Any) -> None:
+        def full(*_args: Any, **_options: Any) -> None:
             raise OSError(28, "No space left on device")
 
         patched.setattr(bench.files, "read", full)
         (event,) = bench.perform(FetchSubmission(manifest))
-    assert (event.refusal.name, event.sha256) == ("blob_unavailable", manifest.sha256)
+    assert (event.refusal.name, event.sha256) == ("no_disk_space", manifest.sha256)
     assert "No space left" in event.detail
 
 
@@ -560,7 +576,11 @@ def test_a_round_that_wants_a_short_copy_gets_one(bench: Bench, payload: bytes) 
     assert event == QuantizedCopyRequested(5.0, "fl/models/m_v0")
     release, version = bench.version(payload)
     bench.perform(release)
-    bench.perform(PublishCopy(version))
+    (created,) = bench.perform(Quantize(version))
+    version = replace(version, quantized=created.manifest)
+    assert bench.perform(PublishCopy(version, created.file)) == [
+        CopyPublished(7.0, version, created.manifest)
+    ]
     fetcher, file = RetainedFetcher(bench.session), bench.folder / "fetched"
     fetcher.fetch_payload("fl/models/I8/m_v0", 1.0, file)
     found = file.read_bytes()

@@ -7,12 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from roost.chassis.core import DeadLettered
 from roost.chassis.effects import Note
+from roost.model_server.core.broker_reconciliation import MAX_REFUSALS
 from roost.model_server.core.effects import (
     Clear,
     DropIncoming,
     FetchSubmission,
-    PublishCopy,
     PublishIndex,
+    Quantize,
     Release,
 )
 from roost.model_server.core.events import (
@@ -23,7 +24,6 @@ from roost.model_server.core.events import (
     RoundStateReceived,
     VersionReleased,
 )
-from roost.model_server.core.handle import MAX_REFUSALS
 from roost.model_server.core.retention import PIN_EXPIRY_S
 from roost.protocol.round.messages import MeasureOn
 from roost.protocol.round.model_label import ModelLabel, rollback_publish_id
@@ -439,5 +439,5 @@ def test_a_copy_is_made_of_a_version_that_there_is() -> None:
     core = CoreHarness()
     core.fill(1)
     told = core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v0")).effects
-    assert [each.version.version for each in told if isinstance(each, PublishCopy)] == [0]
+    assert [each.version.version for each in told if isinstance(each, Quantize)] == [0]
     assert core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v9")).effects == ()

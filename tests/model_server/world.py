@@ -2,10 +2,17 @@
 
 from typing import Any
 
-from roost.chassis.core import Connected, Decision, TimerFired
+from roost.chassis.core import Connected, Decision, Started, TimerFired
 from roost.chassis.effects import ClearTimer
 from roost.chassis.runner.states import EntityStates
-from roost.model_server.core.effects import Clear, PublishIndex, Refresh, Release
+from roost.model_server.core.effects import (
+    Clear,
+    OfferBlob,
+    PublishIndex,
+    Refresh,
+    Release,
+    WithdrawBlob,
+)
 from roost.model_server.core.events import (
     BrokerRepublished,
     ModelSubmitted,
@@ -14,21 +21,33 @@ from roost.model_server.core.events import (
     VersionsCleared,
 )
 from roost.model_server.core.handle import ModelServerCore
+from roost.model_server.core.retention import RetentionLimits
+from roost.model_server.core.states import Version
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model_label import ModelLabel
 
 A, B = "aa" * 32, "bb" * 32
+MB = 1_000_000
+
+
+def topic(version: int) -> str:
+    """Return the topic of a version of the default model."""
+    return f"fl/models/global_model_v{version}"
 
 
 class CoreHarness:
     """A core with its states; releases are carried out at once unless held."""
 
-    def __init__(self, keep: int = 50, *, connected: bool = True) -> None:
-        self.core, self.states = ModelServerCore(keep), EntityStates()
+    def __init__(self, keep: int = 50, *, connected: bool = True, **limits: Any) -> None:
+        self.keep, self.states = keep, EntityStates()
+        self.chunks: dict[str, int] = {}  # The size of each blob that the broker retains.
+        self.peak_bytes = 0
         self.effects: list[Any] = []
         self.hold = False
         self.held: list[Any] = []
         self.files = 0
+        self.restart(**limits)
+        self.effects.clear()
         if connected:
             self.connect()
 
@@ -39,13 +58,15 @@ class CoreHarness:
         told = self.happen(event).effects
         return [each for each in told if not isinstance(each, ClearTimer)]
 
-    def restart(self) -> None:
+    def restart(self, **limits: Any) -> None:
         """Lose what is in memory only, as a process that ends."""
+        self.core = ModelServerCore(RetentionLimits(**{"versions": self.keep, **limits}))
         kept = EntityStates()
         for kind in self.core.kinds:
             for id_, state in self.states.all(kind).items():
                 kept.put((kind, id_), state)
         self.states = kept
+        self.happen(Started(1.0))
 
     def happen(self, event: Any) -> Decision:
         """Let one event happen, and what it brings about, unless that is held."""
@@ -57,6 +78,13 @@ class CoreHarness:
         for effect in decision.effects:
             if isinstance(effect, Release | Refresh | Clear):
                 self.held.append(effect)
+            elif isinstance(effect, WithdrawBlob):
+                self.chunks.pop(effect.manifest.digest, None)
+            elif isinstance(effect, OfferBlob):
+                blob = effect.version.quantized if effect.quantized else effect.version.manifest
+                assert blob is not None
+                self.chunks[blob.digest] = blob.size
+                self.peak_bytes = max(self.peak_bytes, sum(self.chunks.values()))
         if not self.hold:
             self.release()
         return decision
@@ -87,6 +115,23 @@ class CoreHarness:
         label = ModelLabel(version=version, publish_id=publish_id, digest=says, **said)
         event = ModelSubmitted(1.0, f"file{self.files}", label, digest, "cc" * 32, 100, "json")
         return self.happen(event)
+
+    def add(self, *sizes: int) -> None:
+        """Publish the next versions of the default model, with these sizes in bytes."""
+        for size in sizes:
+            self.files += 1
+            number, digest = max(self.numbers(), default=-1) + 1, f"{self.files:064x}"
+            label = ModelLabel(version=number, publish_id=f"r{number}", parent=max(number - 1, 0))
+            self.happen(ModelSubmitted(1.0, digest, label, digest, digest, size, "safetensors"))
+
+    def version(self, number: int) -> Version:
+        """Return a stored version of the default model."""
+        version: Version = self.states.get("version", f"global_model/{number}")
+        return version
+
+    def retained(self) -> list[int]:
+        """Return the listed versions whose chunks the broker retains."""
+        return [number for number in self.numbers() if self.version(number).sha256 in self.chunks]
 
     def fill(self, count: int, name: str = "global_model") -> None:
         """Publish versions 0 to count - 1."""

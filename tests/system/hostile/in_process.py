@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import roost.coordinator.adapters.effect_handlers as coordinator_performers
-import roost.model_server.adapters.effect_handlers as model_server_performers
+import roost.model_server.adapters.submissions as model_server_performers
 from roost.agent.events import GuestEnded
 from roost.chassis.effects import Publish
 from roost.chassis.metrics import Metrics

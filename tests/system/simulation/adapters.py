@@ -233,6 +233,14 @@ class MemoryFiles:
         if not path.exists() or hashlib.sha256(path.read_bytes()).hexdigest() != version.sha256:
             raise FileDamagedError(str(path))
 
+    def delete(self, version: Version) -> None:
+        """Delete a version's file."""
+        self.path(version).unlink(missing_ok=True)
+
+    def is_verified(self, _version: Version) -> bool:
+        """Return False, since every check reads the file again."""
+        return False
+
     def restore(self, version: Version, copy: MemoryPath) -> None:
         """Put a copy in the place of a damaged file."""
         if hashlib.sha256(copy.read_bytes()).hexdigest() != version.sha256:

@@ -7,11 +7,15 @@ from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
-    from roost.model_server.adapters.effect_handlers import OWNER, EffectHandlers
+    from roost.model_server.adapters.effect_handlers import EffectHandlers
     from roost.model_server.adapters.message_decoding import SUBSCRIPTIONS, MessageDecoder
     from roost.model_server.adapters.model_files import ModelFiles
     from roost.model_server.core.handle import ModelServerCore
+    from roost.model_server.core.states import OWNER
     from roost.model_server.settings import ModelServerSettings
+
+_LANES = 9
+"""The number of effect lanes, so that no slow effect makes another lane wait for a thread."""
 
 
 def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComponents:
@@ -19,14 +23,15 @@ def build(settings: ModelServerSettings, context: ServiceContext) -> ServiceComp
     process, count = f"{context.rng.getrandbits(64):016x}", itertools.count()
     files = ModelFiles(settings.state_dir, lambda: f"{process}-{next(count)}")
     performers = EffectHandlers(
-        context.session, context.fetcher, files, context.clock, context.blobs
+        context.session, context.fetcher, files, context.clock, context.blobs, context.blob_server
     )
     return ServiceComponents(
-        core=ModelServerCore(settings.keep_versions),
+        core=ModelServerCore(settings.limits),
         decode=MessageDecoder(files),
         subscriptions=[row.filter for row in SUBSCRIPTIONS],
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         performers=performers.table(),
+        workers=_LANES,
     )
 
 

@@ -13,5 +13,7 @@ class RetainedContentFetcher(Protocol):
     def fetch_payload(self, topic: str, timeout_s: float, into: Path) -> ReceivedMessage:
         """Write a topic's retained content, whether inline or a blob, to a file."""
 
-    def fetch_blob(self, manifest: Manifest, timeout_s: float, into: Path) -> None:
-        """Write a blob's verified bytes to a file."""
+    def fetch_blob(
+        self, manifest: Manifest, timeout_s: float, into: Path, *, link: bool = False
+    ) -> None:
+        """Write a blob's verified bytes to a file or, with `link`, hard-link a local copy."""

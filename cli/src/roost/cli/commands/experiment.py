@@ -12,7 +12,6 @@ from roost.cli.errors import CliError, UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_broker_options
 from roost.cli.request_fields import merge_request_fields
-from roost.cli.rounds.broker_memory_warning import warn_broker_memory
 from roost.cli.rounds.comparison import comparison_rows
 from roost.cli.rounds.device_warnings import report_secure_sum_requirements, warn_offline_devices
 from roost.cli.rounds.experiment_summary import best_version, epsilon_breakdown
@@ -116,7 +115,6 @@ def start(
             connection, with_defaults, model_is_checked=mount is not None, tell=call.out.note
         )
         request = build_request(ExperimentStart, filled)
-        warn_broker_memory(call.out, request, model_index(connection))
         report_secure_sum_requirements(call.out, request, fields)
         subscribe_experiment(connection, experiment_id)
         with call.hint_on_interrupt(

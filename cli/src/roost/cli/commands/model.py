@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from roost.cli.commands import model_storage
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
@@ -66,6 +67,9 @@ _COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "fro
 def group() -> None:
     """Create, publish, export and roll back model versions."""
 
+
+group.add_command(model_storage.delete)
+group.add_command(model_storage.retain)
 
 _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
 

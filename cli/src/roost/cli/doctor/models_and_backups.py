@@ -5,9 +5,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from roost.cli.doctor import disk_space, log_parser
-from roost.cli.doctor.finding import Finding, fault_finding, modified_at
+from roost.cli.doctor.finding import WARNING, Finding, fault_finding, modified_at
+from roost.model_server.core.chunk_retention import RETAIN_ALL_MAX_BYTES
+from roost.model_server.core.retention import RetentionLimits
+from roost.protocol.round.messages import ModelIndex
 from roost.site.backup import model_integrity, rotation
 from roost.site.state_dir import StateDir, lock_holder_pid
+from roost.wire.blob import INLINE_LIMIT
 
 
 def check_model_files(state: StateDir) -> Iterator[Finding]:
@@ -30,6 +34,22 @@ def check_model_files(state: StateDir) -> Iterator[Finding]:
         since=modified_at(lost.folder),
         why=str(lost),
     )
+
+
+def check_broker_retention(index: ModelIndex | None) -> Iterator[Finding]:
+    """Warn if an upgraded site retains more model versions in the broker than a new one would."""
+    if index is None or not index.retains_all:
+        return
+    sizes = (version.size for line in index.models.values() for version in line.versions)
+    retained = sum(size for size in sizes if INLINE_LIMIT < size <= RETAIN_ALL_MAX_BYTES)
+    if retained > RetentionLimits().broker_bytes:
+        yield fault_finding(
+            "broker",
+            f"retains every model version up to 64 MiB, as before ({retained / 1e6:,.0f} MB)",
+            "Once all programs that download models are upgraded, start the model server, or "
+            "`roost up`, with ROOST_RETAIN_ALL_VERSIONS=false",
+            level=WARNING,
+        )
 
 
 def check_backup_space(state: StateDir) -> Iterator[Finding]:

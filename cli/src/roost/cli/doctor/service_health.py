@@ -23,6 +23,7 @@ from roost.cli.doctor.finding import (
     modified_at,
     passed_finding,
 )
+from roost.cli.doctor.models_and_backups import check_broker_retention
 from roost.cli.doctor.suspended_processes import check_process_suspended
 from roost.cli.errors import CliError, NoBroker, UsageError
 from roost.cli.options import CommandContext
@@ -94,6 +95,7 @@ def check_services(call: CommandContext) -> Iterator[Finding]:
         yield from _check_workloads(state)
         if call.broker is None:
             yield from check_outdated_bindings(call.state)
+    yield from check_broker_retention(index)
     yield from _last_rejections(
         {
             "manager": state.last_refusal if state else None,

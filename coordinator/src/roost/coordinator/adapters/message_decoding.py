@@ -253,6 +253,7 @@ def _capabilities(presence: Presence) -> PropletCapabilities:
         budgets=frozenset(presence.budgets),
         readers=presence.readers or {},
         limits=DeviceLimits.of(presence),
+        needs_retained_chunks=not presence.supports_on_demand,
         task_prefixes=frozenset(
             task_id.partition(DERIVED_SEPARATOR)[0] for task_id in presence.unfinished
         ),

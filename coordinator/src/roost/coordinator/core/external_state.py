@@ -42,6 +42,7 @@ class PropletCapabilities:
         readers: The images that may read each guarded mount, where the proplet announces them.
         task_prefixes: The id prefixes of its unfinished tasks, such as the id of their experiment.
         limits: Its memory and output limits.
+        needs_retained_chunks: Whether it predates on-demand transfers and cannot request a model.
     """
 
     asleep: bool = False
@@ -55,6 +56,7 @@ class PropletCapabilities:
     readers: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     task_prefixes: frozenset[str] = frozenset()
     limits: DeviceLimits = field(default_factory=DeviceLimits)
+    needs_retained_chunks: bool = False
 
 
 @dataclass(frozen=True, slots=True)

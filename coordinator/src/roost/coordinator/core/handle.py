@@ -53,7 +53,7 @@ from roost.coordinator.core.external_state import (
     RetentionLimits,
     TaskInfo,
 )
-from roost.coordinator.core.model import ownership, rollbacks
+from roost.coordinator.core.model import deletion, ownership, rollbacks
 from roost.coordinator.core.participants import (
     INVITED,
     PARTICIPANT,
@@ -176,7 +176,10 @@ def _disconnected(changes: StateChanges, _event: Disconnected) -> None:
 
 
 def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
+    has_deletions = deletion.has_new_deletions(changes.get("index", ""), event.index)
     changes.put("index", "", event.index)
+    if has_deletions:
+        round_dispatch.clean_up_files(changes, event.at, deleted=True)
     ownership.claim_local_models(changes, event.index)
     rollbacks.advance_rollbacks(changes, event.at)
     round_dispatch.dispatch_to_running_rounds(changes, event)

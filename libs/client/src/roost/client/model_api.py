@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from roost.client.errors import UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
+from roost.client.model_storage import delete_model, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.inference import Prediction, predict
 from roost.client.models import find_version, publish_new_model, roll_back
@@ -231,6 +232,35 @@ class Models:
                 if newest.digest == old.digest
                 else roll_back(wire, old, name, RESPONSE_TIMEOUT_S)
             )
+
+    def delete(self, name: str, versions: Sequence[int] | None = None) -> int:
+        """Permanently delete a model or some of its versions, and return how many were deleted.
+
+        Args:
+            name: The model's name. After deleting the whole model, it can be used again.
+            versions: The version numbers, excluding 0 and the latest. None deletes the whole model.
+
+        Raises:
+            NotFound: If there is no such model or version.
+            RoostError: If a round or an experiment is using one of the versions.
+        """
+        with self._connect() as wire:
+            return delete_model(wire, name, versions, RESPONSE_TIMEOUT_S).versions
+
+    def retain(
+        self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME, *, seconds: float = 600
+    ) -> ModelVersion:
+        """Retain a version in the broker for clients that cannot request it, and return it.
+
+        Args:
+            which: The version, as for `pull`.
+            name: The model's name.
+            seconds: How long to retain it. 0 ends an earlier request.
+        """
+        with self._connect() as wire:
+            version = find_version(wire, name, str(which))
+            retain_version(wire, version, seconds, RESPONSE_TIMEOUT_S)
+        return version
 
     def predict(
         self,

@@ -1,7 +1,6 @@
-"""Implementations of the core's effects: release, publish, refresh and clear."""
+"""Implementations of the core's effects: release, serve, retain, refresh and clear."""
 
-import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -9,9 +8,16 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
-from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest, manifest_message
+from roost.chassis.transfer.blobs import BlobFolder, manifest_message
 from roost.chassis.transfer.fetcher import publish_all
+from roost.chassis.transfer.server import BlobServer
 from roost.model_server.adapters.model_files import FileDamagedError, ModelFiles
+from roost.model_server.adapters.retained_chunks import (
+    clear_messages,
+    retain_messages,
+    with_retained,
+)
+from roost.model_server.adapters.submissions import SubmissionFetcher
 from roost.model_server.core.effects import (
     Clear,
     DropIncoming,
@@ -19,14 +25,20 @@ from roost.model_server.core.effects import (
     OfferBlob,
     PublishCopy,
     PublishIndex,
+    PublishManifest,
+    Quantize,
     Refresh,
     Refuse,
     Release,
     Tidy,
+    Verify,
+    WithdrawBlob,
 )
 from roost.model_server.core.events import (
     BrokerRepublished,
-    InvalidModelSubmitted,
+    ChunksFailed,
+    CopyCreated,
+    CopyPublished,
     PublishFailed,
     VersionDamaged,
     VersionReleased,
@@ -34,15 +46,12 @@ from roost.model_server.core.events import (
 )
 from roost.model_server.core.states import Version
 from roost.model_server.ports import RetainedContentFetcher
-from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.protocol.round.topics import MODEL_INDEX, quantized_topic
-from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, Manifest
-from roost.wire.refusal import Refusal, RejectedError
+from roost.wire.blob import INLINE_LIMIT, Manifest
+from roost.wire.refusal import RejectedError
 
-FETCH_TIMEOUT_S: Final = 10.0
 SEND_TIMEOUT_S: Final = 30.0
 COPY_TIMEOUT_S: Final = 1.0
-OWNER: Final = "model-server"
 
 
 class EffectHandlers:
@@ -55,19 +64,23 @@ class EffectHandlers:
         files: ModelFiles,
         clock: Callable[[], float],
         blobs: BlobFolder | None = None,
+        server: BlobServer | None = None,
     ) -> None:
         """Create the handlers from the fetcher and the model files that they use."""
         self._session, self._fetcher, self._files = session, fetcher, files
-        self._blobs = blobs or BlobFolder()
+        self._blobs, self._server = blobs or BlobFolder(), server or BlobServer(session)
         self._clock, self._since = clock, clock()
-        self._offered: set[str] = set()  # Versions whose chunks were sent with their release.
 
     def table(self) -> Mapping[type[Any], Callable[[Any], Iterable[Any] | None]]:
         """Return the handler for each effect type."""
         return {
-            FetchSubmission: self.fetch_submission,
+            FetchSubmission: SubmissionFetcher(self._fetcher, self._files, self._clock),
             Release: self.release,
             OfferBlob: self.offer_blob,
+            WithdrawBlob: self.withdraw_blob,
+            PublishManifest: self.publish_manifest,
+            Verify: self.verify,
+            Quantize: self.quantize,
             PublishCopy: self.publish_copy,
             PublishIndex: self.publish_index,
             Clear: self.clear,
@@ -77,23 +90,6 @@ class EffectHandlers:
             Tidy: self.tidy,
         }
 
-    def fetch_submission(self, effect: FetchSubmission) -> Iterable[Any]:
-        """Fetch a large model and store it as if it had arrived inline."""
-        into = self._files.temporary_path()
-        try:
-            self._fetcher.fetch_blob(effect.manifest, FETCH_TIMEOUT_S, into)
-            return [self._files.read(into, self._clock(), effect.manifest.sha256)]
-        except (ChassisError, OSError) as error:
-            return [self._unreadable(effect, BLOB_UNAVAILABLE, str(error))]
-        except RejectedError as error:
-            return [self._unreadable(effect, error.refusal, error.detail)]
-
-    def _unreadable(
-        self, effect: FetchSubmission, refusal: Refusal, detail: str
-    ) -> InvalidModelSubmitted:
-        sha256 = effect.manifest.sha256
-        return InvalidModelSubmitted(self._clock(), refusal, detail, sha256=sha256)
-
     def release(self, effect: Release) -> Iterable[Any]:
         """Move a version's file into place and publish it on its topic."""
         version = effect.version
@@ -101,41 +97,74 @@ class EffectHandlers:
         def perform() -> Iterable[Any]:
             self._files.release(version)
             self._files.check(version)
-            if version.size > INLINE_LIMIT and not self._put(version):
-                self._offered.add(version.id)
-            self._send(self._messages(version, with_blob=version.id in self._offered))
+            self._send([self._serve_version(version, retained=effect.retained)])
             return [VersionReleased(self._clock(), version.name, version.version)]
 
-        try:
-            return self._try_publish(perform)
-        except FileDamagedError as error:
-            return [self._damaged_event(version, error)]
+        return self._try_with_file(version, perform)
 
     def offer_blob(self, effect: OfferBlob) -> Iterable[Any]:
-        """Publish a large model version's blob chunks, unless its release already sent them."""
+        """Publish the retained chunks of a version or of its quantized copy."""
         version = effect.version
-        if version.id in self._offered:
-            self._offered.remove(version.id)
-        else:
-            self._send(blob_messages(_manifest(version), self._files.path(version)))
+        manifest, path = version.manifest, self._files.path(version)
+        if effect.quantized and version.quantized is not None:
+            manifest, path = version.quantized, self._files.quantized_path(version)
+
+        def perform() -> Iterable[Any]:
+            if not effect.quantized:
+                self._files.check(version)
+            return self._send_chunks(manifest, retain_messages(manifest, path))
+
+        return self._try_with_file(version, perform) if path.exists() else ()
+
+    def withdraw_blob(self, effect: WithdrawBlob) -> Iterable[Any]:
+        """Clear a blob's retained chunks. If it is still stored, it is still served on demand."""
+        return self._send_chunks(effect.manifest, clear_messages(effect.manifest))
+
+    def _send_chunks(self, manifest: Manifest, messages: Iterable[Publish]) -> Iterable[Any]:
+        try:
+            self._send(messages)
+        except (ChassisError, OSError) as error:
+            return [ChunksFailed(self._clock(), manifest, str(error))]
         return ()
 
-    def _put(self, version: Version) -> bool:
-        return self._blobs.put(_manifest(version), self._files.path(version))
+    def publish_manifest(self, effect: PublishManifest) -> Iterable[Any]:
+        """Replace the manifest on a version's topic."""
 
-    def publish_copy(self, effect: PublishCopy) -> Iterable[Any]:
-        """Publish a version's quantized copy. It is republished whenever a round requests it."""
+        def perform() -> Iterable[Any]:
+            self._send([manifest_message(effect.topic, effect.manifest, retain=True)])
+            return ()
+
+        return self._try_publish(perform)
+
+    def verify(self, effect: Verify) -> Iterable[Any]:
+        """Verify a version's file, unless this process already has."""
 
         def perform() -> Iterable[Any]:
             self._files.check(effect.version)
-            self._files.ensure_quantized(effect.version)
-            self._send(self._quantized_messages(effect.version, with_blob=True))
             return ()
 
-        try:
-            return self._try_publish(perform)
-        except FileDamagedError as error:
-            return [self._damaged_event(effect.version, error)]
+        return self._try_with_file(effect.version, perform)
+
+    def quantize(self, effect: Quantize) -> Iterable[Any]:
+        """Write a version's quantized copy, block by block."""
+
+        def perform() -> Iterable[Any]:
+            self._files.check(effect.version)
+            file, manifest = self._files.quantize(effect.version)
+            return [CopyCreated(self._clock(), effect.version, manifest, file)]
+
+        return self._try_with_file(effect.version, perform)
+
+    def publish_copy(self, effect: PublishCopy) -> Iterable[Any]:
+        """Publish a version's quantized copy. It is republished whenever a round requests it."""
+        version = effect.version
+
+        def perform() -> Iterable[Any]:
+            manifest = self._files.place_copy(version, effect.file)
+            self._send([self._serve_copy(version, manifest, retained=effect.retained)])
+            return [CopyPublished(self._clock(), version, manifest)]
+
+        return self._try_publish(perform)
 
     def publish_index(self, effect: PublishIndex) -> Iterable[Any]:
         """Publish the model index as a retained message."""
@@ -152,17 +181,14 @@ class EffectHandlers:
         def perform() -> Iterable[Any]:
             for version in effect.versions:
                 topics = (version.topic, quantized_topic(version.topic))
-                messages: Iterable[Publish] = [Publish(topic, retain=True) for topic in topics]
-                if version.size > INLINE_LIMIT:
-                    messages = itertools.chain(messages, self._blobs.withdraw(_manifest(version)))
-                copy = self._files.quantized_path(version)
-                if copy.exists() and copy.stat().st_size > INLINE_LIMIT:
-                    messages = itertools.chain(
-                        messages, self._blobs.withdraw(build_manifest(OWNER, copy))
-                    )
-                self._send(messages)
-                copy.unlink(missing_ok=True)
-                self._files.path(version).unlink(missing_ok=True)
+                self._send(Publish(topic, retain=True) for topic in topics)
+                if version.is_legacy and version.size > INLINE_LIMIT:
+                    # An earlier release may have been stopped after clearing only the manifest.
+                    self._send(clear_messages(version.manifest))
+                self._stop_serving(version.manifest)
+                if version.quantized is not None:
+                    self._stop_serving(version.quantized)
+                self._files.delete(version)
             return [
                 VersionsCleared(self._clock(), tuple(cleared.id for cleared in effect.versions))
             ]
@@ -170,35 +196,44 @@ class EffectHandlers:
         return self._try_publish(perform)
 
     def refresh(self, effect: Refresh) -> Iterable[Any]:
-        """Republish every intact model version to the broker, followed by the model index.
-
-        Blobs are included if the broker lost them.
-        """
-        spoiled: list[Any] = []
+        """Serve and republish every intact model version, followed by the model index."""
+        events: list[Any] = []
 
         def perform() -> Iterable[Any]:
             for version in effect.versions:
                 try:
-                    self._verify_or_restore(version)
+                    events.extend(self._refresh_version(version, effect.retained))
                 except FileDamagedError as error:
-                    spoiled.append(self._damaged_event(version, error))
-                else:
-                    self._send(self._messages(version, with_blob=effect.blobs))
-                    self._send(self._quantized_messages(version, with_blob=effect.blobs))
+                    events.append(self._report_damage(version, error))
             self._send([_index_message(effect.text)])
             return [BrokerRepublished(self._clock())]
 
-        return [*self._try_publish(perform), *spoiled]
+        return [*self._try_publish(perform), *events]
 
-    def _verify_or_restore(self, version: Version) -> None:
+    def _refresh_version(self, version: Version, retained: Collection[str]) -> Iterator[Any]:
+        is_retained = version.sha256 in retained
+        self._verify_or_restore(version, is_on_broker=is_retained or version.size <= INLINE_LIMIT)
+        self._send([self._serve_version(version, retained=is_retained)])
+        if not self._files.quantized_path(version).exists():
+            return
+        if (copy := version.quantized) is None:
+            yield CopyCreated(self._clock(), version, self._files.copy_manifest(version))
+        else:
+            self._send([self._serve_copy(version, copy, retained=copy.digest in retained)])
+
+    def _verify_or_restore(self, version: Version, *, is_on_broker: bool) -> None:
         """Verify a version's file, and restore it from the broker's retained copy if damaged.
+
+        A file that is only served on demand is checked by size, so that a connect reads a bounded
+        number of bytes. Its readers verify it.
 
         Raises:
             FileDamagedError: If the broker has no intact copy either.
         """
         try:
-            self._files.check(version)
+            (self._files.check if is_on_broker else self._files.check_size)(version)
         except FileDamagedError as error:
+            self._stop_serving(version.manifest)
             copy = self._files.temporary_path()
             try:
                 self._fetcher.fetch_payload(version.topic, COPY_TIMEOUT_S, copy)
@@ -207,8 +242,16 @@ class EffectHandlers:
             self._files.restore(version, copy)
             get_logger().warning("model.restored", topic=version.topic, why=str(error))
 
-    def _damaged_event(self, version: Version, error: FileDamagedError) -> VersionDamaged:
+    def _report_damage(self, version: Version, error: FileDamagedError) -> VersionDamaged:
+        self._stop_serving(version.manifest)
         return VersionDamaged(self._clock(), version.name, version.version, str(error))
+
+    def _try_with_file(self, version: Version, step: Callable[[], Iterable[Any]]) -> Iterable[Any]:
+        """Run a step that reads a version's file; report a damaged file as `VersionDamaged`."""
+        try:
+            return self._try_publish(step)
+        except FileDamagedError as error:
+            return [self._report_damage(version, error)]
 
     def _try_publish(self, step: Callable[[], Iterable[Any]]) -> Iterable[Any]:
         """Run a publishing step; report a failure as `PublishFailed` so that the core retries."""
@@ -226,27 +269,26 @@ class EffectHandlers:
             self._session.on_fatal(effect.why)
         return ()
 
-    def _messages(self, version: Version, *, with_blob: bool) -> Iterator[Publish]:
-        path = self._files.path(version)
-        return self._file_messages(version.topic, path, _manifest(version), with_blob=with_blob)
+    def _serve_version(self, version: Version, *, retained: bool) -> Publish:
+        manifest = with_retained(version.manifest, retained=retained)
+        trusted = self._files.is_verified(version)
+        return self._serve(version.topic, self._files.path(version), manifest, trusted=trusted)
 
-    def _quantized_messages(self, version: Version, *, with_blob: bool) -> Iterator[Publish]:
-        path = self._files.quantized_path(version)
-        if path.exists():
-            topic, manifest = quantized_topic(version.topic), build_manifest(OWNER, path)
-            yield from self._file_messages(topic, path, manifest, with_blob=with_blob)
+    def _serve_copy(self, version: Version, manifest: Manifest, *, retained: bool) -> Publish:
+        topic, path = quantized_topic(version.topic), self._files.quantized_path(version)
+        return self._serve(topic, path, with_retained(manifest, retained=retained), trusted=False)
 
-    def _file_messages(
-        self, topic: str, path: Path, manifest: Manifest, *, with_blob: bool
-    ) -> Iterator[Publish]:
-        """Yield the messages that publish a file on a topic, inline or as a blob."""
+    def _serve(self, topic: str, path: Path, manifest: Manifest, *, trusted: bool) -> Publish:
+        """Return the message for a file's topic, and offer the file as a blob if it is large."""
         if manifest.size <= INLINE_LIMIT:
-            yield Publish(topic, path.read_bytes(), retain=True)
-            return
-        self._blobs.put(manifest, path)
-        if with_blob:
-            yield from blob_messages(manifest, path)
-        yield manifest_message(topic, manifest, retain=True)
+            return Publish(topic, path.read_bytes(), retain=True)
+        self._blobs.put(manifest, path, trusted=trusted)
+        self._server.offer(manifest, path)
+        return manifest_message(topic, manifest, retain=True)
+
+    def _stop_serving(self, manifest: Manifest) -> None:
+        self._server.withdraw(manifest)
+        self._blobs.remove(manifest)
 
     def _send(self, messages: Iterable[Publish]) -> None:
         publish_all(self._session, messages, SEND_TIMEOUT_S)
@@ -260,10 +302,6 @@ class EffectHandlers:
         """Delete the incoming files that an earlier process left behind."""
         self._files.clean_up(effect.keep, effect.before)
         return ()
-
-
-def _manifest(version: Version) -> Manifest:
-    return Manifest(owner=OWNER, sha256=version.sha256, size=version.size, chunk_bytes=CHUNK_BYTES)
 
 
 def _index_message(text: str) -> Publish:

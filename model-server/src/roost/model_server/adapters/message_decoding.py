@@ -1,31 +1,52 @@
 """Decoding of MQTT messages into events. A model is on disk before its event is created."""
 
+from dataclasses import replace
 from typing import Any, Final
 
 from roost.chassis.received_message import ReceivedMessage
 from roost.model_server.adapters.model_files import ModelFiles
+from roost.model_server.core.chunk_retention import MAX_RETAINED_BYTES
 from roost.model_server.core.events import (
     ExperimentStateReceived,
     InvalidModelSubmitted,
     ModelManifestArrived,
+    OperatorRequestReceived,
     QuantizedCopyRequested,
+    RetainedBlobFound,
     RetainedIndexReceived,
     RoundStateReceived,
 )
-from roost.protocol.round.messages import ExperimentState, RoundStart, RoundState
+from roost.model_server.core.states import OWNER
+from roost.protocol.round.messages import ExperimentState, ModelRequest, RoundStart, RoundState
+from roost.protocol.round.model import JSON_TENSORS, is_json
 from roost.protocol.round.topics import (
     EXPERIMENT_STATE,
     MODEL_INDEX,
     MODEL_PUBLISH,
     ROUND_START,
     ROUND_STATE,
+    quantized_topic,
     unquantized_topic,
 )
-from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
+from roost.wire.blob import BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
+from roost.wire.json import InvalidJsonError, read_json
 from roost.wire.refusal import RETAINED_REQUEST, RejectedError
 
-# Subscribe to the states first, so that the base models in use are known before any request.
-SUBSCRIPTIONS: Final = (EXPERIMENT_STATE, ROUND_STATE, MODEL_INDEX, MODEL_PUBLISH, ROUND_START)
+_OWN_BLOBS: Final = replace(
+    BLOB_MANIFEST, template=BLOB_MANIFEST.template.replace("{owner}", OWNER)
+)
+_MAX_REQUEST_BYTES: Final = 16_384
+
+# Subscribe to the states first, so that the base models in use are known before any request, and
+# the retained blobs before the index, whose arrival starts the reconciliation.
+SUBSCRIPTIONS: Final = (
+    EXPERIMENT_STATE,
+    ROUND_STATE,
+    _OWN_BLOBS,
+    MODEL_INDEX,
+    MODEL_PUBLISH,
+    ROUND_START,
+)
 
 
 class MessageDecoder:
@@ -56,7 +77,7 @@ class MessageDecoder:
             return _round_state(ids["round_id"], received, at)
         if (ids := EXPERIMENT_STATE.match(received.topic)) is not None:
             return _experiment_state(ids["experiment_id"], received, at)
-        return None
+        return _retained_blob(received, at)
 
     def _publish(self, received: ReceivedMessage, at: float) -> Any:
         if received.retain:
@@ -64,9 +85,33 @@ class MessageDecoder:
         try:
             if received.content_type == MANIFEST_CONTENT_TYPE:
                 return ModelManifestArrived(at, Manifest.decode(received.payload))
+            if _is_operator_request(received.payload):
+                return OperatorRequestReceived(at, ModelRequest.decode(received.payload))
             return self._files.store_submission(received.payload, at)
         except RejectedError as error:
             return InvalidModelSubmitted(at, error.refusal, error.detail)
+
+
+def _is_operator_request(payload: bytes) -> bool:
+    """Return whether a payload is a JSON object with an action and without tensors."""
+    if len(payload) > _MAX_REQUEST_BYTES or b'"action"' not in payload or not is_json(payload):
+        return False
+    try:
+        fields = read_json(payload)
+    except InvalidJsonError:
+        return False
+    return "action" in fields and not any(name in fields for name in JSON_TENSORS)
+
+
+def _retained_blob(received: ReceivedMessage, at: float) -> RetainedBlobFound | None:
+    ids = _OWN_BLOBS.match(received.topic)
+    if ids is None or not received.retain:
+        return None
+    manifest = Manifest.decode(received.payload)
+    is_ours = (manifest.owner, manifest.sha256) == (OWNER, ids["sha256"])
+    return (
+        RetainedBlobFound(at, manifest) if is_ours and manifest.size <= MAX_RETAINED_BYTES else None
+    )
 
 
 def _round_start(received: ReceivedMessage, at: float) -> QuantizedCopyRequested | None:
@@ -86,7 +131,12 @@ def _round_state(round_id: str, received: ReceivedMessage, at: float) -> RoundSt
     state = RoundState.decode(received.payload)
     if state.state.final:
         return RoundStateReceived(at, round_id, None)
-    return RoundStateReceived(at, round_id, state.model_uri, state.measure_on, state.evaluation)
+    retained = state.retain_models
+    if retained is None:  # An earlier coordinator, which cannot request the model either.
+        retained = (state.model_uri, quantized_topic(state.model_uri))
+    return RoundStateReceived(
+        at, round_id, state.model_uri, state.measure_on, state.evaluation, retained
+    )
 
 
 def _experiment_state(

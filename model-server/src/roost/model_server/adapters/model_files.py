@@ -1,20 +1,21 @@
 """Atomic storage of model files, which are moved into place only after they are durable."""
 
-import hashlib
 import os
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from roost.chassis.files import map_readonly, sync, write_atomic
+from roost.chassis.files import map_readonly, sync
 from roost.chassis.transfer.blobs import file_sha256
+from roost.chassis.transfer.hashing import BlobHasher, BlobVerifier, read_blocks
 from roost.model_server.core.events import ModelSubmitted
-from roost.model_server.core.states import Version, file_name
+from roost.model_server.core.states import OWNER, Version, file_name, served_manifest
 from roost.protocol.round.model import ModelFormat, digest, is_json, parse_model
 from roost.protocol.round.model_label import ModelLabel, read_label
-from roost.protocol.round.quantization import quantize_model
+from roost.protocol.round.quantization import iter_quantized
 from roost.protocol.round.refusals import BAD_MODEL
-from roost.protocol.round.tensorfile import Buffer, check_file, digest_file
+from roost.protocol.round.tensorfile import Buffer, check_file, digest_file, read_layout
+from roost.wire.blob import Manifest
 from roost.wire.refusal import RejectedError
 
 
@@ -59,13 +60,16 @@ class ModelFiles:
             raise
         return self.read(path, at)
 
-    def read(self, path: Path, at: float, sha256: str | None = None) -> ModelSubmitted:
+    def read(
+        self, path: Path, at: float, manifest: Manifest | None = None, *, trusted: bool = False
+    ) -> ModelSubmitted:
         """Validate an incoming file, make it durable and return its event. Delete it on failure.
 
         Args:
             path: The incoming file.
             at: The current time in epoch seconds.
-            sha256: The file's digest, if already known. It saves hashing a large file again.
+            manifest: The digests that the file is known to have, which are not computed again.
+            trusted: Whether its sender has checked the tensors against the digest in its label.
 
         Raises:
             RejectedError: If it is not a valid model.
@@ -75,26 +79,28 @@ class ModelFiles:
             # Sync the directory too, since the store will soon refer to the file by name.
             synced = [self._syncing.submit(sync, target) for target in (path, self._incoming)]
             with map_readonly(path) as content:
-                form, label, tensor_digest = _parse_submission(content)
-                sha256 = sha256 or hashlib.sha256(content).hexdigest()
-                size = len(content)
+                form, label, tensor_digest = _parse_submission(content, trusted=trusted)
+            file = _complete_digests(path, manifest)
             for future in synced:
                 future.result()
         except (RejectedError, OSError):
             path.unlink()
             raise
         self._examined.add(path.name)
-        return ModelSubmitted(at, path.name, label, tensor_digest, sha256, size, form.value)
+        return ModelSubmitted(
+            at, path.name, label, tensor_digest, file.digest, file.size, form.value, file.blake3
+        )
 
     def release(self, version: Version) -> None:
         """Move an incoming file to its final path, unless it was already moved."""
         incoming = self._incoming / version.file
         if incoming.is_file():
             incoming.replace(self.path(version))
+            incoming.unlink(missing_ok=True)  # Renaming does nothing if both are links to one file.
             sync(self._models)
             if version.file in self._examined:
                 self._examined.remove(version.file)
-                self._verified.add(version.id)
+                self._verified.add(version.sha256)
 
     def check(self, version: Version) -> None:
         """Verify a version's file against its digest. An intact file is read once per process.
@@ -103,13 +109,34 @@ class ModelFiles:
             FileDamagedError: If the file is missing or damaged.
         """
         path = self.path(version)
-        if version.id in self._verified:
+        if self.is_verified(version):
             return
-        actual = file_sha256(path) if path.is_file() else None
-        if actual != version.sha256:
-            problem = "is missing" if actual is None else f"has digest {actual}"
-            raise FileDamagedError(f"{path} {problem}; expected digest {version.sha256}")
-        self._verified.add(version.id)
+        self.check_size(version)
+        if not _matches(path, version.manifest):
+            raise FileDamagedError(f"{path} does not match its digest {version.sha256}")
+        self._verified.add(version.sha256)
+
+    def check_size(self, version: Version) -> None:
+        """Check that a version's file exists and has the right size, without reading it.
+
+        Raises:
+            FileDamagedError: If it does not.
+        """
+        path = self.path(version)
+        size = path.stat().st_size if path.is_file() else None
+        if size != version.size:
+            problem = "is missing" if size is None else f"has {size} bytes, not {version.size}"
+            raise FileDamagedError(f"{path} {problem}")
+
+    def is_verified(self, version: Version) -> bool:
+        """Return whether this process has verified a version's file."""
+        return version.sha256 in self._verified
+
+    def delete(self, version: Version) -> None:
+        """Delete a version's file and its quantized copy."""
+        self.quantized_path(version).unlink(missing_ok=True)
+        self.path(version).unlink(missing_ok=True)
+        self._verified.discard(version.sha256)
 
     def restore(self, version: Version, copy: Path) -> None:
         """Replace a damaged file with a copy.
@@ -123,6 +150,7 @@ class ModelFiles:
         sync(copy)
         copy.replace(self.path(version))
         sync(self._models)
+        self._verified.add(version.sha256)
 
     def path(self, version: Version) -> Path:
         """Return the path of a version's file."""
@@ -132,13 +160,40 @@ class ModelFiles:
         """Return the path of a version's quantized copy, whether or not it exists."""
         return self.path(version).with_suffix(".short")
 
-    def ensure_quantized(self, version: Version) -> Path:
-        """Create a version's quantized copy if needed. A JSON model is copied unchanged."""
-        path = self.quantized_path(version)
-        if not path.exists():
-            with map_readonly(self.path(version)) as content:
-                write_atomic(path, bytes(content if is_json(content) else quantize_model(content)))
-        return path
+    def quantize(self, version: Version) -> tuple[str, Manifest]:
+        """Write a version's quantized copy as an incoming file, and return its name and manifest.
+
+        A JSON model is copied unchanged.
+        """
+        path, hasher = self.temporary_path(), BlobHasher()
+        try:
+            with map_readonly(self.path(version)) as content, path.open("wb") as file:
+                for block in [bytes(content)] if is_json(content) else iter_quantized(content):
+                    hasher.update(block)
+                    file.write(block)
+            sync(path)
+        except OSError:
+            path.unlink(missing_ok=True)
+            raise
+        return path.name, hasher.manifest(OWNER, on_demand=True, retained=False)
+
+    def place_copy(self, version: Version, file: str) -> Manifest:
+        """Move a quantized copy from the incoming folder into place, and return its manifest.
+
+        The copy is created first if neither file exists.
+        """
+        path, manifest = self.quantized_path(version), version.quantized
+        is_incoming = bool(file) and (self._incoming / file).is_file()
+        if manifest is None or not (is_incoming or path.is_file()):
+            (file, manifest), is_incoming = self.quantize(version), True
+        if is_incoming:
+            (self._incoming / file).replace(path)
+            sync(self._models)
+        return manifest
+
+    def copy_manifest(self, version: Version) -> Manifest:
+        """Hash a version's quantized copy, and return its manifest."""
+        return _complete_digests(self.quantized_path(version), None)
 
     def drop(self, file: str) -> None:
         """Delete an incoming file."""
@@ -153,12 +208,35 @@ class ModelFiles:
                 path.unlink(missing_ok=True)
 
 
-def _parse_submission(content: Buffer) -> tuple[ModelFormat, ModelLabel, str]:
+def _complete_digests(path: Path, known: Manifest | None) -> Manifest:
+    """Return a file's manifest, computing only the digests that are not known yet."""
+    if known is not None and known.sha256 is not None and known.blake3 is not None:
+        return known
+    sha256 = known.sha256 if known else None
+    hasher = BlobHasher(sha256=sha256 is None)
+    hasher.update_from(path)
+    computed = hasher.manifest(OWNER)
+    return served_manifest(sha256 or computed.digest, computed.blake3, computed.size)
+
+
+def _matches(path: Path, manifest: Manifest) -> bool:
+    verifier = BlobVerifier(manifest)
+    with path.open("rb", buffering=0) as file:
+        for block in read_blocks(file):
+            verifier.update(block)
+    return verifier.matches()
+
+
+def _parse_submission(
+    content: Buffer, *, trusted: bool = False
+) -> tuple[ModelFormat, ModelLabel, str]:
     if not len(content):
         raise RejectedError(BAD_MODEL, "the payload is empty")
     if is_json(content):
         model = parse_model(content)
         return model.form, read_label(model.form, model.metadata), digest(model.tensors)
-    layout = check_file(content)
     form = ModelFormat.SAFETENSORS
+    if trusted and (label := read_label(form, read_layout(content).metadata)).digest is not None:
+        return form, label, label.digest
+    layout = check_file(content)
     return form, read_label(form, layout.metadata), digest_file(content, layout)

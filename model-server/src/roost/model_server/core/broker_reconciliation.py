@@ -2,29 +2,43 @@
 
 After each connect, the broker's retained index is read before anything is published. If no index
 arrives, the broker has lost everything. An index may also lack versions or, if the broker was
-restored from an older state, list versions that have since been evicted.
+restored from an older state, list versions that have since been evicted or deleted.
 """
 
-from typing import Final
+from collections.abc import Iterable
+from typing import Any, Final
 
 from roost.chassis.core import Connected, Disconnected, Started, StateView, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer, note
 from roost.chassis.pending_changes import PendingChanges
+from roost.model_server.core import chunk_retention
 from roost.model_server.core.effects import Clear, PublishIndex, Refresh, Refuse, Release, Tidy
 from roost.model_server.core.events import (
     BrokerRepublished,
+    ChunksFailed,
     PublishFailed,
+    RetainedBlobFound,
     RetainedIndexReceived,
     VersionsCleared,
 )
 from roost.model_server.core.model_index import (
     current_index_json,
     parse_versions,
+    refusals,
     released_versions,
     unreleased_versions,
 )
-from roost.model_server.core.states import BrokerSyncState, PendingBlobRepublish, Version
+from roost.model_server.core.publish_validation import Problem
+from roost.model_server.core.states import (
+    BrokerSyncState,
+    DeletedModel,
+    PendingBlobRepublish,
+    RejectedPublishRequests,
+    Version,
+)
+from roost.protocol.round.messages import RefusedPublish
 
+MAX_REFUSALS: Final = 20
 READ_BACK_S: Final = 1.0
 RETRY_S: Final = 30.0
 _READ_BACK: Final = "read-back"
@@ -37,6 +51,47 @@ def publish_index(changes: PendingChanges) -> None:
     """Publish the model index, unless a pending republish of all models will send it anyway."""
     if is_in_sync(changes):
         changes.emit(PublishIndex(current_index_json(changes)))
+
+
+def refuse(changes: PendingChanges, problem: Problem, **identity: Any) -> None:
+    """Report a rejection in the model index. `identity` holds fields of `RefusedPublish`."""
+    refusal, detail = problem
+    refused = RefusedPublish(
+        code=refusal.code, reason=f"{refusal.name}: {detail}. {refusal.cure}", **identity
+    )
+    changes.put(
+        "refusals", "", RejectedPublishRequests((*refusals(changes), refused)[-MAX_REFUSALS:])
+    )
+    publish_index(changes)
+    changes.emit(note("model.refused", "warning", refusal.name, why=refused.reason))
+
+
+def release(changes: PendingChanges, versions: Iterable[Version]) -> None:
+    """Publish accepted versions, unless that could overwrite something.
+
+    They wait until the broker's retained state is known, and until the topics and files of a
+    deleted model with the same name are gone.
+    """
+    if not is_in_sync(changes):
+        return
+    blocked = {
+        old.name for id_, old in changes.all("clearing").items() if changes.get("version", id_)
+    }
+    for version in versions:
+        if version.name not in blocked:
+            changes.emit(Release(version, chunk_retention.is_cacheable(version.size, changes)))
+
+
+def clear(changes: PendingChanges, versions: list[Version]) -> None:
+    """Delete versions that the index no longer lists, unless a pending republish will do so."""
+    if versions and is_in_sync(changes):
+        changes.emit(Clear(tuple(versions)))
+
+
+def update_chunks(changes: PendingChanges) -> None:
+    """Publish and clear retained chunks as needed, unless a pending republish will do so."""
+    if is_in_sync(changes):
+        chunk_retention.reconcile(changes)
 
 
 def is_in_sync(view: StateView) -> bool:
@@ -52,6 +107,7 @@ def on_started(changes: PendingChanges, event: Started) -> None:
 def on_connected(changes: PendingChanges, event: Connected) -> None:
     """Wait for the broker's retained index, with a short timeout in case it has none."""
     changes.put(*_LINK, BrokerSyncState.READING)
+    chunk_retention.distrust_broker(changes)
     changes.emit(SetTimer(_READ_BACK, event.at + READ_BACK_S))
 
 
@@ -73,11 +129,18 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
     versions = changes.all("version").values()
     latest = {entry.name: entry.version for entry in sorted(versions, key=_number)}
     evicted: list[Version] = []
-    for entry in parse_versions(event.text):
+    entries = parse_versions(event.text)
+    deleted = {
+        entry.name: model.latest
+        for entry in entries
+        if (model := changes.get("deleted", DeletedModel.key(entry))) is not None
+    }
+    for entry in entries:
         local: Version | None = changes.get("version", entry.id)
-        if local is None and entry.version < latest.get(entry.name, 0):
+        was_deleted = entry.version <= deleted.get(entry.name, -1)
+        if local is None and (was_deleted or entry.version < latest.get(entry.name, 0)):
             evicted.append(entry)
-        elif local is None or local.digest != entry.digest:
+        elif local is None or (local.digest != entry.digest and not was_deleted):
             changes.put(*_LINK, None)
             changes.emit(ClearTimer(_READ_BACK), Refuse(event.at, _foreign_index_message(entry)))
             return
@@ -87,6 +150,20 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
         _refresh(changes, event.at, broker_lost_data=event.text != current_index_json(changes))
     elif evicted:
         changes.emit(Clear(tuple(evicted)))
+
+
+def on_retained_blob(changes: PendingChanges, event: RetainedBlobFound) -> None:
+    """Record which chunks the broker holds, and clear those that it should not."""
+    manifest = event.manifest
+    if not is_in_sync(changes) or changes.get(chunk_retention.KIND, manifest.digest) is None:
+        chunk_retention.record(changes, manifest, complete=manifest.retained)
+        update_chunks(changes)
+
+
+def on_chunks_failed(changes: PendingChanges, event: ChunksFailed) -> None:
+    """Schedule another attempt to publish or clear a blob's chunks."""
+    chunk_retention.record(changes, event.manifest, complete=False)
+    on_publish_failed(changes, PublishFailed(event.at, event.why))
 
 
 def _number(version: Version) -> int:
@@ -109,14 +186,15 @@ def _refresh(changes: PendingChanges, at: float, *, broker_lost_data: bool) -> N
     if blobs:
         changes.put(*_OWED, PendingBlobRepublish(at))
     changes.emit(ClearTimer(_READ_BACK), ClearTimer(_RETRY_TIMER))
-    changes.emit(Refresh(tuple(released_versions(changes)), current_index_json(changes), blobs))
-    if clearing := changes.all("clearing"):
-        changes.emit(Clear(tuple(clearing.values())))
-    changes.emit(*map(Release, unreleased_versions(changes)))
+    versions, retained = tuple(released_versions(changes)), chunk_retention.wanted_digests(changes)
+    changes.emit(Refresh(versions, current_index_json(changes), blobs, retained))
+    clear(changes, list(changes.all("clearing").values()))
+    release(changes, unreleased_versions(changes))
+    update_chunks(changes)
 
 
 def on_refreshed(changes: PendingChanges, _event: BrokerRepublished) -> None:
-    """Record that the blobs of all large models have been republished to the broker."""
+    """Record that all models have been republished to the broker."""
     if changes.get(*_OWED) is not None:
         changes.put(*_OWED, None)
 
@@ -125,6 +203,8 @@ def on_versions_cleared(changes: PendingChanges, event: VersionsCleared) -> None
     """Forget the versions that were removed from the broker and from disk."""
     for id_ in event.ids:
         changes.put("clearing", id_, None)
+    reused = {version.name for id_ in event.ids if (version := changes.get("version", id_))}
+    release(changes, (v for v in unreleased_versions(changes) if v.name in reused))
 
 
 def on_publish_failed(changes: PendingChanges, event: PublishFailed) -> None:

@@ -7,6 +7,12 @@ from roost.wire.blob import Manifest
 
 LANE = "models"
 """The lane that publishes a model, then the index that lists it, then clears evicted versions."""
+CHUNK_LANE = "chunks"
+"""The lane that publishes and clears retained chunks, which may take minutes."""
+SLOW_FILE_LANE = "reading"
+"""The lane that reads whole model files."""
+COORDINATOR = "coordinator"
+_LONG_FETCH_BYTES = 64 * 1024**2
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,36 +24,93 @@ class FetchSubmission:
 
     manifest: Manifest
 
-    lane = "intake"  # One at a time, to bound memory use and keep versions in order.
     ahead = True
+
+    @property
+    def lane(self) -> str:
+        """One of four lanes, so that a long upload delays neither rounds nor small models."""
+        source = COORDINATOR if self.manifest.owner == COORDINATOR else "operator"
+        return f"intake/{source}/{'long' if self.manifest.size > _LONG_FETCH_BYTES else 'short'}"
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """Move an incoming file into place and publish it. Results in `VersionReleased`."""
+    """Move an incoming file into place and publish it. Results in `VersionReleased`.
+
+    Attributes:
+        version: The version to release.
+        retained: Whether its manifest announces retained chunks.
+    """
 
     version: Version
+    retained: bool = False
 
     lane = LANE
 
 
 @dataclass(frozen=True, slots=True)
 class OfferBlob:
-    """Publish the blob chunks of a large model version, unless ``Release`` already did.
+    """Publish the retained chunks of a version or of its quantized copy.
 
-    They are sent after the index, because readers on this machine do not need them.
+    They follow the version's manifest, because readers on this machine do not need them.
     """
 
     version: Version
+    quantized: bool = False
+
+    lane = CHUNK_LANE
+
+
+@dataclass(frozen=True, slots=True)
+class WithdrawBlob:
+    """Clear a blob's retained chunks."""
+
+    manifest: Manifest
+
+    lane = CHUNK_LANE
+
+
+@dataclass(frozen=True, slots=True)
+class PublishManifest:
+    """Replace the manifest on a version's topic, because its chunks are no longer retained."""
+
+    topic: str
+    manifest: Manifest
 
     lane = LANE
 
 
 @dataclass(frozen=True, slots=True)
-class PublishCopy:
-    """Publish a version's quantized copy on its own topic."""
+class Verify:
+    """Check a version's file against its digest. Results in `VersionDamaged` if they differ."""
 
     version: Version
+
+    lane = SLOW_FILE_LANE
+
+
+@dataclass(frozen=True, slots=True)
+class Quantize:
+    """Write a version's quantized copy as an incoming file. Results in `CopyCreated`."""
+
+    version: Version
+
+    lane = SLOW_FILE_LANE
+
+
+@dataclass(frozen=True, slots=True)
+class PublishCopy:
+    """Publish a version's quantized copy on its own topic. Results in `CopyPublished`.
+
+    Attributes:
+        version: The version that was quantized.
+        file: The incoming file to move into place first, if any.
+        retained: Whether its manifest announces retained chunks.
+    """
+
+    version: Version
+    file: str = ""
+    retained: bool = False
 
     lane = LANE
 
@@ -80,12 +143,14 @@ class Refresh:
     Attributes:
         versions: All released versions.
         text: The index.
-        blobs: Whether the broker lost its data, so that blobs must be republished too.
+        blobs: Whether the broker lost data.
+        retained: The digests of the blobs whose manifests announce retained chunks.
     """
 
     versions: tuple[Version, ...]
     text: str
     blobs: bool
+    retained: tuple[str, ...] = ()
 
     lane = LANE
 
@@ -131,6 +196,10 @@ SERVICE_EFFECTS = (
     FetchSubmission,
     Release,
     OfferBlob,
+    WithdrawBlob,
+    PublishManifest,
+    Verify,
+    Quantize,
     PublishCopy,
     PublishIndex,
     Clear,

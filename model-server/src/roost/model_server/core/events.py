@@ -3,7 +3,8 @@
 from dataclasses import dataclass, field
 
 from roost.chassis.core import Event
-from roost.protocol.round.messages import Evaluation, MeasureOn
+from roost.model_server.core.states import Version
+from roost.protocol.round.messages import Evaluation, MeasureOn, ModelRequest
 from roost.protocol.round.model_label import ModelLabel
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
@@ -20,6 +21,7 @@ class ModelSubmitted(Event):
         sha256: The digest of the file.
         size: The file size in bytes.
         form: The file format: json or safetensors.
+        blake3: The BLAKE3 digest of the file, if known.
     """
 
     file: str
@@ -28,6 +30,7 @@ class ModelSubmitted(Event):
     sha256: str
     size: int
     form: str
+    blake3: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,9 +135,56 @@ class RoundStateReceived(Event):
         model_uri: Its base model, or None once the round has finished.
         measure_on: For an evaluation round, the samples that it evaluates the model on.
         evaluation: The evaluation results, or empty until they are available.
+        retained: The topics whose chunks its participants need the broker to retain.
     """
 
     round_id: str
     model_uri: str | None
     measure_on: MeasureOn | None = None
     evaluation: Evaluation = field(default_factory=dict)
+    retained: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class CopyCreated(Event):
+    """The result of ``Quantize``: a version's quantized copy is on disk.
+
+    Attributes:
+        version: The version that was quantized.
+        manifest: The copy's manifest.
+        file: The name of its incoming file, or "" if it is already in place.
+    """
+
+    version: Version
+    manifest: Manifest
+    file: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CopyPublished(Event):
+    """The result of ``PublishCopy``: a quantized copy is in place, so its chunks can follow."""
+
+    version: Version
+    manifest: Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class RetainedBlobFound(Event):
+    """The broker delivered the retained manifest of one of this server's blobs."""
+
+    manifest: Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class ChunksFailed(Event):
+    """Publishing or clearing a blob's chunks failed, so the broker may hold some of them."""
+
+    manifest: Manifest
+    why: str
+
+
+@dataclass(frozen=True, slots=True)
+class OperatorRequestReceived(Event):
+    """An operator requested that versions be deleted, or retained in the broker."""
+
+    request: ModelRequest

@@ -20,31 +20,40 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import Effect, note
 from roost.chassis.pending_changes import PendingChanges
-from roost.model_server.core import broker_reconciliation, retention
+from roost.model_server.core import (
+    broker_reconciliation,
+    chunk_retention,
+    operator_requests,
+    retention,
+)
 from roost.model_server.core.effects import (
     SERVICE_EFFECTS,
-    Clear,
     DropIncoming,
     FetchSubmission,
-    OfferBlob,
     PublishCopy,
-    Release,
+    Quantize,
+    Verify,
 )
 from roost.model_server.core.events import (
     BrokerRepublished,
+    ChunksFailed,
+    CopyCreated,
+    CopyPublished,
     ExperimentStateReceived,
     InvalidModelSubmitted,
     ModelManifestArrived,
     ModelSubmitted,
+    OperatorRequestReceived,
     PublishFailed,
     QuantizedCopyRequested,
+    RetainedBlobFound,
     RetainedIndexReceived,
     RoundStateReceived,
     VersionDamaged,
     VersionReleased,
     VersionsCleared,
 )
-from roost.model_server.core.model_index import refusals, released_versions, versions_of
+from roost.model_server.core.model_index import released_versions, versions_of
 from roost.model_server.core.publish_validation import (
     Problem,
     build_version,
@@ -52,18 +61,21 @@ from roost.model_server.core.publish_validation import (
     validate_submission,
 )
 from roost.model_server.core.states import (
+    AnsweredRequests,
+    DeletedModel,
     PendingBlobRepublish,
     PinnedVersions,
     RejectedPublishRequests,
+    RetainedChunks,
+    RetentionHold,
+    RetentionMode,
     Version,
 )
-from roost.protocol.round.messages import MeasureOn, RefusedPublish
-from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.messages import MeasureOn
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.wire.blob import INLINE_LIMIT
 from roost.wire.refusal import SET_ASIDE
 
-MAX_REFUSALS: Final = 20
 MAX_EVALUATION_ROUNDS: Final = 8
 _Handlers: TypeAlias = Mapping[type[Any], Callable[[PendingChanges, Any], None]]
 
@@ -73,7 +85,8 @@ class ModelServerCore:
 
     Attributes:
         kinds: The kinds of persistent state and their types.
-        volatile: The kinds that are not stored: the connection and the blobs being fetched.
+        volatile: The kinds that are not stored: the connection, the blobs being fetched and the
+            broker's byte budget.
         effects: The effect types that the adapters perform.
     """
 
@@ -83,13 +96,22 @@ class ModelServerCore:
         "clearing": Version,
         "round": PinnedVersions,
         "owed": PendingBlobRepublish,
+        chunk_retention.KIND: RetainedChunks,
+        "hold": RetentionHold,
+        "mode": RetentionMode,
+        "requests": AnsweredRequests,
+        "deleted": DeletedModel,
     }
-    volatile = frozenset({"link", "fetching"})
+    volatile = frozenset({"link", "fetching", "budget"})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
-    def __init__(self, keep: int) -> None:
-        """Initialize the core with the number of newest versions to retain per model."""
-        self._handlers: _Handlers = {**_HANDLERS, VersionReleased: partial(_released, keep=keep)}
+    def __init__(self, limits: retention.RetentionLimits) -> None:
+        """Initialize the core with the limits on stored versions and retained chunks."""
+        self._handlers: _Handlers = {
+            **_HANDLERS,
+            Started: partial(_started, limits=limits),
+            VersionReleased: partial(_released, limits=limits),
+        }
 
     def handle(self, event: Any, view: StateView) -> Decision:
         """Return the state changes and effects that result from one event."""
@@ -98,8 +120,25 @@ class ModelServerCore:
         return changes.decision()
 
 
+def _started(changes: PendingChanges, event: Started, limits: retention.RetentionLimits) -> None:
+    """Apply the settings. Versions without a stored mode come from an earlier release."""
+    changes.put(*chunk_retention.BUDGET, limits.broker_bytes)
+    if limits.retain_all is not None:
+        changes.put("mode", "", RetentionMode(limits.retain_all))
+    elif changes.get("mode", "") is None:
+        changes.put("mode", "", RetentionMode(bool(changes.all("version"))))
+    broker_reconciliation.on_started(changes, event)
+
+
+def _timer_fired(changes: PendingChanges, event: TimerFired) -> None:
+    if event.key.startswith(operator_requests.HOLD_TIMER):
+        operator_requests.on_hold_expired(changes, event)
+    else:
+        broker_reconciliation.on_timer(changes, event)
+
+
 def _set_aside(changes: PendingChanges, event: DeadLettered) -> None:
-    _refuse(changes, None, (SET_ASIDE, event.text))
+    broker_reconciliation.refuse(changes, (SET_ASIDE, event.text))
 
 
 def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
@@ -107,7 +146,7 @@ def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
 
     A blob is fetched only once, since its publisher may clear it once the model is listed.
     """
-    sha256 = event.manifest.sha256
+    sha256 = event.manifest.digest
     versions = changes.all("version").values()
     existing = next((version for version in versions if version.sha256 == sha256), None)
     if existing is not None:
@@ -120,12 +159,13 @@ def _offered(changes: PendingChanges, event: ModelManifestArrived) -> None:
 
 
 def _unreadable(changes: PendingChanges, event: InvalidModelSubmitted) -> None:
-    _refuse(changes, event.label, (event.refusal, event.detail))
+    _refuse(changes, event, (event.refusal, event.detail))
     _fetched(changes, event.sha256)
 
 
 def _submitted(changes: PendingChanges, event: ModelSubmitted) -> None:
     _fetched(changes, event.sha256)
+    _fetched(changes, event.blake3)
     versions = versions_of(event.label.name, changes)
     existing, problem = find_duplicate(event, versions), validate_submission(event, versions)
     if existing is not None:
@@ -133,13 +173,11 @@ def _submitted(changes: PendingChanges, event: ModelSubmitted) -> None:
         _handle_duplicate(changes, existing)
     elif problem is not None:
         changes.emit(DropIncoming(event.file))
-        _refuse(changes, event.label, problem)
+        _refuse(changes, event, problem)
     else:
         version = build_version(event)
         changes.put("version", version.id, version)
-        # Wait until the broker's retained state is known, so that nothing on it is overwritten.
-        if broker_reconciliation.is_in_sync(changes):
-            changes.emit(Release(version))
+        broker_reconciliation.release(changes, [version])
 
 
 def _fetched(changes: PendingChanges, sha256: str | None) -> None:
@@ -147,7 +185,9 @@ def _fetched(changes: PendingChanges, sha256: str | None) -> None:
         changes.put("fetching", sha256, None)
 
 
-def _released(changes: PendingChanges, event: VersionReleased, keep: int) -> None:
+def _released(
+    changes: PendingChanges, event: VersionReleased, limits: retention.RetentionLimits
+) -> None:
     """Add a published version to the model index, and evict versions past the retention limit."""
     version: Version | None = changes.get("version", f"{event.name}/{event.version}")
     if version is None or version.released:
@@ -155,15 +195,13 @@ def _released(changes: PendingChanges, event: VersionReleased, keep: int) -> Non
     version = _merge_parent_evaluation(changes, replace(version, released=True))
     changes.put("version", version.id, version)
     listed = [other for other in versions_of(version.name, changes) if other.released]
-    old = retention.versions_to_evict(listed, keep, changes)
+    old = retention.versions_to_evict(listed, limits, changes)
     for evicted in old:
         changes.put("version", evicted.id, None)
         changes.put("clearing", evicted.id, evicted)
     broker_reconciliation.publish_index(changes)
-    if version.size > INLINE_LIMIT:
-        changes.emit(OfferBlob(version))
-    if old and broker_reconciliation.is_in_sync(changes):
-        changes.emit(Clear(tuple(old)))
+    broker_reconciliation.update_chunks(changes)
+    broker_reconciliation.clear(changes, old)
     changes.emit(_log_event(version, len(old)))
 
 
@@ -198,20 +236,69 @@ def _version_damaged(changes: PendingChanges, event: VersionDamaged) -> None:
 
 def _quantized_copy_requested(changes: PendingChanges, event: QuantizedCopyRequested) -> None:
     """Publish a version's quantized copy. If there is no such version, the round fails anyway."""
-    matching = (
-        version for version in released_versions(changes) if version.topic == event.model_uri
-    )
-    changes.emit(*map(PublishCopy, matching))
+    version = _released_on(event.model_uri, changes)
+    if version is None:
+        return
+    if version.quantized is None:
+        changes.emit(Quantize(version))
+    else:
+        retained = version.quantized.digest in chunk_retention.wanted_digests(changes)
+        changes.emit(PublishCopy(version, retained=retained))
+
+
+def _copy_created(changes: PendingChanges, event: CopyCreated) -> None:
+    """Publish a new quantized copy, unless its version was removed in the meantime."""
+    if (version := _still_stored(event.version, changes)) is not None:
+        retained = chunk_retention.is_cacheable(event.manifest.size, changes)
+        changes.emit(PublishCopy(replace(version, quantized=event.manifest), event.file, retained))
+    elif event.file:
+        changes.emit(DropIncoming(event.file))
+
+
+def _copy_published(changes: PendingChanges, event: CopyPublished) -> None:
+    if (version := _still_stored(event.version, changes)) is not None:
+        changes.put("version", version.id, replace(version, quantized=event.manifest))
+        broker_reconciliation.update_chunks(changes)
+
+
+def _still_stored(version: Version, view: StateView) -> Version | None:
+    """Return a version's current state, or None if it was removed or its name was reused."""
+    stored: Version | None = view.get("version", version.id)
+    return stored if stored is not None and stored.sha256 == version.sha256 else None
+
+
+def _released_on(topic: str | None, view: StateView) -> Version | None:
+    return next((version for version in released_versions(view) if version.topic == topic), None)
+
+
+def _experiment_state_received(changes: PendingChanges, event: ExperimentStateReceived) -> None:
+    before = dict(changes.all("round"))
+    retention.pin_experiment_base_model(changes, event)
+    _update_held_chunks(changes, before)
+
+
+def _update_held_chunks(changes: PendingChanges, before: Mapping[str, PinnedVersions]) -> None:
+    """Publish or clear chunks if the topics that rounds need retained have changed."""
+    if retention.held_topics(before) != retention.held_topics(changes.all("round")):
+        broker_reconciliation.update_chunks(changes)
 
 
 def _round_state_received(changes: PendingChanges, event: RoundStateReceived) -> None:
     """Record a round's base model, and add any evaluation results to the index."""
+    before = dict(changes.all("round"))
     retention.pin_round_base_model(changes, event)
-    matching = (
-        candidate for candidate in released_versions(changes) if candidate.topic == event.model_uri
-    )
-    version = next(matching, None) if event.evaluation else None
-    if version is None or event.round_id in version.measured_by:
+    _update_held_chunks(changes, before)
+    is_new = event.round_id not in before
+    version = _released_on(event.model_uri, changes) if is_new or event.evaluation else None
+    if version is None:
+        return
+    if (
+        is_new
+        and version.size > INLINE_LIMIT
+        and not changes.get(chunk_retention.KIND, version.sha256)
+    ):
+        changes.emit(Verify(version))
+    if not event.evaluation or event.round_id in version.measured_by:
         return
     rounds = (*version.measured_by, event.round_id)[-MAX_EVALUATION_ROUNDS:]
     if event.measure_on is MeasureOn.ALL:
@@ -234,20 +321,12 @@ def _handle_duplicate(changes: PendingChanges, version: Version) -> None:
         broker_reconciliation.publish_index(changes)
 
 
-def _refuse(changes: PendingChanges, label: ModelLabel | None, problem: Problem) -> None:
-    refusal, detail = problem
-    refused = RefusedPublish(
-        publish_id=label.publish_id if label else None,
-        name=label.name if label else None,
-        version=label.version if label else None,
-        code=refusal.code,
-        reason=f"{refusal.name}: {detail}. {refusal.cure}",
-    )
-    changes.put(
-        "refusals", "", RejectedPublishRequests((*refusals(changes), refused)[-MAX_REFUSALS:])
-    )
-    broker_reconciliation.publish_index(changes)
-    changes.emit(note("model.refused", "warning", refusal.name, why=refused.reason))
+def _refuse(
+    changes: PendingChanges, event: ModelSubmitted | InvalidModelSubmitted, problem: Problem
+) -> None:
+    label = event.label
+    identity = label.model_dump(include={"publish_id", "name", "version"}) if label else {}
+    broker_reconciliation.refuse(changes, problem, sha256=event.sha256, **identity)
 
 
 def _log_event(version: Version, evicted: int) -> Effect:
@@ -263,10 +342,14 @@ def _log_event(version: Version, evicted: int) -> Effect:
 
 
 _HANDLERS: Final[_Handlers] = {
-    Started: broker_reconciliation.on_started,
     Connected: broker_reconciliation.on_connected,
     Disconnected: broker_reconciliation.on_disconnected,
-    TimerFired: broker_reconciliation.on_timer,
+    TimerFired: _timer_fired,
+    RetainedBlobFound: broker_reconciliation.on_retained_blob,
+    ChunksFailed: broker_reconciliation.on_chunks_failed,
+    OperatorRequestReceived: operator_requests.on_request,
+    CopyCreated: _copy_created,
+    CopyPublished: _copy_published,
     RetainedIndexReceived: broker_reconciliation.on_retained_index,
     BrokerRepublished: broker_reconciliation.on_refreshed,
     VersionsCleared: broker_reconciliation.on_versions_cleared,
@@ -277,6 +360,6 @@ _HANDLERS: Final[_Handlers] = {
     VersionDamaged: _version_damaged,
     QuantizedCopyRequested: _quantized_copy_requested,
     RoundStateReceived: _round_state_received,
-    ExperimentStateReceived: retention.pin_experiment_base_model,
+    ExperimentStateReceived: _experiment_state_received,
     DeadLettered: _set_aside,
 }

@@ -1,11 +1,19 @@
 """The model index: all released versions by model, oldest first, and the latest rejections."""
 
-from collections.abc import Iterable
+from typing import Final
 
 from roost.chassis.core import StateView
-from roost.model_server.core.states import RejectedPublishRequests, Version
+from roost.model_server.core.states import (
+    AnsweredRequest,
+    AnsweredRequests,
+    RejectedPublishRequests,
+    RetentionMode,
+    Version,
+)
 from roost.protocol.round.messages import ModelIndex, ModelLine, ModelVersion, RefusedPublish
 from roost.wire.refusal import RejectedError
+
+_OUTCOMES_SHOWN: Final = 20
 
 
 def versions_of(name: str, view: StateView) -> list[Version]:
@@ -30,16 +38,16 @@ def refusals(view: StateView) -> tuple[RefusedPublish, ...]:
     return stored.last if stored else ()
 
 
-def build_index_json(versions: Iterable[Version], refused: tuple[RefusedPublish, ...]) -> str:
-    """Build the JSON index for the given versions and rejections."""
-    lines: dict[str, list[Version]] = {}
-    for version in sorted(versions, key=lambda version: (version.name, version.version)):
-        lines.setdefault(version.name, []).append(version)
-    models = {
-        name: ModelLine(latest=line[-1].version, versions=tuple(map(_entry, line)))
-        for name, line in lines.items()
-    }
-    return ModelIndex(models=models, refusals=refused).encode().decode()
+def answered_requests(view: StateView) -> tuple[AnsweredRequest, ...]:
+    """Return the most recent requests from operators and their outcomes, oldest first."""
+    stored: AnsweredRequests | None = view.get("requests", "")
+    return stored.last if stored else ()
+
+
+def retains_all(view: StateView) -> bool:
+    """Return whether the broker retains the chunks of every version up to 64 MiB."""
+    mode: RetentionMode | None = view.get("mode", "")
+    return mode is not None and mode.retain_all
 
 
 def best_version(versions: list[Version]) -> Version | None:
@@ -53,7 +61,20 @@ def best_version(versions: list[Version]) -> Version | None:
 
 def current_index_json(view: StateView) -> str:
     """Build the JSON index of the currently released versions."""
-    return build_index_json(released_versions(view), refusals(view))
+    lines: dict[str, list[Version]] = {}
+    for version in sorted(released_versions(view), key=lambda v: (v.name, v.version)):
+        lines.setdefault(version.name, []).append(version)
+    index = ModelIndex(
+        models={
+            name: ModelLine(latest=line[-1].version, versions=tuple(map(_entry, line)))
+            for name, line in lines.items()
+        },
+        refusals=refusals(view),
+        on_demand=True,
+        retains_all=retains_all(view) or None,
+        requests=tuple(e.outcome for e in answered_requests(view)[-_OUTCOMES_SHOWN:]) or None,
+    )
+    return index.encode().decode()
 
 
 def parse_versions(text: str) -> list[Version]:

@@ -90,4 +90,6 @@ def build_version(event: ModelSubmitted) -> Version:
         architecture=label.architecture,
         file=event.file,
         privacy=label.dp_spent,
+        blake3=event.blake3,
+        is_legacy=False,
     )

@@ -7,9 +7,13 @@ These versions are retained:
 * The base model of an experiment's next round, and the models that its stragglers are training.
 * For a while, each version created by a rollback.
 
+The newest versions are limited in number and in bytes (MODEL-038).
+
 The versions in use are learned from the retained states of rounds and experiments, and are stored.
 """
 
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
 from typing import Final
 
 from roost.chassis.core import StateView
@@ -18,6 +22,7 @@ from roost.model_server.core.events import ExperimentStateReceived, RoundStateRe
 from roost.model_server.core.model_index import best_version
 from roost.model_server.core.states import PinnedVersions, Version
 from roost.protocol.round.model_label import is_rollback_publish_id
+from roost.protocol.round.topics import unquantized_topic
 from roost.wire.ids import DERIVED_SEPARATOR
 
 PIN_EXPIRY_S: Final = 8 * 86_400.0
@@ -26,8 +31,29 @@ PIN_EXPIRY_S: Final = 8 * 86_400.0
 ROLLBACK_RETENTION_VERSIONS: Final = 10
 """A rollback's version is retained until this many newer ones exist, even if `keep` is lower."""
 
+MIN_NEWEST_VERSIONS: Final = 3
+"""The newest versions that the byte limit spares. An automatic rollback may need the third."""
+
 _KIND: Final = "round"
 _EXPERIMENT: Final = "experiment/"
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionLimits:
+    """The limits on stored versions and on retained chunks.
+
+    Attributes:
+        versions: The number of newest versions to store per model.
+        disk_bytes: The size that one model's versions may have together.
+        broker_bytes: The size that the newest blobs may have together in the broker.
+        retain_all: Whether the broker retains every version up to 64 MiB. None keeps the last
+            choice, which starts as True only if an earlier release stored models.
+    """
+
+    versions: int = 50
+    disk_bytes: int = 10 * 10**9
+    broker_bytes: int = 100 * 10**6
+    retain_all: bool | None = None
 
 
 def pin_round_base_model(changes: PendingChanges, event: RoundStateReceived) -> None:
@@ -40,33 +66,58 @@ def pin_round_base_model(changes: PendingChanges, event: RoundStateReceived) -> 
     stored: PinnedVersions | None = changes.get(_KIND, event.round_id)
     if event.model_uri is not None:
         if stored is None or stored.topic != event.model_uri:
-            changes.put(_KIND, event.round_id, PinnedVersions(event.model_uri, event.at))
+            pinned = PinnedVersions(event.model_uri, event.at, retained=event.retained)
+            changes.put(_KIND, event.round_id, pinned)
+        elif event.retained and not stored.retained:
+            # Never the reverse: a restarted coordinator does not know its participants at first.
+            changes.put(_KIND, event.round_id, replace(stored, retained=event.retained))
     elif stored is not None:
         experiment_id = event.round_id.rpartition(DERIVED_SEPARATOR)[0]
         is_running = changes.get(_KIND, _EXPERIMENT + experiment_id) is not None
-        ended = PinnedVersions(stored.topic, stored.at, ended=True)
+        ended = replace(stored, ended=True)
         changes.put(_KIND, event.round_id, ended if is_running else None)
 
 
 def pin_experiment_base_model(changes: PendingChanges, event: ExperimentStateReceived) -> None:
     """Protect the base model of an experiment's next round from eviction.
 
-    The base models of its finished rounds are unpinned.
+    The base models of its finished rounds are unpinned. Their chunks stay retained only if a
+    straggler or the next round uses the same model.
     """
     _expire_pins(changes, event.at)
+    key = _EXPERIMENT + event.experiment_id
+    stored: PinnedVersions | None = changes.get(_KIND, key)
+    retained = set(stored.retained if stored else ())
     for id_, base in changes.all(_KIND).items():
         if base.ended and id_.rpartition(DERIVED_SEPARATOR)[0] == event.experiment_id:
+            retained.update(base.retained)
             changes.put(_KIND, id_, None)
-    id_ = _EXPERIMENT + event.experiment_id
-    stored: PinnedVersions | None = changes.get(_KIND, id_)
-    topics = (event.model_uri, event.in_use)
-    if ((stored.topic, stored.older) if stored else (None, ())) != topics:
-        pinned = (
-            PinnedVersions(event.model_uri, event.at, older=event.in_use)
-            if event.model_uri
-            else None
-        )
-        changes.put(_KIND, id_, pinned)
+    if event.model_uri is None:
+        if stored is not None:
+            changes.put(_KIND, key, None)
+        return
+    in_use = (event.model_uri, *event.in_use)
+    needed = tuple(sorted(topic for topic in retained if unquantized_topic(topic) in in_use))
+    pinned = PinnedVersions(event.model_uri, event.at, older=event.in_use, retained=needed)
+    if stored is None or replace(stored, at=event.at) != pinned:
+        changes.put(_KIND, key, pinned)
+
+
+def held_topics(pins: Mapping[str, PinnedVersions]) -> set[str]:
+    """Return the topics whose chunks rounds and experiments need the broker to retain."""
+    return {topic for pin in pins.values() for topic in pin.retained}
+
+
+def user_of(version: Version, view: StateView) -> str | None:
+    """Name the experiment or round that needs a version, or return None if none does."""
+    pins = view.all(_KIND)
+    for id_, pin in pins.items():
+        if version.topic in (pin.topic, *pin.older) or version.publish_id == id_:
+            experiment_id = id_.removeprefix(_EXPERIMENT).partition(DERIVED_SEPARATOR)[0]
+            if _EXPERIMENT + experiment_id in pins:
+                return f"experiment '{experiment_id}'"
+            return f"round '{id_}'"
+    return None
 
 
 def _expire_pins(changes: PendingChanges, at: float) -> None:
@@ -75,12 +126,14 @@ def _expire_pins(changes: PendingChanges, at: float) -> None:
             changes.put(_KIND, id_, None)
 
 
-def versions_to_evict(versions: list[Version], keep: int, view: StateView) -> list[Version]:
+def versions_to_evict(
+    versions: list[Version], limits: RetentionLimits, view: StateView
+) -> list[Version]:
     """Return the versions of one model that should be evicted.
 
     Args:
         versions: All versions of the model, oldest first.
-        keep: The number of newest versions to retain.
+        limits: The number and total size of the versions to retain.
         view: The state that records which versions are in use.
     """
     in_use = view.all(_KIND)
@@ -88,10 +141,10 @@ def versions_to_evict(versions: list[Version], keep: int, view: StateView) -> li
     newest = sorted(versions, key=lambda version: version.version, reverse=True)
     # The publisher may not have seen the version listed yet, and would publish it again.
     awaited = [version for version in versions if version.publish_id in in_use]
-    kept = [*newest[:keep], best_version(versions)]
+    kept = [*newest[: min(limits.versions, MIN_NEWEST_VERSIONS)], best_version(versions)]
     cutoff = newest[0].version - ROLLBACK_RETENTION_VERSIONS
     awaited += [e for e in versions if e.version > cutoff and is_rollback_publish_id(e.publish_id)]
-    return [
+    evictable = [
         version
         for version in versions
         if version not in kept
@@ -99,3 +152,18 @@ def versions_to_evict(versions: list[Version], keep: int, view: StateView) -> li
         and version.version != 0
         and version.topic not in bases
     ]
+    too_old = {version.version for version in newest[limits.versions :]}
+    evicted = [version for version in evictable if version.version in too_old]
+    excess = sum(map(_disk_bytes, versions)) - sum(map(_disk_bytes, evicted)) - limits.disk_bytes
+    for version in evictable:
+        if excess > 0 and version.version not in too_old and not version.is_legacy:
+            evicted.append(version)
+            excess -= _disk_bytes(version)
+    return evicted
+
+
+def _disk_bytes(version: Version) -> int:
+    """Return the bytes that a version counts toward the limit."""
+    if version.is_legacy:
+        return 0
+    return version.size + (version.quantized.size if version.quantized else 0)

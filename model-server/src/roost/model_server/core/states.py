@@ -3,9 +3,18 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from typing import Final
 
-from roost.protocol.round.messages import Evaluation, RefusedPublish
+from roost.protocol.round.messages import (
+    Evaluation,
+    ModelRequest,
+    ModelRequestOutcome,
+    RefusedPublish,
+)
 from roost.protocol.round.privacy import Spent
+from roost.wire.blob import Manifest
+
+OWNER: Final = "model-server"
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +42,10 @@ class Version:
         privacy: The privacy spend from its label.
         file: The name of its incoming file, which is moved when the version is released.
         released: Whether it is at its final path and published on its topic.
+        blake3: The BLAKE3 digest of its file, if known.
+        quantized: The manifest of its quantized copy, once that has been created.
+        is_legacy: Whether it was stored by a release that retained all chunks and had no disk
+            limit. Such a version is never evicted to save space.
     """
 
     name: str
@@ -54,11 +67,26 @@ class Version:
     file: str = ""
     released: bool = False
     privacy: Spent | None = None
+    blake3: str | None = None
+    quantized: Manifest | None = None
+    is_legacy: bool = True
+
+    @property
+    def manifest(self) -> Manifest:
+        """The manifest of its file, for a reader that requests the content."""
+        return served_manifest(self.sha256, self.blake3, self.size)
 
     @property
     def id(self) -> str:
         """The key under which the version is stored."""
         return f"{self.name}/{self.version}"
+
+
+def served_manifest(sha256: str, blake3: str | None, size: int) -> Manifest:
+    """Return the manifest of a file that the model server serves on demand."""
+    return Manifest(
+        owner=OWNER, sha256=sha256, blake3=blake3, size=size, on_demand=True, retained=False
+    )
 
 
 def file_name(name: str, version: int, form: str) -> str:
@@ -84,17 +112,73 @@ class PinnedVersions:
         at: When the round's or experiment's state reported it, in epoch seconds.
         ended: Whether the round has finished but its experiment has not reported what follows.
         older: The topics of older models that the experiment's stragglers are training from.
+        retained: The topics whose chunks are retained for participants that cannot request them.
     """
 
     topic: str
     at: float
     ended: bool = False
     older: tuple[str, ...] = ()
+    retained: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RetainedChunks:
+    """A blob whose chunks the broker may hold.
+
+    Attributes:
+        manifest: The blob's manifest.
+        complete: Whether the broker has all chunks, or will once the queued effects are performed.
+    """
+
+    manifest: Manifest
+    complete: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionHold:
+    """An operator's request to retain a topic's chunks until a time in epoch seconds."""
+
+    until: float
+
+
+@dataclass(frozen=True, slots=True)
+class RetentionMode:
+    """Whether the broker retains every version up to 64 MiB, as it did for earlier releases."""
+
+    retain_all: bool
+
+
+@dataclass(frozen=True, slots=True)
+class AnsweredRequest:
+    """An operator's request and its outcome."""
+
+    request: ModelRequest
+    outcome: ModelRequestOutcome
+
+
+@dataclass(frozen=True, slots=True)
+class AnsweredRequests:
+    """The most recent requests from operators, oldest first."""
+
+    last: tuple[AnsweredRequest, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DeletedModel:
+    """A record of a deleted model, with the highest version number that it reached."""
+
+    latest: int
+
+    @staticmethod
+    def key(first: Version) -> str:
+        """Return the key of the record for the model that began with this version."""
+        return f"{first.name}/{first.sha256}"
 
 
 @dataclass(frozen=True, slots=True)
 class PendingBlobRepublish:
-    """A marker that the broker lost its blobs and they have not been republished yet."""
+    """A marker that the broker lost data and the models have not been republished yet."""
 
     since: float
 

@@ -9,7 +9,7 @@ from roost.chassis.core import Event
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.coordinator.core.effects import Tidy
 from roost.coordinator.core.experiment import event_handlers
-from roost.coordinator.core.model import rollbacks
+from roost.coordinator.core.model import deletion, rollbacks
 from roost.coordinator.core.model.versioning import active_publications
 from roost.coordinator.core.participants import (
     INVITED,
@@ -208,7 +208,9 @@ def _evict_participants(changes: StateChanges, round_id: str) -> None:
     changes.put(SUMMED, round_id, None)
 
 
-def clean_up_files(changes: StateChanges, at: float, *, killed: bool = False) -> None:
+def clean_up_files(
+    changes: StateChanges, at: float, *, killed: bool = False, deleted: bool = False
+) -> None:
     """Delete the spooled updates, cached models and strategy states that are no longer needed.
 
     An aggregating round's model may already be on disk under a digest that the core does not know
@@ -218,12 +220,15 @@ def clean_up_files(changes: StateChanges, at: float, *, killed: bool = False) ->
         changes: The current state.
         at: Cutoff in epoch seconds. Newer files are retained.
         killed: Whether a process may have been killed between spooling and recording an update.
+        deleted: Whether an operator has deleted versions, whose rounds then keep no files.
     """
     ended, open_ = (
         [round_ for round_ in _ended(changes) if not round_.is_evaluation],
         running_rounds(changes),
     )
     open_ += [round_ for round_ in ended if round_.max_staleness]
+    if deleted:
+        ended = deletion.rounds_with_listed_model(ended, changes.get("index", ""))
     models = [round_.base.digest for round_ in open_ if round_.base]
     models += [training.digest for training in changes.all(TRAINING).values()]
     models += [publication.digest for publication in active_publications(changes)]
@@ -234,7 +239,7 @@ def clean_up_files(changes: StateChanges, at: float, *, killed: bool = False) ->
     unknown = any(round_.status is RoundStatus.AGGREGATING for round_ in open_)
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools_to_retain(changes) if killed else None
-    states = _strategy_states_to_retain(changes, ended, files)
+    states = _strategy_states_to_retain(changes, ended, files, deleted=deleted)
     changes.emit(Tidy(tuple(dict.fromkeys(rounds)), files, at, spools, states))
 
 
@@ -255,15 +260,15 @@ def _update_bytes(context: RoundContext) -> int:
 
 
 def _strategy_states_to_retain(
-    changes: StateChanges, ended: Sequence[Round], models: tuple[str, ...] | None
+    changes: StateChanges, ended: Sequence[Round], models: tuple[str, ...] | None, *, deleted: bool
 ) -> tuple[str, ...] | None:
     """Return the digests of the models that a round may start from, to retain their strategy state.
 
     None retains all states. It is returned if the models are unknown, or if the latest round
-    specified no strategy.
+    specified no strategy and no version was deleted.
     """
     index: ModelIndex | None = changes.get("index", "")
-    if models is None or index is None or not (ended and ended[0].policy.averaging):
+    if models is None or index is None or not (deleted or (ended and ended[0].policy.averaging)):
         return None
     listed = (version.digest for line in index.models.values() for version in line.versions)
     return tuple(dict.fromkeys((*models, *listed)))

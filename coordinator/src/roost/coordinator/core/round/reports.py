@@ -27,9 +27,10 @@ from roost.protocol.round.metric_aggregation import (
     weighted_metrics,
 )
 from roost.protocol.round.refusals import UNKNOWN_PARTICIPANT
-from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE
+from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_START, ROUND_STATE, quantized_topic
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskStatus
+from roost.wire.blob import INLINE_LIMIT
 from roost.wire.json import InvalidJsonError, read_json
 
 UNINVITED: Final = "(uninvited)"
@@ -180,9 +181,21 @@ def state_message(context: RoundContext, expiry_s: float) -> Publish:
         else {},
         privacy=round_.privacy,
         reserve=reserve_calls(round_),
+        retain_models=None if final else _models_to_retain(context),
     )
     topic = ROUND_STATE.format(round_id=round_.round_id)
     return Publish(topic, state.encode(), retain=True, expiry_s=expiry_s if final else None)
+
+
+def _models_to_retain(context: RoundContext) -> tuple[str, ...]:
+    """Return the topic that participants fetch, if one of them can only read retained chunks."""
+    round_ = context.round
+    if round_.base is not None and round_.base.size <= INLINE_LIMIT:
+        return ()
+    proplets = (context.changes.get("proplet", proplet_id) for proplet_id in context.invited)
+    if not any(info and info.capabilities.needs_retained_chunks for info in proplets):
+        return ()
+    return (quantized_topic(round_.model_uri) if round_.short_copy else round_.model_uri,)
 
 
 def first_task_failures(context: RoundContext) -> dict[str, str]:

@@ -314,6 +314,11 @@ class RoundState(Message):
     )
     privacy: Spent | None = Field(default=None, description=_PRIVACY_DESCRIPTION)
     reserve: dict[str, ReserveCall] | None = Field(default=None, description=_RESERVE_DESCRIPTION)
+    retain_models: tuple[str, ...] | None = Field(
+        default=None,
+        description="model topics whose chunks must be retained, because a participant cannot "
+        "request them; if omitted, as by earlier releases, the base model and its quantized copy",
+    )
 
     @property
     def must_answer(self) -> int:
@@ -502,8 +507,48 @@ class RefusedPublish(MessagePart):
     publish_id: str | None = None
     name: str | None = None
     version: Count | None = None
+    sha256: str | None = Field(default=None, description="digest of the submitted file, if known")
     code: Count
     reason: str
+
+
+class ModelAction(StrEnum):
+    """The operations that an operator can request from the model server."""
+
+    DELETE = "delete"
+    RETAIN = "retain"
+
+
+class ModelRequest(Message):
+    """Request to delete versions, or to retain them in the broker (``fl/models/publish``)."""
+
+    action: ModelAction = Field(strict=False)
+    request_id: Id
+    name: ModelName
+    versions: (
+        Annotated[
+            tuple[Annotated[int, Field(ge=0, le=MAX_VERSION)], ...],
+            Field(min_length=1, max_length=1000),
+        ]
+        | None
+    ) = Field(
+        default=None, description="default: delete the whole model, retain its latest version"
+    )
+    seconds: Seconds = Field(
+        default=600.0, description="how long to retain the chunks; 0 ends an earlier request"
+    )
+
+
+class ModelRequestOutcome(MessagePart):
+    """The model server's response to a request to delete or retain versions."""
+
+    request_id: Id
+    action: ModelAction = Field(strict=False)
+    name: ModelName
+    versions: Count = Field(default=0, description="number of versions deleted or retained")
+    size: Count = Field(default=0, description="their total size in bytes")
+    code: Count | None = Field(default=None, description="reason code, if it was rejected")
+    reason: str | None = None
 
 
 class ModelIndex(Message):
@@ -512,6 +557,17 @@ class ModelIndex(Message):
     models: dict[str, ModelLine] = Field(default_factory=dict)
     refusals: tuple[RefusedPublish, ...] = Field(
         default=(), description="most recently rejected publish requests"
+    )
+    on_demand: bool | None = Field(
+        default=None,
+        description="true if the model server serves and accepts on-demand blobs, and accepts "
+        "requests to delete and retain versions",
+    )
+    retains_all: bool | None = Field(
+        default=None, description="true if the broker retains every version up to 64 MiB"
+    )
+    requests: tuple[ModelRequestOutcome, ...] | None = Field(
+        default=None, description="outcomes of the latest requests to delete or retain versions"
     )
 
     def find(self, model_uri: str) -> ModelVersion | None:

@@ -88,5 +88,16 @@ WRONG_DIGEST: Final = Refusal(
 )
 WRONG_PARENT: Final = Refusal(344, "wrong_parent", "Specify a version that the index lists.")
 UNKNOWN_VERSION: Final = Refusal(345, "unknown_version", "Specify a version that the index lists.")
+MODEL_IN_USE: Final = Refusal(
+    346, "model_in_use", "Wait until it has finished, or run `roost experiment stop ID`."
+)
+NO_DISK_SPACE: Final = Refusal(
+    347,
+    "no_disk_space",
+    "Free up space on the server, for example with `roost model delete`, or lower ROOST_KEEP_GB.",
+)
+BAD_MODEL_REQUEST: Final = Refusal(
+    348, "bad_model_request", "Fix the request and use a new request_id."
+)
 
 ROUND_REFUSALS: Final = collect_refusals(globals())

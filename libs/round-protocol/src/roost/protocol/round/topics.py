@@ -80,7 +80,7 @@ MODEL_PUBLISH: Final = Topic(
     None,
     (COORDINATOR, OPERATOR),
     (MODEL_SERVER,),
-    about="A model with version, parent, publish_id and digest, or a manifest.",
+    about="A model with version, parent, publish_id and digest; a manifest; or a ModelRequest.",
 )
 MODEL: Final = Topic(
     "fl/models/{name}_v{version}",

@@ -1,0 +1,77 @@
+"""`roost model delete` and `roost model retain`: free up space, or retain a version's chunks."""
+
+import sys
+
+import click
+from roost.cli.commands.log import parse_duration
+from roost.cli.errors import UsageError
+from roost.cli.options import CommandContext, with_broker_options
+from roost.client.model_storage import delete_model, retain_version
+from roost.client.models import find_version
+from roost.protocol.round.messages import DEFAULT_MODEL_NAME
+
+
+@click.command("delete")
+@click.argument("name")
+@click.argument("versions", nargs=-1, type=click.IntRange(min=0))
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@with_broker_options
+def delete(call: CommandContext, name: str, versions: tuple[int, ...], *, yes: bool) -> int:
+    """Delete a model, or some of its versions.
+
+    Without VERSIONS, deletes all of model NAME, and the name can be used again. Version 0 and the
+    latest version can only be deleted that way. Nothing is deleted if a round or an experiment is
+    using one of the versions.
+    """
+    with call.connect() as connection:
+        for which in versions or ("latest",):
+            find_version(connection, name, str(which))
+        if not yes:
+            _confirm(call, name, versions)
+        outcome = delete_model(connection, name, versions or None, call.timeout_s)
+    count = f"{outcome.versions} version{'' if outcome.versions == 1 else 's'}"
+    call.out.result(
+        outcome.model_dump(mode="json", exclude_none=True),
+        f"deleted {count} of {name} ({outcome.size / 1e6:,.1f} MB)",
+    )
+    return 0
+
+
+def _confirm(call: CommandContext, name: str, versions: tuple[int, ...]) -> None:
+    """Ask whether to delete the versions.
+
+    Raises:
+        UsageError: If there is no terminal to prompt on.
+        click.Abort: If the user declines.
+    """
+    chosen = ", ".join(f"v{number}" for number in versions) or "all versions"
+    if call.out.as_json or not sys.stdin.isatty():
+        raise UsageError(f"{chosen} of {name} would be deleted permanently: confirm with --yes")
+    click.confirm(f"Permanently delete {chosen} of {name}?", abort=True)
+
+
+@click.command("retain")
+@click.argument("version", default="latest")
+@click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of the model.")
+@click.option(
+    "--for",
+    "duration",
+    default="10m",
+    metavar="DURATION",
+    help="How long to retain it, such as 90s, 10m or 2h. 0 ends an earlier request.",
+)
+@with_broker_options
+def retain(call: CommandContext, version: str, name: str, duration: str) -> int:
+    """Retain a version in the broker for older clients.
+
+    Large versions are served on demand, which `mosquitto_sub` and earlier releases of Roost do not
+    support. This keeps the chunks of VERSION in the broker's memory for a while. VERSION is a
+    number, a topic, `latest` or `best`.
+    """
+    seconds = 0.0 if duration == "0" else parse_duration(duration)
+    with call.connect() as connection:
+        chosen = find_version(connection, name, version)
+        outcome = retain_version(connection, chosen, seconds, call.timeout_s)
+    status = f"is retained in the broker for {duration}" if seconds else "is no longer held"
+    call.out.result(outcome.model_dump(mode="json", exclude_none=True), f"{chosen.topic} {status}")
+    return 0

@@ -1,0 +1,116 @@
+"""The choice of blobs whose chunks the broker retains (MODEL-060 ff.).
+
+Every large file is served on demand. Retained chunks are a cache for the newest files, and the only
+way to reach readers that cannot send requests.
+
+A blob's own manifest is published before its first chunk and cleared after its last, so the
+retained manifests list everything that the broker may hold, whatever state it restarted with.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import Final
+
+from roost.chassis.core import StateView
+from roost.chassis.pending_changes import PendingChanges
+from roost.model_server.core.effects import OfferBlob, PublishManifest, WithdrawBlob
+from roost.model_server.core.model_index import released_versions, retains_all
+from roost.model_server.core.retention import held_topics
+from roost.model_server.core.states import RetainedChunks, Version
+from roost.protocol.round.topics import quantized_topic
+from roost.wire.blob import INLINE_LIMIT, Manifest
+
+RETAIN_ALL_MAX_BYTES: Final = 64 * 1024**2 + 1024**2
+"""The largest file that is always retained on an upgraded site: 64 MiB of tensors and a header."""
+MAX_RETAINED_BYTES: Final = 4 * 1024**3
+"""The largest blob that readers without on-demand transfers accept."""
+BUDGET: Final = ("budget", "")
+"""The key of the bytes that the newest blobs may occupy in the broker."""
+KIND: Final = "chunks"
+_OVERLAP_DIVISOR: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class _Blob:
+    """A version's file or its quantized copy, if it is too large to be published inline."""
+
+    topic: str
+    manifest: Manifest
+    version: Version
+    quantized: bool
+
+
+def _blobs(view: StateView) -> Iterator[_Blob]:
+    """Yield the blobs of all released versions, newest first."""
+    for version in reversed(released_versions(view)):
+        copy = version.quantized
+        if copy is not None and copy.size > INLINE_LIMIT:
+            yield _Blob(quantized_topic(version.topic), copy, version, quantized=True)
+        if version.size > INLINE_LIMIT:
+            yield _Blob(version.topic, version.manifest, version, quantized=False)
+
+
+def is_cacheable(size: int, view: StateView) -> bool:
+    """Return whether the chunks of a new blob of this size are retained without being requested."""
+    return size <= view.get(*BUDGET) or (size <= RETAIN_ALL_MAX_BYTES and retains_all(view))
+
+
+def _wanted(view: StateView) -> dict[str, _Blob]:
+    """Return the blobs whose chunks the broker should retain, by digest."""
+    held = held_topics(view.all("round")) | view.all("hold").keys()
+    largest_kept = RETAIN_ALL_MAX_BYTES if retains_all(view) else 0
+    wanted, free = {}, view.get(*BUDGET)
+    for blob in _blobs(view):
+        size = blob.manifest.size
+        fits = size <= free
+        free -= size if fits else 0
+        if fits or size <= largest_kept or (blob.topic in held and size <= MAX_RETAINED_BYTES):
+            wanted[blob.manifest.digest] = blob
+    return wanted
+
+
+def wanted_digests(view: StateView) -> tuple[str, ...]:
+    """Return the digests of the blobs whose chunks the broker should retain."""
+    return tuple(_wanted(view))
+
+
+def reconcile(changes: PendingChanges) -> None:
+    """Publish the chunks that the broker lacks, and clear those that it should no longer retain."""
+    wanted, stored = _wanted(changes), dict(changes.all(KIND))
+    missing = [
+        blob
+        for digest, blob in wanted.items()
+        if digest not in stored or not stored[digest].complete
+    ]
+    # Make room first, unless a blob is so small that its readers' latency matters more.
+    small = changes.get(*BUDGET) // _OVERLAP_DIVISOR
+    _offer(changes, [blob for blob in missing if blob.manifest.size <= small])
+    if unwanted := [chunks.manifest for digest, chunks in stored.items() if digest not in wanted]:
+        _withdraw(changes, unwanted)
+    _offer(changes, [blob for blob in missing if blob.manifest.size > small])
+
+
+def _offer(changes: PendingChanges, blobs: list[_Blob]) -> None:
+    for blob in blobs:
+        changes.put(KIND, blob.manifest.digest, RetainedChunks(blob.manifest, complete=True))
+        changes.emit(OfferBlob(blob.version, blob.quantized))
+
+
+def _withdraw(changes: PendingChanges, manifests: list[Manifest]) -> None:
+    listed = {blob.manifest.digest: blob for blob in _blobs(changes)}
+    for manifest in manifests:
+        changes.put(KIND, manifest.digest, None)
+        if (blob := listed.get(manifest.digest)) is not None:
+            changes.emit(PublishManifest(blob.topic, blob.manifest))
+        changes.emit(WithdrawBlob(manifest))
+
+
+def distrust_broker(changes: PendingChanges) -> None:
+    """Count all chunks as missing until the broker's retained manifests show otherwise."""
+    for digest, chunks in dict(changes.all(KIND)).items():
+        changes.put(KIND, digest, replace(chunks, complete=False))
+
+
+def record(changes: PendingChanges, manifest: Manifest, *, complete: bool) -> None:
+    """Record that the broker holds all of a blob's chunks, or possibly some."""
+    changes.put(KIND, manifest.digest, RetainedChunks(manifest, complete))

@@ -1,0 +1,71 @@
+"""The coordinator's part in retaining chunks for released devices, and in deleting models."""
+
+import pytest
+from roost.coordinator.core.effects import Tidy
+from roost.coordinator.core.events import PropletPresenceReceived
+from roost.coordinator.core.external_state import PropletCapabilities
+from roost.protocol.round.messages import ModelAction, ModelIndex, ModelRequestOutcome
+
+from tests.coordinator.fleet import Fleet
+from tests.coordinator.world import BASE, World
+
+COPY = "fl/models/I8/global_model_v0"
+
+
+def fleet(released: str, size: int = 2_000_000) -> World:
+    """Return a world with devices a, b, c and x, of which `released` cannot request models."""
+    world = Fleet()
+    world.versions = [world.versions[0].model_copy(update={"size": size})]
+    world.connect()
+    for name in "abcx":
+        capabilities = PropletCapabilities(needs_retained_chunks=name in released)
+        world.happen(PropletPresenceReceived(world.now, name, capabilities=capabilities))
+    world.index()
+    world.pass_time(2.0)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("released", "size", "model_uri", "expected"),
+    [
+        ("x", 2_000_000, BASE, ()),
+        ("b", 2_000_000, BASE, (BASE,)),
+        ("b", 8_000_000, COPY, (COPY,)),
+        ("b", 1_000_000, BASE, ()),
+    ],
+)
+def test_a_round_lists_the_model_that_its_released_devices_fetch(
+    released: str, size: int, model_uri: str, expected: tuple[str, ...]
+) -> None:
+    """Only invited devices count, and only models that are not inline (MODEL-062)."""
+    world = fleet(released, size)
+    world.order(model_uri=model_uri, update_type="I8")
+    assert world.state().retain_models == expected
+
+
+def test_a_released_reserve_counts_once_it_is_called() -> None:
+    """Until then, the broker holds nothing for it (MODEL-062)."""
+    world = fleet("x")
+    world.order("r", "abc", 3, reserve=("x",))
+    assert world.state().retain_models == ()
+    world.pass_time(31.0)
+    assert world.state().retain_models == (BASE,)
+
+
+def test_a_deletion_frees_the_files_of_the_models_rounds() -> None:
+    """It happens once per deletion, and not for rejected or other requests (MODEL-073)."""
+    world = fleet("")
+    world.order()
+    world.arrive("a")
+    world.arrive("b")
+    assert world.of(Tidy)[-1].rounds == ("r",)
+
+    def report(action: ModelAction, versions: int) -> list[Tidy]:
+        outcome = ModelRequestOutcome(request_id="q", action=action, name="m", versions=versions)
+        effects = world.happen_index(ModelIndex(requests=(outcome,)))
+        return [effect for effect in effects if isinstance(effect, Tidy)]
+
+    assert report(ModelAction.RETAIN, 1) == report(ModelAction.DELETE, 0) == []
+    (tidy,) = report(ModelAction.DELETE, 2)
+    assert (tidy.rounds, tidy.models, tidy.states) == ((), (), ())
+    assert report(ModelAction.DELETE, 2) == []

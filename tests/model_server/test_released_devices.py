@@ -1,0 +1,125 @@
+"""A proplet of the last release trains a model that is otherwise only served on demand."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from roost.cli.simulation.digits_data import partition_digits
+from roost.client.models import find_version
+from roost.client.mqtt.connection import BrokerConnection
+from roost.protocol.task.presence import Presence, PresenceStatus
+from roost.site.mosquitto import find_mosquitto
+from roost.site.state_dir import StateDir
+
+from tests.support.cli import Roost, roost, up
+from tests.support.ports import free_port
+
+__all__ = ["roost"]
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is missing"),
+]
+RELEASE = "d25cc5a"
+SOURCES = ("protocol/src", "chassis/src", "proplet/src")
+MANIFESTS = "blobs/model-server/+/manifest"
+
+
+@pytest.fixture
+def released_path(tmp_path: Path) -> str:
+    """Export the release's proplet, and return the PYTHONPATH that selects it."""
+    archive = tmp_path / "release.tar"
+    command = ["git", "archive", "-o", str(archive), RELEASE, *SOURCES]
+    if subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode:
+        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {RELEASE}")
+    subprocess.run(["tar", "-xf", str(archive), "-C", str(tmp_path)], check=True)
+    return os.pathsep.join(str(tmp_path / source) for source in SOURCES)
+
+
+@contextmanager
+def released_proplet(url: str, state: StateDir, path: str) -> Iterator[None]:
+    env = {
+        **os.environ,
+        "PYTHONPATH": path,
+        "ROOST_BROKER": url,
+        "ROOST_PROPLET_ID": "old",
+        "ROOST_STATE_DIR": str(state.root / "old-state"),
+        "ROOST_DATA_DIR": str(state.root / "proplets" / "old" / "data"),
+    }
+    with BrokerConnection.connect(url) as connection:
+        connection.subscribe("proplets/old/presence")
+        with subprocess.Popen([sys.executable, "-m", "roost.proplet"], env=env) as process:
+            try:
+                message = connection.await_message(lambda _: True, 60.0, "no presence")
+                presence = Presence.decode(message.payload)
+                assert presence.status is PresenceStatus.ONLINE
+                assert not presence.supports_on_demand
+                yield
+            finally:
+                process.terminate()
+
+
+def retained_topics(url: str) -> list[str]:
+    """Return the last level of each topic that is retained under the model server's blobs."""
+    with BrokerConnection.connect(url) as connection:
+        retained = connection.collect("blobs/model-server/#")
+    return [message.topic.rpartition("/")[2] for message in retained]
+
+
+def await_cleared(connection: BrokerConnection, url: str) -> None:
+    while retained_topics(url):
+        connection.await_message(lambda message: not message.payload, 60.0, "not cleared")
+
+
+def test_a_released_proplet_trains_and_the_model_can_be_deleted(
+    roost: Roost, released_path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Chunks exist only while they are needed (MODEL-062, MODEL-063, MODEL-071, MODEL-073)."""
+    monkeypatch.setenv("ROOST_RETAINED_MB", "0")
+    state, devices = StateDir.at(tmp_path / "site"), StateDir.at(tmp_path / "devices")
+    partition_digits(state, ["proplet-1"], 0)
+    partition_digits(devices, ["old"], 0)
+    at, port = ["--state", state.root], free_port()
+    url = f"mqtt://127.0.0.1:{port}"
+    options = ["--proplets", 1, "--port", port, "--broker", "mosquitto", "--dashboard-port", 0]
+
+    def run(*args: object) -> str:
+        result = roost(*args, *at)
+        assert result.code == 0, result
+        return result.out
+
+    with up(state, *options), BrokerConnection.connect(url) as connection:
+        init = ["model", "init", "--arch", "mlp", "--layers", "64,3600,10"]
+        run(*init)
+        assert retained_topics(url) == []
+        connection.subscribe(MANIFESTS)
+        with released_proplet(url, devices, released_path):
+            both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
+            run("experiment", "start", "--rounds", 2, *both)
+        await_cleared(connection, url)
+
+        sha256 = find_version(connection, "global_model", "2").sha256
+        run("model", "retain", "2")
+        connection.await_message(
+            lambda message: sha256 in message.topic and b'"retained":true' in message.payload,
+            60.0,
+            "not retained",
+        )
+        assert retained_topics(url) == [*"01234", "manifest"]
+
+        assert "confirm with --yes" in roost("model", "delete", "global_model", *at).err
+        assert "latest version" in roost("model", "delete", "global_model", 2, "--yes", *at).err
+        assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
+        await_cleared(connection, url)
+        run("model", "init", "--arch", "mlp", "--layers", "64,16,10")
+        run("round", "start", "--participants", "proplet-1", "-k", 1)
+        large = [
+            path
+            for folder in ("model-server", "coordinator", "blobs")
+            for path in (state.root / folder).rglob("*")
+            if path.is_file() and path.stat().st_size > 1_000_000 and "sqlite" not in path.name
+        ]
+        assert large == []
