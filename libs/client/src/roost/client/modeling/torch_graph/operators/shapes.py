@@ -1,0 +1,150 @@
+"""Views, concatenation, indexing, padding and upsampling."""
+
+import torch
+from roost.client.modeling.torch_graph.builder import GraphBuilder, Operand, Value, shape_of
+from roost.client.modeling.torch_graph.operators.registry import Call, lowers, require
+from torch.nn import functional
+
+
+@lowers("transpose", "t", "permute", "movedim", "moveaxis", "swapaxes", "swapdims", "mT", "numpy_T")
+@lowers("slice", "select", "narrow", "split", "split_with_sizes", "chunk", "tensor_split", "unbind")
+@lowers("unsafe_split", "unsafe_chunk", "unfold", "diagonal")
+def _view(b: GraphBuilder, call: Call) -> object:
+    return b.view(call[0], call.replay)
+
+
+@lowers("view", "view_as", "reshape", "reshape_as", "_unsafe_view", "flatten", "unflatten")
+@lowers("squeeze", "unsqueeze", "contiguous", "clone", "alias")
+def _reshape(b: GraphBuilder, call: Call) -> Value:
+    return b.reshape(call[0], *call.shape)
+
+
+@lowers("expand", "expand_as", "broadcast_to")
+def _expand(b: GraphBuilder, call: Call) -> Value:
+    return b.expand(call[0], call.shape)
+
+
+@lowers("to", "_to_copy", "type_as")
+def _cast(b: GraphBuilder, call: Call) -> Value:
+    if call.result.dtype == torch.bool:
+        return b.elementwise("ne", call[0], 0.0)
+    truncates = call.dtypes["self"].is_floating_point and not call.result.dtype.is_floating_point
+    require(not truncates, "floats cannot become integers; for token ids, give an integer example")
+    return b.value(call[0])
+
+
+@lowers("repeat", "tile")
+def _repeat(b: GraphBuilder, call: Call) -> Value:
+    x = b.reshape(call[0], *[1] * (len(call.shape) - len(call[0].shape)), *call[0].shape)
+    for axis, size in enumerate(call.shape):
+        x = _repeat_axis(b, x, axis, size // x.shape[axis], is_interleaved=False)
+    return x
+
+
+@lowers("repeat_interleave")
+def _repeat_interleave(b: GraphBuilder, call: Call) -> Value:
+    require(isinstance(call.get("repeats"), int), "repeats must be an integer")
+    require(call["dim"] is not None, "dim is required")
+    axis = call["dim"] % len(call.shape)
+    return _repeat_axis(b, call[0], axis, call["repeats"], is_interleaved=True)
+
+
+def _repeat_axis(
+    b: GraphBuilder, x: Value, axis: int, count: int, *, is_interleaved: bool
+) -> Value:
+    before, size, after = x.shape[:axis], x.shape[axis], x.shape[axis + 1 :]
+    single, repeated = ((size, 1), (size, count)) if is_interleaved else ((1, size), (count, size))
+    x = b.expand(b.reshape(x, *before, *single, *after), (*before, *repeated, *after))
+    return b.reshape(x, *before, size * count, *after)
+
+
+@lowers("cat", "concat", "concatenate")
+def _cat(b: GraphBuilder, call: Call) -> Value:
+    return b.cat([part for part in call[0] if 0 not in shape_of(part)], call["dim"])
+
+
+@lowers("stack")
+def _stack(b: GraphBuilder, call: Call) -> Value:
+    return b.cat([b.view(x, lambda t: t.unsqueeze(call["dim"])) for x in call[0]], call["dim"])
+
+
+@lowers("embedding")
+def _embedding(b: GraphBuilder, call: Call) -> Value:
+    require(not call["scale_grad_by_freq"], "scale_grad_by_freq must be False")
+    return b.lookup(call["weight"], call["indices"], 0, call["padding_idx"])
+
+
+@lowers("index_select")
+def _index_select(b: GraphBuilder, call: Call) -> Value:
+    return b.reshape(b.lookup(call[0], call["index"], call["dim"]), *call.shape)
+
+
+@lowers("index")
+def _index(b: GraphBuilder, call: Call) -> Value:
+    axes = [axis for axis, index in enumerate(call["indices"]) if index is not None]
+    require(len(axes) == 1, "only one axis can be indexed with a tensor")
+    indices = call["indices"][axes[0]]
+    require(getattr(indices, "dtype", None) != torch.bool, "use masked_fill instead of a mask")
+    return b.lookup(call[0], indices, axes[0])
+
+
+@lowers("flip", "roll")
+def _reorder(b: GraphBuilder, call: Call) -> Value:
+    require(call["dims"], "dims is required")
+    x: Value = call[0]
+    for i, axis in enumerate(call["dims"]):
+        order = torch.arange(x.shape[axis])
+        x = b.lookup(x, order.flip(0) if call.name == "flip" else order.roll(call[1][i]), axis)
+    return x
+
+
+@lowers("pad", "constant_pad_nd")
+def _pad(b: GraphBuilder, call: Call) -> Value:
+    x: Value = call[0]
+    for i, widths in enumerate(zip(call["pad"][::2], call["pad"][1::2], strict=True)):
+        if not any(widths):
+            continue
+        if call.get("mode", "constant") == "constant":
+            x = _pad_with(b, x, len(x.shape) - 1 - i, widths, call.get("value", 0.0))
+        else:
+            order = functional.pad(
+                torch.arange(x.shape[-1 - i])[None].float(), widths, call["mode"]
+            )
+            x = b.lookup(x, order[0], -1 - i)
+    return x
+
+
+def _pad_with(b: GraphBuilder, x: Value, axis: int, widths: tuple[int, int], fill: float) -> Value:
+    def border(width: int) -> list[Operand]:
+        return [b.expand(fill, (*x.shape[:axis], width, *x.shape[axis + 1 :]))] if width > 0 else []
+
+    start, end = max(-widths[0], 0), x.shape[axis] + min(widths[1], 0)
+    inner = b.view(x, lambda t: t.narrow(axis, start, end - start))
+    return b.cat([*border(widths[0]), inner, *border(widths[1])], axis)
+
+
+@lowers("upsample_nearest1d", "upsample_nearest2d", "_upsample_nearest_exact1d")
+@lowers(
+    "_upsample_nearest_exact2d", "upsample_linear1d", "upsample_bilinear2d", "upsample_bicubic2d"
+)
+def _upsample(b: GraphBuilder, call: Call) -> Value:
+    """Resample each axis with the weights that PyTorch applies to unit impulses."""
+    x: Value = call[0]
+    spatial = x.shape[2:]
+    for axis, size in enumerate(spatial, 2):
+        impulses = torch.eye(size).reshape(
+            1, size, *(size if a == axis else 1 for a in range(2, len(x.shape)))
+        )
+        responses = call.replay(impulses.expand(1, size, *spatial).contiguous())
+        weights = responses[0].movedim(axis - 1, 1).reshape(size, call.shape[axis], -1)[..., 0].T
+        if "nearest" in call.name:
+            x = b.lookup(x, weights.argmax(1), axis)
+        else:
+            x = b.transpose(b.linear(b.transpose(x, axis, -1), weights), axis, -1)
+    return x
+
+
+@lowers("pixel_shuffle")
+def _pixel_shuffle(b: GraphBuilder, call: Call) -> Value:
+    blocks = b.reshape(call[0], -1, call[1], call[1], *call[0].shape[-2:])
+    return b.reshape(b.view(blocks, lambda t: t.permute(0, 3, 1, 4, 2)), *call.shape)
