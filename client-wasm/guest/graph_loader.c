@@ -19,14 +19,14 @@ static const struct {
     enum attribute_type type;
     size_t offset;
 } attributes[] = {
-    ATTRIBUTE(shape, EXTENTS),   ATTRIBUTE(strides, EXTENTS),     ATTRIBUTE(offset, EXTENT),
-    ATTRIBUTE(kernel, PAIR),     ATTRIBUTE(stride, PAIR),         ATTRIBUTE(padding, PAIR),
-    ATTRIBUTE(dilation, PAIR),   ATTRIBUTE(size, PAIR),           ATTRIBUTE(axis, INTEGER),
-    ATTRIBUTE(groups, INTEGER),  ATTRIBUTE(frozen_index, NUMBER), ATTRIBUTE(p, NUMBER),
-    ATTRIBUTE(eps, NUMBER),      ATTRIBUTE(momentum, NUMBER),     ATTRIBUTE(alpha, NUMBER),
-    ATTRIBUTE(min, NUMBER),      ATTRIBUTE(max, NUMBER),          ATTRIBUTE(trained, FLAG),
-    ATTRIBUTE(reverse, FLAG),    ATTRIBUTE(count_padding, FLAG),  ATTRIBUTE(share_ties, FLAG),
-    ATTRIBUTE(name, TEXT),       ATTRIBUTE(values, WORDS),        ATTRIBUTE(repeats, WORDS),
+    ATTRIBUTE(shape, EXTENTS),  ATTRIBUTE(strides, EXTENTS),     ATTRIBUTE(offset, EXTENT),
+    ATTRIBUTE(kernel, PAIR),    ATTRIBUTE(stride, PAIR),         ATTRIBUTE(padding, PAIR),
+    ATTRIBUTE(dilation, PAIR),  ATTRIBUTE(size, PAIR),           ATTRIBUTE(axis, INTEGER),
+    ATTRIBUTE(groups, INTEGER), ATTRIBUTE(frozen_index, NUMBER), ATTRIBUTE(p, NUMBER),
+    ATTRIBUTE(eps, NUMBER),     ATTRIBUTE(momentum, NUMBER),     ATTRIBUTE(alpha, NUMBER),
+    ATTRIBUTE(min, NUMBER),     ATTRIBUTE(max, NUMBER),          ATTRIBUTE(trained, FLAG),
+    ATTRIBUTE(reverse, FLAG),   ATTRIBUTE(count_padding, FLAG),  ATTRIBUTE(share_ties, FLAG),
+    ATTRIBUTE(name, TEXT),      ATTRIBUTE(values, WORDS),        ATTRIBUTE(repeats, WORDS),
 };
 
 static size_t read_integer(json *j) {

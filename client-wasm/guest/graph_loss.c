@@ -46,7 +46,8 @@ static loss_term binary_term(const graph_info *info, float output, float target)
     }
     if (x < 0 || x > 1) {
         fail_sensitive("the loss bce needs outputs from 0 to 1, got %g; end the model with a "
-                       "sigmoid, or use bce_with_logits", x);
+                       "sigmoid, or use bce_with_logits",
+                       x);
     }
     double variance = x * (1 - x);
     return (loss_term){-y * clamped_log(x) - (1 - y) * clamped_log(1 - x),

@@ -128,8 +128,9 @@ void graph_multiply_add(float *c, matrix a, matrix b, size_t rows, size_t depth,
                 size_t height = smaller(PANEL_WIDTH, rows - i);
                 pack(a_panel, a, step, i, height, steps);
                 for (size_t j = 0; j < block; j += PANEL_WIDTH) {
-                    tile t = {a_panel, b_panels + j * steps, c + i * columns + first + j,
-                              steps,   columns,              smaller(PANEL_WIDTH, block - j)};
+                    tile t = {
+                        a_panel, b_panels + j * steps,           c + i * columns + first + j, steps,
+                        columns, smaller(PANEL_WIDTH, block - j)};
                     multiply_panels(height, &t);
                 }
             }

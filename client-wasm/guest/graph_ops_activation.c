@@ -55,8 +55,9 @@ static vec vec_pow(vec x, float exponent) {
 
 /* The standard normal distribution function, from the erfc fit in Numerical Recipes (6.2). */
 static vec normal_cdf(vec x) {
-    static const float fit[] = {0.17087277f, -0.82215223f, 1.48851587f, -1.13520398f, 0.27886807f,
-                                -0.18628806f, 0.09678418f, 0.37409196f, 1.00002368f, -1.26551223f};
+    static const float fit[] = {0.17087277f, -0.82215223f, 1.48851587f, -1.13520398f,
+                                0.27886807f, -0.18628806f, 0.09678418f, 0.37409196f,
+                                1.00002368f, -1.26551223f};
     vec z = vec_abs(x) * 0.70710678f, t = 1 / (1 + 0.5f * z), series = {0};
     for (size_t i = 0; i < sizeof fit / sizeof *fit; i++) series = series * t + fit[i];
     vec tail = 0.5f * t * vec_exp(series - z * z);
@@ -135,7 +136,13 @@ static void activation_backward(const graph_value *v, const graph_pass *pass) {
 }
 
 #define OPERATOR(name, attributes)                                                                 \
-    {#name, 1, 1, attributes, graph_plan_same_shape, activation_forward, activation_backward,      \
+    {#name,                                                                                        \
+     1,                                                                                            \
+     1,                                                                                            \
+     attributes,                                                                                   \
+     graph_plan_same_shape,                                                                        \
+     activation_forward,                                                                           \
+     activation_backward,                                                                          \
      &name##_activation}
 
 const graph_operator *graph_activation_operators(void) {

@@ -66,7 +66,8 @@ typedef struct {
 
 static span tap_span(const geometry *g, size_t axis, size_t tap) {
     int64_t stride = (int64_t)g->node->stride[axis];
-    int64_t shift = (int64_t)tap * (int64_t)g->node->dilation[axis] - (int64_t)g->node->padding[axis];
+    int64_t shift =
+        (int64_t)tap * (int64_t)g->node->dilation[axis] - (int64_t)g->node->padding[axis];
     int64_t first = shift < 0 ? (stride - 1 - shift) / stride : 0;
     int64_t end = ((int64_t)g->image[axis] - shift + stride - 1) / stride;
     if (end > (int64_t)g->maps[axis]) end = (int64_t)g->maps[axis];
@@ -74,7 +75,8 @@ static span tap_span(const geometry *g, size_t axis, size_t tap) {
     return (span){(size_t)first, (size_t)(end - first), (size_t)(first * stride + shift)};
 }
 
-INLINE void transfer_line(bool to_image, float *image, size_t stride, float *patches, size_t count) {
+INLINE void transfer_line(bool to_image, float *image, size_t stride, float *patches,
+                          size_t count) {
     size_t i = 0;
     for (; stride == 1 && i + LANES <= count; i += LANES) {
         if (to_image) store(image + i, load(image + i) + load(patches + i));
@@ -95,12 +97,15 @@ INLINE void transfer(bool to_image, const geometry *g, float *image, float *patc
     size_t taps = g->kernel[0] * g->kernel[1], width = g->image[1], map_width = g->maps[1];
     size_t row_stride = g->node->stride[0], column_stride = g->node->stride[1];
     for (size_t tap = 0; tap < taps; tap++) {
-        span rows = tap_span(g, 0, tap / g->kernel[1]), columns = tap_span(g, 1, tap % g->kernel[1]);
+        span rows = tap_span(g, 0, tap / g->kernel[1]),
+             columns = tap_span(g, 1, tap % g->kernel[1]);
         for (size_t c = 0; c < g->channels; c++) {
             size_t pixel = (c * g->image[0] + rows.source) * width + columns.source;
             size_t entry = (c * taps + tap) * g->positions + rows.first * map_width + columns.first;
-            for (size_t y = 0; y < rows.count; y++, pixel += row_stride * width, entry += map_width) {
-                transfer_line(to_image, image + pixel, column_stride, patches + entry, columns.count);
+            for (size_t y = 0; y < rows.count;
+                 y++, pixel += row_stride * width, entry += map_width) {
+                transfer_line(to_image, image + pixel, column_stride, patches + entry,
+                              columns.count);
             }
         }
     }
@@ -177,14 +182,16 @@ static void convolution_backward(const graph_value *v, const graph_pass *pass) {
     if (bias->gradient == NULL) return;
     graph_split s = graph_split_at(v, 1);
     for (size_t plane = 0; plane < s.outer * s.length; plane++) {
-        bias->gradient[plane % s.length] += (float)graph_sum(v->gradient + plane * s.inner, s.inner);
+        bias->gradient[plane % s.length] +=
+            (float)graph_sum(v->gradient + plane * s.inner, s.inner);
     }
 }
 
 const graph_operator *graph_convolution_operators(void) {
     enum { ATTRIBUTES = HAS_STRIDE | HAS_PADDING | HAS_DILATION | HAS_SIZE | HAS_GROUPS };
     static const graph_operator operators[] = {
-        {"conv", 3, 3, ATTRIBUTES, convolution_plan, convolution_forward, convolution_backward, NULL},
+        {"conv", 3, 3, ATTRIBUTES, convolution_plan, convolution_forward, convolution_backward,
+         NULL},
         {"conv_transpose", 3, 3, ATTRIBUTES, convolution_plan, convolution_forward,
          convolution_backward, "transposed"},
         {0},

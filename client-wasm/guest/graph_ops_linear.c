@@ -6,9 +6,9 @@ static void linear_plan(graph_value *v, size_t batch_size) {
     (void)batch_size;
     graph_shape shape = v->in[0]->shape;
     const graph_shape *weight = &v->in[1]->shape;
-    graph_require(v, shape.rank > 0 && weight->rank == 2 &&
-                         weight->sizes[1] == shape.sizes[shape.rank - 1],
-                  "expected (..., inputs) and a weight (outputs, inputs)");
+    graph_require(
+        v, shape.rank > 0 && weight->rank == 2 && weight->sizes[1] == shape.sizes[shape.rank - 1],
+        "expected (..., inputs) and a weight (outputs, inputs)");
     graph_require(v, graph_has_shape(v->in[2], (graph_shape){1, {weight->sizes[0]}}),
                   "the bias needs one value per output");
     shape.sizes[shape.rank - 1] = weight->sizes[0];
@@ -43,9 +43,9 @@ static void linear_backward(const graph_value *v, const graph_pass *pass) {
 static void matmul_plan(graph_value *v, size_t batch_size) {
     (void)batch_size;
     const graph_shape *a = &v->in[0]->shape, *b = &v->in[1]->shape;
-    graph_require(v, a->rank == 3 && b->rank == 3 && a->sizes[0] == b->sizes[0] &&
-                         a->sizes[2] == b->sizes[1],
-                  "expected (matrices, rows, depth) and (matrices, depth, columns)");
+    graph_require(
+        v, a->rank == 3 && b->rank == 3 && a->sizes[0] == b->sizes[0] && a->sizes[2] == b->sizes[1],
+        "expected (matrices, rows, depth) and (matrices, depth, columns)");
     graph_set_shape(v, (graph_shape){3, {a->sizes[0], a->sizes[1], b->sizes[2]}});
     v->work = (double)v->count * (double)a->sizes[2];
 }
@@ -55,9 +55,9 @@ static void matmul_forward(const graph_value *v, const graph_pass *pass) {
     size_t rows = v->shape.sizes[1], depth = a->shape.sizes[2], columns = v->shape.sizes[2];
     memset(v->data, 0, v->count * sizeof(float));
     for (size_t i = 0; i < v->shape.sizes[0]; i++) {
-        graph_multiply_add(v->data + i * rows * columns, row_major(a->data + i * rows * depth, depth),
-                           row_major(b->data + i * depth * columns, columns), rows, depth, columns,
-                           pass->packing);
+        graph_multiply_add(
+            v->data + i * rows * columns, row_major(a->data + i * rows * depth, depth),
+            row_major(b->data + i * depth * columns, columns), rows, depth, columns, pass->packing);
     }
 }
 

@@ -35,7 +35,8 @@ static window window_at(const graph_node *node, size_t axis, int64_t length, int
     int64_t count = ((end < length ? end : length) - first + step - 1) / step;
     if (count <= 0) return (window){0, 0, 0};
     int64_t padded = (end < length + padding ? end : length + padding) - start;
-    return (window){(uint32_t)first, (uint32_t)count, (uint32_t)(node->count_padding ? padded : count)};
+    return (window){(uint32_t)first, (uint32_t)count,
+                    (uint32_t)(node->count_padding ? padded : count)};
 }
 
 static void pool_plan(graph_value *v, size_t batch_size) {
@@ -47,15 +48,18 @@ static void pool_plan(graph_value *v, size_t batch_size) {
     for (size_t axis = 0; axis < 2; axis++) {
         size_t *length = &shape.sizes[shape.rank - 2 + axis];
         graph_require(v, node->size[axis] > 0, "size must be positive");
-        graph_require(v, is_adaptive(node) ||
-                             (node->kernel[axis] && node->stride[axis] && dilation_of(node, axis)),
+        graph_require(v,
+                      is_adaptive(node) ||
+                          (node->kernel[axis] && node->stride[axis] && dilation_of(node, axis)),
                       "kernel, stride and dilation must be positive");
-        v->work *= (double)(is_adaptive(node) ? *length / node->size[axis] + 2 : node->kernel[axis]);
+        v->work *=
+            (double)(is_adaptive(node) ? *length / node->size[axis] + 2 : node->kernel[axis]);
         *length = node->size[axis];
     }
     graph_set_shape(v, shape);
     v->work *= (double)v->count;
-    v->scratch_count = graph_product(v, node->size[0] + node->size[1], sizeof(window) / sizeof(float));
+    v->scratch_count =
+        graph_product(v, node->size[0] + node->size[1], sizeof(window) / sizeof(float));
 }
 
 static void max_pool_plan(graph_value *v, size_t batch_size) {
@@ -163,8 +167,8 @@ const graph_operator *graph_pooling_operators(void) {
     static const graph_operator operators[] = {
         {"max_pool", 1, 1, FIXED | HAS_DILATION, max_pool_plan, max_pool_forward, max_pool_backward,
          NULL},
-        {"avg_pool", 1, 1, FIXED | HAS_COUNT_PADDING, pool_plan, avg_pool_forward, avg_pool_backward,
-         NULL},
+        {"avg_pool", 1, 1, FIXED | HAS_COUNT_PADDING, pool_plan, avg_pool_forward,
+         avg_pool_backward, NULL},
         {"adaptive_max_pool", 1, 1, HAS_SIZE, max_pool_plan, max_pool_forward, max_pool_backward,
          NULL},
         {"adaptive_avg_pool", 1, 1, HAS_SIZE, pool_plan, avg_pool_forward, avg_pool_backward, NULL},

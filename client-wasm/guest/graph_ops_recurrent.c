@@ -15,7 +15,8 @@ typedef struct {
 } units;
 
 typedef struct {
-    vec input[4], gates[4], previous[2]; /* set by backward(); `previous` excludes the weight's part */
+    vec input[4], gates[4],
+        previous[2]; /* set by backward(); `previous` excludes the weight's part */
     vec state[2];
 } unit_gradients;
 
@@ -46,7 +47,9 @@ static void lstm_backward(const units *u, unit_gradients *d) {
     d->previous[1] = d_cell * forget;
 }
 
-INLINE vec gru_candidate(const units *u) { return vec_tanh(u->input[2] + u->gates[0] * u->gates[2]); }
+INLINE vec gru_candidate(const units *u) {
+    return vec_tanh(u->input[2] + u->gates[0] * u->gates[2]);
+}
 
 static void gru_forward(units *u) {
     u->gates[0] = vec_sigmoid(u->input[0] + u->gates[0]);
@@ -87,11 +90,13 @@ static void recurrent_plan(graph_value *v, size_t batch_size) {
     graph_require(v, x->rank == 3 && x->sizes[2] % c->gates == 0,
                   "expected an input (steps, samples, gates * hidden)");
     size_t width = x->sizes[2], hidden = width / c->gates;
-    graph_require(v, graph_has_shape(v->in[WEIGHT], (graph_shape){2, {width, hidden}}) &&
-                         graph_has_shape(v->in[BIAS], (graph_shape){1, {width}}),
+    graph_require(v,
+                  graph_has_shape(v->in[WEIGHT], (graph_shape){2, {width, hidden}}) &&
+                      graph_has_shape(v->in[BIAS], (graph_shape){1, {width}}),
                   "expected a weight (gates * hidden, hidden) and a bias (gates * hidden)");
     for (size_t k = 0; k < c->states; k++) {
-        graph_require(v, graph_has_shape(v->in[INITIAL + k], (graph_shape){2, {x->sizes[1], hidden}}),
+        graph_require(v,
+                      graph_has_shape(v->in[INITIAL + k], (graph_shape){2, {x->sizes[1], hidden}}),
                       "expected initial states (samples, hidden)");
     }
     graph_set_shape(v, (graph_shape){4, {c->states, x->sizes[0], x->sizes[1], hidden}});
@@ -108,7 +113,9 @@ typedef struct {
     float *gates, *state[2], *previous[2], *d_state[2], *d_previous[2];
 } time_step;
 
-static float *advance(float *buffer, size_t offset) { return buffer == NULL ? NULL : buffer + offset; }
+static float *advance(float *buffer, size_t offset) {
+    return buffer == NULL ? NULL : buffer + offset;
+}
 
 /* Returns the step that is computed `order`-th. */
 static time_step step_at(const graph_value *v, size_t order) {
@@ -217,7 +224,8 @@ static void recurrent_backward(const graph_value *v, const graph_pass *pass) {
     }
     if (weight->gradient == NULL) return;
     add_weight_gradient(v, pass, step_at(v, 0), 1);
-    if (steps > 1) add_weight_gradient(v, pass, step_at(v, v->node->reverse ? steps - 1 : 1), steps - 1);
+    if (steps > 1)
+        add_weight_gradient(v, pass, step_at(v, v->node->reverse ? steps - 1 : 1), steps - 1);
 }
 
 const graph_operator *graph_recurrent_operators(void) {

@@ -25,7 +25,8 @@ static void sum_forward(const graph_value *v, const graph_pass *pass) {
         const float *x = v->in[0]->data + line_start(s, i);
         double sum = 0;
         if (s.inner == 1) sum = graph_sum(x, s.length);
-        else for (size_t k = 0; k < s.length; k++) sum += x[k * s.inner];
+        else
+            for (size_t k = 0; k < s.length; k++) sum += x[k * s.inner];
         v->data[i] = (float)(sum / divisor_of(v, s));
     }
 }
@@ -118,7 +119,8 @@ static void log_softmax_backward(const graph_value *v, const graph_pass *pass) {
         float total = (float)graph_sum(v->gradient + row, width);
         for (size_t i = row, end = row + width; i < end; i += LANES) {
             vec expected = vec_exp(load_some(v->data + i, end - i)) * total;
-            add_some(v->in[0]->gradient + i, load_some(v->gradient + i, end - i) - expected, end - i);
+            add_some(v->in[0]->gradient + i, load_some(v->gradient + i, end - i) - expected,
+                     end - i);
         }
     }
 }

@@ -49,7 +49,8 @@ static void take_backward(const graph_value *v, const graph_pass *pass) {
         const float *from = v->gradient + w.position;
         float *to = v->in[0]->gradient + w.offset[0];
         if (w.step[0] == 1) graph_add(to, from, w.length);
-        else for (size_t i = 0; i < w.length; i++) to[i * w.step[0]] += from[i];
+        else
+            for (size_t i = 0; i < w.length; i++) to[i * w.step[0]] += from[i];
     } while (graph_walk_next(&w));
 }
 
@@ -87,7 +88,8 @@ static void cat_backward(const graph_value *v, const graph_pass *pass) {
     for (size_t row = 0; row < outer; row++) {
         for (size_t k = 0; k < v->node->input_count; k++) {
             size_t width = v->in[k]->count / outer;
-            if (v->in[k]->gradient != NULL) graph_add(v->in[k]->gradient + row * width, from, width);
+            if (v->in[k]->gradient != NULL)
+                graph_add(v->in[k]->gradient + row * width, from, width);
             from += width;
         }
     }
@@ -112,7 +114,8 @@ static void lookup_plan(graph_value *v, size_t batch_size) {
 static size_t checked_index(const graph_value *v, float index, size_t length) {
     if (!(index >= 0 && index < (float)length) || index != (float)(size_t)index) {
         fail_sensitive("token id or index %g is out of range: node %zu of the model accepts "
-                       "integers from 0 to %zu", (double)index, v->node->index, length - 1);
+                       "integers from 0 to %zu",
+                       (double)index, v->node->index, length - 1);
     }
     return (size_t)index;
 }

@@ -126,8 +126,10 @@ graph_cost graph_estimate(const graph *g, size_t batch_size, enum graph_mode mod
 graph_session *graph_open(const graph *g, size_t batch_size, enum graph_mode mode) {
     graph_session *s = plan_session(g, batch_size, mode);
     if (s->arena_size > INT32_MAX / sizeof(float)) {
-        fail(EXIT_RESOURCES, "a batch of %zu needs %llu MiB, above the limit of 2048; lower "
-             "batch_size", batch_size, (unsigned long long)(s->arena_size >> 18));
+        fail(EXIT_RESOURCES,
+             "a batch of %zu needs %llu MiB, above the limit of 2048; lower "
+             "batch_size",
+             batch_size, (unsigned long long)(s->arena_size >> 18));
     }
     s->arena = allocate((size_t)s->arena_size, sizeof(float), "one batch of the model");
     s->pass.scratch = s->arena + s->scratch.start;

@@ -5,6 +5,7 @@ batch size, that also works for code that calls `len(x)` or `int(x.size(0))`.
 """
 
 import copy
+import inspect
 import json
 import traceback
 import warnings
@@ -74,6 +75,23 @@ def _failure(action: str, error: Exception, advice: str) -> UsageError:
     return UsageError(f"cannot {action}{f' at {line}' if line else ''}: {reason}; {advice}")
 
 
+def _copy(module: torch.nn.Module) -> torch.nn.Module:
+    # deepcopy rejects attributes that are results of a computation, such as weight_norm's weight.
+    attributes = [x for layer in module.modules() for x in vars(layer).values()]
+    computed = {id(x): x.detach() for x in attributes if torch.is_tensor(x) and not x.is_leaf}
+    return copy.deepcopy(module, computed)
+
+
+def _skip_mask_detection(layer: torch.nn.Module, args: Any, kwargs: Any) -> tuple[Any, Any]:
+    """Make a transformer apply its mask without inspecting it, which torch.export cannot trace."""
+    call = inspect.signature(layer.forward).bind(*args, **kwargs)
+    call.apply_defaults()
+    for hint in ("is_causal", "tgt_is_causal"):
+        if call.arguments.get(hint, False) is None:
+            call.arguments[hint] = False
+    return call.args, call.kwargs
+
+
 def _prepared_copy(module: torch.nn.Module, sample: torch.Tensor) -> torch.nn.Module:
     """Return a copy in training mode, after checking that it accepts the example."""
     if any(map(torch.nn.parameter.is_lazy, module.parameters())):
@@ -82,24 +100,27 @@ def _prepared_copy(module: torch.nn.Module, sample: torch.Tensor) -> torch.nn.Mo
         if tensor.dtype != torch.float32:
             raise UsageError(f"{name} must be float32, got {tensor.dtype}; call model.float()")
     try:
-        module = copy.deepcopy(module).cpu()
+        module = _copy(module).cpu()
         module.train()
         with torch.no_grad(), torch.random.fork_rng([]), warnings.catch_warnings(action="ignore"):
             for size in BATCH_SIZES:
-                copy.deepcopy(module)(_batch(sample, size))
+                _copy(module)(_batch(sample, size))
     except Exception as error:
         advice = (
             f"forward must take one {sample.dtype} tensor of shape "
             f"{('N', *sample.shape[1:])}, as in the example, for any batch size N"
         )
         raise _failure("run the model", error, advice) from error
+    for layer in module.modules():
+        if isinstance(layer, (torch.nn.TransformerEncoder, torch.nn.TransformerDecoder)):
+            layer.register_forward_pre_hook(_skip_mask_detection, with_kwargs=True)
     return module
 
 
 def _export(module: torch.nn.Module, sample: torch.Tensor, size: int) -> Any:
     try:
         with warnings.catch_warnings(action="ignore"), torch.enable_grad():
-            return torch.export.export(module, (_batch(sample, size),), strict=False)
+            return torch.export.export(_copy(module), (_batch(sample, size),), strict=False)
     except Exception as error:
         advice = "forward must not branch on tensor values or convert them to Python or NumPy"
         raise _failure("export the model", error, advice) from error

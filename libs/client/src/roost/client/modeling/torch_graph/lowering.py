@@ -100,7 +100,11 @@ class Lowerer:
     def _lower(self, node: fx.Node) -> Any:
         if node.op == "placeholder":
             return self._placeholders[node.name]
-        require(node.op == "call_function", "torch.no_grad and control flow are not supported")
+        require(
+            node.op == "call_function",
+            "torch.no_grad, autocast and torch.cond are not supported in forward "
+            "(freeze layers with requires_grad_(False))",
+        )
         args: Any = fx.node.map_arg(node.args, self._read)
         kwargs: Any = fx.node.map_arg(node.kwargs, self._read)
         target: Any = node.target

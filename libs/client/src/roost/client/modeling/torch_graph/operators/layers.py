@@ -183,3 +183,24 @@ def _rms_norm(b: GraphBuilder, call: Call) -> Value:
     power = reduce(b, "mean", b.elementwise("mul", call[0], call[0]), axes)
     x = b.elementwise("mul", call[0], _inverse_deviation(b, power, call.get("eps", _FLOAT32_EPS)))
     return _apply_affine(b, call, x, call["normalized_shape"])
+
+
+@lowers("_weight_norm")
+def _weight_norm(b: GraphBuilder, call: Call) -> Value:
+    axes = [axis for axis in range(len(call.shape)) if axis != call["dim"]]
+    squares = reduce(b, "sum", b.elementwise("mul", call["v"], call["v"]), axes)
+    gain = b.elementwise("mul", call["g"], _inverse_deviation(b, squares, 0.0))
+    return b.elementwise("mul", call["v"], gain)
+
+
+@lowers("avg_pool3d")
+def _channel_average(b: GraphBuilder, call: Call) -> Value:
+    """Average along the depth only, which is how LocalResponseNorm uses this operator."""
+    depth, *area = call["kernel_size"]
+    is_plain = area == [1, 1] and set(call["stride"]) == {1} and not any(call["padding"])
+    require(is_plain and not call["divisor_override"], "3-D pooling is not supported")
+    x = b.reshape(call[0], -1, call[0].shape[-3], math.prod(call.shape[-2:]))
+    size = [call.shape[-3], x.shape[2]]
+    window = {"kernel": [depth, 1], "stride": [1, 1], "padding": [0, 0], "count_padding": False}
+    result = b.emit("avg_pool", [x], (x.shape[0], *size), size=size, **window)
+    return b.reshape(result, *call.shape)

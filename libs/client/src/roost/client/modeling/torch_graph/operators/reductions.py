@@ -90,3 +90,20 @@ def _logsumexp(b: GraphBuilder, call: Call) -> Value:
 def _softmax(b: GraphBuilder, call: Call) -> Value:
     x = b.transpose(call[0], call["dim"], -1)
     return b.transpose(b.elementwise(call.name, x), call["dim"], -1)
+
+
+@lowers("embedding_bag")
+def _embedding_bag(b: GraphBuilder, call: Call) -> list[Value | None]:
+    bags, offsets = call.shape[0], call["offsets"]
+    indices = b.reshape(call["indices"], -1)
+    length, extra = divmod(indices.shape[0], bags)
+    is_regular = not isinstance(offsets, Value) and offsets.tolist() == [
+        i * length for i in range(bags)
+    ]
+    require(is_regular and not extra, "the input must have the shape (batch, length)")
+    is_plain = call["per_sample_weights"] is None and not call["scale_grad_by_freq"]
+    require(is_plain and call.get("padding_idx") is None, "use nn.Embedding for these options")
+    op = ("sum", "mean", "max")[call["mode"]]
+    vectors = b.lookup(call["weight"], b.reshape(indices, bags, length), 0)
+    pooled = reduce(b, op, vectors, [1], **({"share_ties": False} if op == "max" else {}))
+    return [b.reshape(pooled, *call.shape), None, None, None]
