@@ -35,6 +35,7 @@ TOPICS = (
     "averaging",
     "forwarding",
     "guest",
+    "networks",
     "learning",
     "privacy",
     "usecases",
