@@ -1,4 +1,5 @@
-/* File format: a `header`, then the values and velocities of all layers in their memory layout. */
+/* File format: a `header`, then the values and optimizer state of each tensor that can change,
+ * in their memory layout. */
 #define _DEFAULT_SOURCE
 #include "checkpoint.h"
 
@@ -13,7 +14,7 @@
 #define CHECKPOINT_PATH CHECKPOINT_DIR "/training"
 #define TEMPORARY_PATH CHECKPOINT_PATH ".part"
 
-enum { BLOCK = 1 << 18, MAX_ARRAYS = 4 * MAX_LAYERS };
+enum { BLOCK = 1 << 18, ARRAYS_PER_TENSOR = 3 };
 
 /* To limit SD card wear, short runs write nothing and long runs at most 200 kB per second. */
 static const double min_interval_s = 10, max_bytes_per_second = 200e3;
@@ -23,22 +24,16 @@ typedef struct {
     uint64_t checksum; /* covers the two fields above and the rest of the file */
 } header;
 
-typedef struct {
-    void *bytes;
-    size_t size;
-} span;
-
-/* Lists the arrays that training modifies, and returns their count. */
-static size_t mutable_arrays(const network *net, span stored[MAX_ARRAYS]) {
-    size_t count = 0;
-    for (size_t i = 0; i < 2 * net->depth; i++) {
-        const layer *l = &net->layers[i / 2];
-        const parameters *p = i % 2 ? &l->bias : &l->weights;
-        size_t size = (i % 2 ? 1 : l->padded_inputs) * l->padded_outputs * sizeof(float);
-        stored[count++] = (span){p->values, size};
-        if (p->velocity != NULL) stored[count++] = (span){p->velocity, size};
+static void list_arrays(checkpoint *c) {
+    c->arrays =
+        allocate(ARRAYS_PER_TENSOR * c->model->tensor_count, sizeof *c->arrays, "a checkpoint");
+    FOR_EACH_TENSOR(t, c->model) {
+        float *arrays[ARRAYS_PER_TENSOR] = {t->state->values, t->state->velocity, t->squares};
+        for (size_t i = 0; t->role != GRAPH_FROZEN && i < ARRAYS_PER_TENSOR; i++) {
+            if (arrays[i] == NULL) continue;
+            c->arrays[c->array_count++] = (saved_array){arrays[i], t->size * sizeof(float)};
+        }
     }
-    return count;
 }
 
 /* A non-cryptographic hash. That is enough, because untrusted code cannot write to /checkpoint. */
@@ -67,8 +62,8 @@ static uint64_t digest_of_file(uint64_t hash, FILE *file, size_t limit) {
 }
 
 static uint64_t digest_of_data(uint64_t hash, const dataset *d) {
-    hash = digest(hash, d->labels, d->count * sizeof *d->labels);
-    hash = digest(hash, d->targets, d->count * sizeof *d->targets);
+    hash = digest(hash, d->labels, d->count * d->target_size * sizeof *d->labels);
+    hash = digest(hash, d->targets, d->count * d->target_size * sizeof *d->targets);
     float *row = allocate(d->features, sizeof *row, "a checkpoint");
     for (size_t i = 0; i < d->count; i++) {
         sample_row(d, i, row);
@@ -93,11 +88,7 @@ static uint64_t run_fingerprint(checkpoint *c) {
     if (base == NULL) fail(EXIT_BAD_INPUT, "cannot read " IN_DIR "/model a second time");
     hash = digest_of_file(hash, base, SIZE_MAX);
     fclose(base);
-    for (size_t i = 0; i < c->net->depth; i++) {
-        const layer *l = &c->net->layers[i];
-        size_t size = l->padded_outputs * sizeof(float);
-        hash = digest(digest(hash, l->weights.shift, l->padded_inputs * size), l->bias.shift, size);
-    }
+    FOR_EACH_TENSOR(t, c->model) hash = digest(hash, t->state->shift, t->size * sizeof(float));
     return c->fingerprint = digest_of_data(hash, c->data);
 }
 
@@ -107,14 +98,17 @@ static double now_s(void) {
     return (double)now.tv_sec + (double)now.tv_nsec * 1e-9;
 }
 
-checkpoint open_checkpoint(const network *net, const dataset *data, const hyperparams *h,
+checkpoint open_checkpoint(const model *m, const dataset *data, const hyperparams *h,
                            size_t epochs) {
-    checkpoint c = {net, data, epochs > 1 && is_directory(CHECKPOINT_DIR), h->checkpoint_s, 0, 0};
+    checkpoint c = {.model = m,
+                    .data = data,
+                    .is_enabled = epochs > 1 && is_directory(CHECKPOINT_DIR),
+                    .interval_s = h->checkpoint_s};
     if (!c.is_enabled) return c;
+    list_arrays(&c);
     if (c.interval_s < 0) {
-        span spans[MAX_ARRAYS];
         double size = 0;
-        for (size_t i = mutable_arrays(net, spans); i > 0; i--) size += (double)spans[i - 1].size;
+        for (size_t i = 0; i < c.array_count; i++) size += (double)c.arrays[i].size;
         c.interval_s = fmax(min_interval_s, size / max_bytes_per_second);
     }
     c.last_s = now_s();
@@ -128,12 +122,12 @@ static uint64_t header_checksum(const header *h) {
 size_t resume_checkpoint(checkpoint *c) {
     FILE *file = c->is_enabled ? fopen(CHECKPOINT_PATH, "rb") : NULL;
     if (file == NULL) return 0;
-    span spans[MAX_ARRAYS];
-    size_t count = mutable_arrays(c->net, spans);
+    const saved_array *spans = c->arrays;
+    size_t count = c->array_count;
     header stored = {0};
     bool is_valid =
         fread(&stored, sizeof stored, 1, file) == 1 && stored.fingerprint == run_fingerprint(c);
-    /* Verify before loading, so that a partially written file leaves the network unchanged. */
+    /* Verify before loading, so that a partially written file leaves the model unchanged. */
     uint64_t checksum = header_checksum(&stored);
     for (size_t i = 0; is_valid && i < count; i++)
         checksum = digest_of_file(checksum, file, spans[i].size);
@@ -150,8 +144,8 @@ size_t resume_checkpoint(checkpoint *c) {
 
 void save_checkpoint_if_due(checkpoint *c, size_t epochs) {
     if (!c->is_enabled || now_s() - c->last_s < c->interval_s) return;
-    span spans[MAX_ARRAYS];
-    size_t count = mutable_arrays(c->net, spans);
+    const saved_array *spans = c->arrays;
+    size_t count = c->array_count;
     header saved = {run_fingerprint(c), epochs, 0};
     saved.checksum = header_checksum(&saved);
     for (size_t i = 0; i < count; i++)

@@ -8,15 +8,22 @@
 #include "model.h"
 
 typedef struct {
-    const network *net;
+    void *bytes;
+    size_t size;
+} saved_array;
+
+typedef struct {
+    const model *model;
     const dataset *data;
+    saved_array *arrays; /* everything that training modifies */
+    size_t array_count;
     bool is_enabled;
     double interval_s, last_s; /* time between checkpoints, and time of the last one */
     uint64_t fingerprint; /* hash of every input that affects the result; 0 until needed */
 } checkpoint;
 
 /* Sets up checkpointing for a run of `epochs` epochs. Call it just before the first step. */
-checkpoint open_checkpoint(const network *net, const dataset *data, const hyperparams *h,
+checkpoint open_checkpoint(const model *m, const dataset *data, const hyperparams *h,
                            size_t epochs);
 
 /* Restores this run's checkpoint and returns the number of completed epochs. Returns 0 and changes

@@ -8,12 +8,20 @@ enum { PATH_CAPACITY = 256 };
 
 static const char hint[] = "`roost data import` makes x.npy and y.npy";
 
-static npy read_member(const char *name, const char *member, char path[PATH_CAPACITY]) {
-    snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, member);
-    return npy_read(path, hint);
+const char *dataset_path(const char *name, const char *file) {
+    char *path = allocate(PATH_CAPACITY, 1, "a path");
+    snprintf(path, PATH_CAPACITY, DATA_DIR "/%s", name);
+    if (!is_directory(path)) {
+        fail(EXIT_BAD_INPUT,
+             "no data at %s: the proplet needs a mount called %s (`roost data import` "
+             "or `roost data digits` makes one)",
+             path, name);
+    }
+    snprintf(path, PATH_CAPACITY, DATA_DIR "/%s/%s", name, file);
+    return path;
 }
 
-static void check_counts(const npy *x, const npy *y, size_t features) {
+void check_features(const npy *x, size_t features) {
     if (x->rows == 0 || x->columns == 0)
         fail(EXIT_BAD_INPUT, "%s holds no samples; %s", x->path, hint);
     if (x->columns != features) {
@@ -22,30 +30,31 @@ static void check_counts(const npy *x, const npy *y, size_t features) {
              "model that matches the data",
              x->path, x->columns, features);
     }
-    if (y->columns != 1) {
-        fail(EXIT_BAD_INPUT, "%s has %zu values per sample; expected one integer label", y->path,
-             y->columns);
-    }
+}
+
+void check_row_counts(const npy *x, const npy *y) {
     if (x->rows != y->rows) {
         fail_sensitive("%s has %zu samples but %s has %zu labels; the counts must match", x->path,
                        x->rows, y->path, y->rows);
     }
+}
+
+uint32_t *read_labels(const npy *y, size_t first, size_t count, size_t classes,
+                      const int32_t *ignored) {
     if (y->kind == 'f') {
         fail(EXIT_BAD_INPUT, "%s holds floats; save its labels as integers with .astype('<i8')",
              y->path);
     }
-}
-
-static uint32_t *read_labels(const npy *y, size_t classes) {
-    uint32_t *labels = allocate(y->rows, sizeof *labels, y->path);
-    for (size_t i = 0; i < y->rows; i++) {
-        int64_t label = npy_integer(y, i);
-        if (label < 0 || (uint64_t)label >= classes) {
+    uint32_t *labels = allocate(y->rows * count, sizeof *labels, y->path);
+    for (size_t i = 0; i < y->rows * count; i++) {
+        int64_t label = npy_integer(y, i / count * y->columns + first + i % count);
+        bool is_ignored = ignored != NULL && label == *ignored;
+        if (!is_ignored && (label < 0 || (uint64_t)label >= classes)) {
             fail_sensitive("%s: label %zu is %lld but the model knows labels 0 to %zu; relabel "
                            "the data or use a model with more classes",
                            y->path, i, (long long)label, classes - 1);
         }
-        labels[i] = (uint32_t)label;
+        labels[i] = is_ignored ? IGNORED_LABEL : (uint32_t)label;
     }
     return labels;
 }
@@ -65,21 +74,9 @@ static void check_finite(const dataset *d) {
     }
 }
 
-dataset load_dataset(const char *name, double scale, size_t features, size_t classes) {
-    static char x_path[PATH_CAPACITY], y_path[PATH_CAPACITY];
-    snprintf(x_path, sizeof x_path, DATA_DIR "/%s", name);
-    if (!is_directory(x_path)) {
-        fail(EXIT_BAD_INPUT,
-             "no data at %s: the proplet needs a mount called %s (`roost data import` "
-             "or `roost data digits` makes one)",
-             x_path, name);
-    }
-    npy x = read_member(name, "x.npy", x_path);
-    npy y = read_member(name, "y.npy", y_path);
-    check_counts(&x, &y, features);
-    dataset d = {.x = x, .count = x.rows, .features = features, .scale = scale};
+dataset unlabeled_dataset(npy x, double scale) {
+    dataset d = {.x = x, .count = x.rows, .features = x.columns, .scale = scale, .unit = 1};
     check_finite(&d);
-    d.labels = read_labels(&y, classes);
     if (x.kind == 'u' && x.item_size == 1) {
         d.table = allocate(256, sizeof *d.table, "a table of pixel values");
         for (int i = 0; i < 256; i++) d.table[i] = (float)(i * scale);
@@ -87,8 +84,24 @@ dataset load_dataset(const char *name, double scale, size_t features, size_t cla
     return d;
 }
 
+dataset load_dataset(const char *name, double scale, size_t features, size_t classes) {
+    npy x = npy_read(dataset_path(name, "x.npy"), hint);
+    npy y = npy_read(dataset_path(name, "y.npy"), hint);
+    check_features(&x, features);
+    if (y.columns != 1) {
+        fail(EXIT_BAD_INPUT, "%s has %zu values per sample; expected one integer label", y.path,
+             y.columns);
+    }
+    check_row_counts(&x, &y);
+    dataset d = unlabeled_dataset(x, scale);
+    d.labels = read_labels(&y, 0, 1, classes, NULL);
+    d.target_size = 1;
+    d.classes = classes;
+    return d;
+}
+
 void sample_row(const dataset *d, size_t index, float *out) {
-    size_t start = index * d->features;
+    size_t start = index * d->x.columns;
     if (d->table != NULL) {
         for (size_t i = 0; i < d->features; i++) out[i] = d->table[d->x.data[start + i]];
     } else if (d->x.kind == 'f' && d->x.item_size == sizeof *out && d->scale == 1) {

@@ -6,6 +6,7 @@
 
 #include "csprng.h"
 #include "random.h"
+#include "runner.h"
 #include "text.h"
 #include "update.h"
 
@@ -20,7 +21,7 @@ static const double count_weight = 0.5;
 typedef struct {
     double score_value, loss, label, probability;
 } score_weights;
-static const score_weights regression_weights = {0.75, 0.43, 0, 0};
+static const score_weights unlabeled_weights = {0.75, 0.43, 0, 0};
 static const score_weights binary_weights = {0.62, 0.36, 0.35, 0.33};
 static const score_weights multiclass_weights = {0.62, 0.36, 0.48, 0}; /* one label per sample */
 /* Metrics are reported only if the count is at least this multiple of its noise. */
@@ -29,7 +30,7 @@ static const double min_signal_to_noise = 5;
 /* Decides by a hash of the features rather than by index, so that adding or removing one sample
  * cannot move others between the training and holdout sets. */
 static bool is_held_out(const dataset *data, size_t index, double share) {
-    size_t size = data->features * data->x.item_size;
+    size_t size = data->x.columns * data->x.item_size;
     const unsigned char *bytes = data->x.data + index * size;
     uint64_t hash = 0, word = 0;
     for (; size >= sizeof word; size -= sizeof word, bytes += sizeof word) {
@@ -83,10 +84,10 @@ static void add_noisy_shares(metrics *result, csprng *rng, double *counts, size_
 static metrics evaluate_with_noise(model *m, const dataset *data, const sample_set *s,
                                    const dp_sgd *dp, csprng *rng) {
     if (dp->steps == 0) return (metrics){0};
-    workspace w = make_workspace(&m->net, 1, false);
-    bool is_regression = data->targets != NULL;
-    size_t class_count = classes(&m->net);
-    score_weights weights = is_regression      ? regression_weights
+    runner r = open_runner(m, data, 1, GRAPH_EVALUATION);
+    bool is_regression = data->is_regression;
+    size_t class_count = data->classes;
+    score_weights weights = class_count == 0   ? unlabeled_weights
                             : class_count == 2 ? binary_weights
                                                : multiclass_weights;
     double count = 0, score_value = 0, loss = 0, probability = 0,
@@ -97,14 +98,17 @@ static metrics evaluate_with_noise(model *m, const dataset *data, const sample_s
         for (size_t step = 0; step < dp->steps; step++) drawn += bernoulli(rng, dp->rate);
         if (drawn == 0) continue;
         score_totals one = {0};
-        run_batch(&m->net, &w, data, s->order + i, 1, NULL, &one);
+        score_batch(&r, s->order + i, 1, &one);
+        double targets = one.targets > 0 ? (double)one.targets : 1;
         count += drawn;
-        score_value +=
-            drawn * to_signed_unit(is_regression ? one.error : (double)one.correct, max_score);
-        loss += drawn * to_signed_unit(one.loss, max_loss);
+        double score = is_regression ? one.error : (double)one.correct;
+        score_value += drawn * to_signed_unit(score / targets, max_score);
+        loss += drawn * to_signed_unit(one.loss / targets, max_loss);
         probability += drawn * to_signed_unit(one.probability, 1);
-        if (!is_regression) labels[data->labels[s->order[i]]] += drawn;
+        uint32_t label = class_count == 0 ? IGNORED_LABEL : data->labels[s->order[i]];
+        if (label != IGNORED_LABEL) labels[label] += drawn;
     }
+    close_runner(&r);
     double deviation = dp->noise * sqrt((double)dp->steps);
     count = with_noise(rng, count, deviation / count_weight);
     score_value = with_noise(rng, score_value, deviation / weights.score_value);
@@ -127,37 +131,53 @@ static metrics evaluate_with_noise(model *m, const dataset *data, const sample_s
     return result;
 }
 
-/* Draws a Poisson batch and adds its clipped gradients to `sums`, in chunks to bound memory. */
-static void add_batch(model *m, workspace *w, const dataset *data, const sample_set *s,
-                      const dp_sgd *dp, csprng *rng, network *sums) {
+/* Draws a Poisson batch and sums its clipped gradients, in chunks to bound memory. */
+static void add_batch(runner *r, const sample_set *s, const dp_sgd *dp, csprng *rng) {
     uint32_t chunk[CHUNK_ROWS];
     for (size_t i = 0; i < s->count;) {
         size_t rows = 0;
         for (; i < s->count && rows < CHUNK_ROWS; i++) {
             if (bernoulli(rng, dp->rate)) chunk[rows++] = s->order[i];
         }
-        if (rows > 0)
-            add_clipped_gradients(&m->net, w, data, chunk, rows, dp->clip * clip_margin, sums);
+        if (rows > 0) sum_clipped_gradients(r, chunk, rows, dp->clip * clip_margin);
     }
 }
 
 /* Padding gets no noise, because it must stay 0. */
-static void add_noise_to(layer *sum, csprng *rng, double deviation, double factor) {
-    for (size_t first = 0; first < sum->outputs; first += PANEL) {
-        size_t width = sum->outputs - first < PANEL ? sum->outputs - first : PANEL;
-        float *panel = sum->weights.values + weight_index(sum, first, 0);
-        if (width == PANEL) add_noise(rng, panel, sum->inputs * PANEL, deviation, factor);
-        for (size_t k = 0; width < PANEL && k < sum->inputs; k++) {
+static void add_noise_to(const model_tensor *t, csprng *rng, double deviation, double factor) {
+    if (t->panels == NULL) {
+        add_noise(rng, t->gradient, t->rows * t->columns, deviation, factor);
+        return;
+    }
+    for (size_t first = 0; first < t->rows; first += PANEL) {
+        size_t width = t->rows - first < PANEL ? t->rows - first : PANEL;
+        float *panel = t->gradient + row_start(t, first);
+        if (width == PANEL) add_noise(rng, panel, t->columns * PANEL, deviation, factor);
+        for (size_t k = 0; width < PANEL && k < t->columns; k++) {
             add_noise(rng, panel + k * PANEL, width, deviation, factor);
         }
     }
-    add_noise(rng, sum->bias.values, sum->outputs, deviation, factor);
+}
+
+/* Dropout masks are secret, so that those of one sample are independent of the other samples. */
+static uint64_t secret_seed(csprng *rng) {
+    uint64_t seed = 0;
+    for (int bit = 0; bit < 64; bit++) seed = seed << 1 | (uint64_t)bernoulli(rng, 0.5);
+    return seed;
+}
+
+void check_dp_training(const model *m, const hyperparams *h) {
+    if (has_batch_norm(m)) {
+        fail(EXIT_BAD_INPUT, "dp_sgd cannot train a model with batch normalization, which mixes the "
+                             "samples of a batch; use nn.GroupNorm or nn.LayerNorm instead");
+    }
+    check_training_memory(m, h, 1);
 }
 
 static void report_progress(const model *m, const hyperparams *h, size_t step) {
     size_t steps = h->dp.steps;
     if (step * REPORTS / steps == (step - 1) * REPORTS / steps) return;
-    if (!all_finite(&m->net)) {
+    if (!all_finite(m)) {
         fail(EXIT_DIVERGED, "training diverged: a parameter is no longer finite; lower lr (now %g)",
              (double)h->lr);
     }
@@ -175,24 +195,19 @@ training_result train_with_dp(model *m, const dataset *data, const hyperparams *
     if (h->holdout > 0) result.base = evaluate_with_noise(m, data, &holdout_set, dp, rng);
     /* A noisy count can be close to 0, which would make the step far too large. */
     double batch = dp->rate * fmax((double)result.last.num_samples, dp->count_noise);
-    sgd_config rule = prepare_optimizer(&m->net, h);
-    workspace w = make_workspace(&m->net, CHUNK_ROWS, true);
-    network *sums = allocate(1, sizeof *sums, "the gradients");
-    for (size_t i = 0; i < m->net.depth; i++) {
-        add_layer(sums, m->net.layers[i].inputs, m->net.layers[i].outputs);
-    }
+    optimizer o = prepare_optimizer(m, h);
+    runner r = open_runner(m, data, m->graph == NULL ? CHUNK_ROWS : 1, GRAPH_TRAINING);
+    if (m->graph != NULL) r.seed = secret_seed(rng);
     for (size_t step = 1; step <= dp->steps; step++) {
         GUEST_MAY_STOP();
-        add_batch(m, &w, data, &train_set, dp, rng, sums);
-        for (size_t i = 0; i < m->net.depth; i++) {
-            layer *l = &m->net.layers[i], *sum = &sums->layers[i];
-            add_noise_to(sum, rng, dp->noise * dp->clip, 1 / batch);
-            apply_gradient(sum->weights.values, l->padded_inputs * l->padded_outputs, l->weights,
-                           &rule);
-            apply_gradient(sum->bias.values, l->padded_outputs, l->bias, &rule);
+        add_batch(&r, &train_set, dp, rng);
+        FOR_EACH_TENSOR(t, m) {
+            if (t->role == GRAPH_TRAINED) add_noise_to(t, rng, dp->noise * dp->clip, 1 / batch);
         }
+        take_step(&o, m);
         report_progress(m, h, step);
     }
+    close_runner(&r);
     return result;
 }
 

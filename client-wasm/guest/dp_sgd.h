@@ -8,6 +8,9 @@
 
 #include "training.h"
 
+/* Fails if DP-SGD cannot train the model. It needs no data, so it spends no privacy budget. */
+void check_dp_training(const model *m, const hyperparams *h);
+
 /* Like train(), but `last` holds only the sample count, and progress lines contain no metrics. */
 training_result train_with_dp(model *m, const dataset *data, const hyperparams *h);
 

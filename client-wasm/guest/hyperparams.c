@@ -19,12 +19,14 @@ enum key {
     HOLDOUT,
     DP_SGD,
     CHECKPOINT_S,
+    OPTIMIZER,
+    MAX_GRAD_NORM,
     KEYS
 };
 
 static const char *const names[KEYS] = {
-    "epochs", "lr",      "batch_size", "momentum", "weight_decay", "proximal_mu", "scaffold",
-    "seed",   "dataset", "scale",      "holdout",  "dp_sgd",       "checkpoint_s"};
+    "epochs", "lr", "batch_size", "momentum", "weight_decay", "proximal_mu", "scaffold", "seed",
+    "dataset", "scale", "holdout", "dp_sgd", "checkpoint_s", "optimizer", "max_grad_norm"};
 
 static enum key find_key(const json *j, const char *name) {
     for (int key = 0; key < KEYS; key++) {
@@ -32,7 +34,8 @@ static enum key find_key(const json *j, const char *name) {
     }
     json_fail(j,
               "unknown key \"%s\"; known are epochs, lr, batch_size, momentum, weight_decay, "
-              "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd, checkpoint_s",
+              "proximal_mu, scaffold, seed, dataset, scale, holdout, dp_sgd, checkpoint_s, "
+              "optimizer, max_grad_norm",
               name);
 }
 
@@ -139,6 +142,15 @@ static dp_sgd read_dp_sgd(json *j) {
     return dp;
 }
 
+static bool is_adamw(json *j) {
+    char name[32] = "";
+    if (json_peek(j) == '"') json_string(j, name, sizeof name);
+    if (strcmp(name, "sgd") != 0 && strcmp(name, "adamw") != 0) {
+        json_fail(j, "\"optimizer\" must be \"sgd\" or \"adamw\", not \"%s\"", name);
+    }
+    return strcmp(name, "adamw") == 0;
+}
+
 static void read_value(json *j, enum key key, hyperparams *h) {
     const char *name = names[key];
     switch (key) {
@@ -154,7 +166,10 @@ static void read_value(json *j, enum key key, hyperparams *h) {
         h->has_seed = true;
         break;
     case DATASET: dataset_name(j, h->dataset); break;
-    case SCALE: h->scale = read_double(j, name, &scaling); break;
+    case SCALE:
+        h->scale = read_double(j, name, &scaling);
+        h->has_scale = true;
+        break;
     case HOLDOUT:
         h->holdout = read_double(j, name, &holdout_range);
         h->holdout_from = 0;
@@ -164,6 +179,8 @@ static void read_value(json *j, enum key key, hyperparams *h) {
         h->is_private = true;
         break;
     case CHECKPOINT_S: h->checkpoint_s = read_double(j, name, &duration); break;
+    case OPTIMIZER: h->uses_adamw = is_adamw(j); break;
+    case MAX_GRAD_NORM: h->max_grad_norm = read_float(j, name, &penalty); break;
     case KEYS: break;
     }
 }
@@ -194,6 +211,10 @@ hyperparams parse_hyperparams(const char *text) {
         read_value(&j, key, &h);
     }
     json_finish(&j);
+    if (h.uses_adamw && !seen[LR]) h.lr = 0.001f;
+    if (h.uses_adamw && h.momentum != 0) {
+        json_fail(&j, "\"momentum\" applies only to SGD; remove it, or \"optimizer\"");
+    }
     if (h.is_private && h.scaffold > 0) {
         json_fail(&j,
                   "\"scaffold\" carries state between rounds, which \"dp_sgd\" does not account "

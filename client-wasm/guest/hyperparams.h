@@ -19,11 +19,14 @@ typedef struct {
     size_t epochs; /* passes over the data, 1 .. 100,000 */
     float lr; /* learning rate, above 0, at most 1,000 */
     size_t batch_size; /* samples per step, 1 .. 1,048,576 */
+    bool uses_adamw; /* instead of SGD */
+    float max_grad_norm; /* L2 norm to which a step's gradient is clipped; 0: no clipping */
     float momentum; /* 0 .. below 1 */
     float weight_decay; /* 0 .. 1,000; on weights and biases alike */
     float proximal_mu; /* FedProx's mu, 0 .. 1,000 */
     float scaffold; /* strength of the SCAFFOLD correction, 0 .. 1 */
     double scale; /* multiplies x; above 0, at most 1e12 */
+    bool has_scale; /* if false, a graph's uint8 inputs are divided by 255 */
     double holdout; /* fraction of samples held out to evaluate the base model, 0 .. 0.5 */
     size_t holdout_from; /* minimum dataset size for a holdout set */
     double checkpoint_s; /* seconds between checkpoints; negative: derived from the model size */

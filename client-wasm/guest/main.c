@@ -1,11 +1,13 @@
-/* fl-client: a WASI command that trains or evaluates a model on one device's data, or describes the
- * columns of that data. */
+/* fl-client: a WASI command that trains, evaluates or runs a model on one device's data, or
+ * describes the columns of that data. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "dp_sgd.h"
 #include "hyperparams.h"
+#include "model_data.h"
 #include "model_reader.h"
+#include "predict.h"
 #include "random.h"
 #include "sum_input.h"
 #include "table.h"
@@ -51,6 +53,7 @@ static bool uses_secure_sum(void) {
 
 static dataset load_model_data(const model *m, const hyperparams *h) {
     redact_sensitive_errors(h->is_private);
+    if (m->graph != NULL) return load_graph_dataset(graph_describe(m->graph), h);
     size_t inputs = m->net.layers[0].inputs;
     if (m->schema == NULL) return load_dataset(h->dataset, h->scale, inputs, classes(&m->net));
     if (h->scale != 1) {
@@ -95,11 +98,12 @@ static void run_training(void) {
     parse_steps(&h, getenv("STEPS"), getenv("UPDATE_SCALE"));
     model *m = load_base_model(&h);
     m->uri = header.base_model_uri;
+    if (h.is_private) check_dp_training(m, &h);
     dataset data = load_model_data(m, &h);
     double topk_fraction = 0;
     enum dtype type = uses_secure_sum() ? F32 : parse_update_type(&topk_fraction);
     if (topk_fraction > 0 && h.is_private) reject_topk_with_dp();
-    if (type != F32 && m->format == SAFETENSORS) use_delta_encoding(m, type);
+    if (m->format == SAFETENSORS) choose_update_encoding(m, type);
     if (uses_secure_sum()) save_base_parameters(m);
     if (m->schema == NULL) header.columns = column_names(h.dataset);
     uint64_t seed = h.has_seed ? h.seed : derived_seed(round_id, proplet_id);
@@ -123,7 +127,7 @@ static void run_evaluation(const char *subset) {
     dataset data = load_model_data(m, &h);
     metrics result = h.is_private ? evaluate_with_dp(m, &data, &h, held_out)
                      : held_out   ? evaluate_held_out(m, &data, &h)
-                                  : evaluate(m, &data);
+                                  : evaluate(m, &data, &h);
     if (uses_secure_sum()) write_evaluation_sum_input(result, h.is_private);
     else write_evaluation(result, h.is_private);
 }
@@ -137,7 +141,7 @@ static void report_on_table(const char *mode) {
     else if (strcmp(mode, "moments") == 0) write_moments(h.dataset);
     else if (strcmp(mode, "check") == 0) write_schema_check(h.dataset, false);
     else if (strcmp(mode, "private-check") == 0) write_schema_check(h.dataset, true);
-    else fail(EXIT_BAD_INPUT, "unknown argument \"%s\": train, evaluate or describe", mode);
+    else fail(EXIT_BAD_INPUT, "unknown argument \"%s\": train, evaluate, predict or describe", mode);
 }
 
 /* Runs every check that needs no data, so that an invalid request spends no privacy budget. */
@@ -151,7 +155,9 @@ static void validate_private_request(hyperparams *h, bool is_training, const cha
     } else {
         only_held_out(subset);
     }
-    if (is_file(IN_DIR "/model") || is_file(IN_DIR "/private_model")) load_base_model(h);
+    if (!is_file(IN_DIR "/model") && !is_file(IN_DIR "/private_model")) return;
+    const model *m = load_base_model(h);
+    if (is_training) check_dp_training(m, h);
 }
 
 /* Reports the task's privacy cost if the data has a budget. Returns true if the host asked only for
@@ -160,6 +166,10 @@ static bool report_privacy_cost(const char *mode, const char *subset) {
     const char *wanted = getenv("ROOST_COST");
     if (wanted == NULL) return false;
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
+    if (strcmp(mode, "predict") == 0) {
+        fail(EXIT_BAD_INPUT, "predictions have no noise, so they cannot use data with a privacy "
+                             "budget; put the samples in another mount");
+    }
     if (strcmp(mode, "train") != 0 && strcmp(mode, "evaluate") != 0) {
         fail(EXIT_BAD_INPUT,
              "describing a table would reveal its means without noise: create the model "
@@ -175,13 +185,15 @@ static bool report_privacy_cost(const char *mode, const char *subset) {
 int main(int argc, char **argv) {
     const char *mode = argc > 1 ? argv[1] : "train";
     bool is_evaluation = strcmp(mode, "evaluate") == 0;
-    if (argc > (is_evaluation ? 3 : 2)) {
-        fail(EXIT_BAD_INPUT, "one argument at most: train, evaluate or describe; evaluate may be "
-                             "followed by all or held_out");
+    bool is_prediction = strcmp(mode, "predict") == 0;
+    if (argc > (is_evaluation || is_prediction ? 3 : 2)) {
+        fail(EXIT_BAD_INPUT, "one argument at most: train, evaluate, predict or describe; evaluate "
+                             "may be followed by all or held_out, and predict by a count or raw");
     }
     if (report_privacy_cost(mode, argc > 2 ? argv[2] : NULL)) return 0;
     if (strcmp(mode, "train") == 0) run_training();
     else if (is_evaluation) run_evaluation(argc > 2 ? argv[2] : NULL);
+    else if (is_prediction) run_prediction(argc > 2 ? argv[2] : NULL);
     else report_on_table(mode);
     return 0;
 }

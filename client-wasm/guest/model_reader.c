@@ -1,5 +1,7 @@
 #include "model_reader.h"
 
+#include <stdlib.h>
+
 #include "model_json.h"
 #include "model_safetensors.h"
 
@@ -31,7 +33,9 @@ model *read_model(const char *path) {
              "file; publish the model in one of these forms",
              path);
     }
-    if (!all_finite(&m->net)) {
+    free((void *)file.bytes);
+    if (m->graph == NULL) list_layer_tensors(m);
+    if (!all_finite(m)) {
         fail(EXIT_BAD_INPUT,
              "%s holds a parameter that is not finite in float32; publish a valid "
              "model version",

@@ -81,11 +81,6 @@ static double squared_row(float z, float target, float weight, float *gradient, 
     return (double)distance * (double)distance;
 }
 
-static double sigmoid(float z) {
-    double small = (double)portable_exp(-fabsf(z));
-    return (z >= 0 ? 1 : small) / (1 + small);
-}
-
 /* Adds up the batch's loss. When training, also stores `weight` times d loss / d scores. */
 static void compute_loss(const network *net, workspace *w, size_t rows, bool is_regression,
                          float weight, score_totals *total) {
@@ -97,7 +92,7 @@ static void compute_loss(const network *net, workspace *w, size_t rows, bool is_
         bool correct = false;
         double error = 0;
         if (!is_regression && gradient == NULL && classes(net) == 2) {
-            total->probability += sigmoid(last->outputs == 1 ? z[0] : z[1] - z[0]);
+            total->probability += portable_sigmoid(last->outputs == 1 ? z[0] : z[1] - z[0]);
         }
         if (is_regression) {
             total->loss += squared_row(*z, w->targets[r], weight, gradient, &error);
@@ -110,6 +105,7 @@ static void compute_loss(const network *net, workspace *w, size_t rows, bool is_
         total->error += error;
     }
     total->count += rows;
+    total->targets += rows;
 }
 
 static void forward(const network *net, workspace *w, size_t rows) {
@@ -137,15 +133,23 @@ static void step(network *net, const workspace *w, size_t rows, const sgd_config
     }
 }
 
-static void run_forward(const network *net, workspace *w, const dataset *data,
-                        const uint32_t *indices, size_t rows, float weight, score_totals *total) {
+const float *compute_outputs(const network *net, workspace *w, const dataset *data,
+                             const uint32_t *indices, size_t rows) {
     GUEST_MAY_STOP();
     for (size_t r = 0; r < rows; r++) {
         sample_row(data, indices[r], w->activations[0] + r * net->layers[0].padded_inputs);
+    }
+    forward(net, w, rows);
+    return w->activations[net->depth];
+}
+
+static void run_forward(const network *net, workspace *w, const dataset *data,
+                        const uint32_t *indices, size_t rows, float weight, score_totals *total) {
+    compute_outputs(net, w, data, indices, rows);
+    for (size_t r = 0; r < rows; r++) {
         if (data->targets == NULL) w->labels[r] = data->labels[indices[r]];
         else w->targets[r] = data->targets[indices[r]];
     }
-    forward(net, w, rows);
     compute_loss(net, w, rows, data->targets != NULL, weight, total);
 }
 
@@ -195,16 +199,9 @@ void add_clipped_gradients(const network *net, workspace *w, const dataset *data
     step(sums, w, rows, &(sgd_config){.lr = -1});
 }
 
-bool all_finite(const network *net) {
-    for (size_t i = 0; i < net->depth; i++) {
-        const layer *l = &net->layers[i];
-        size_t weights = l->padded_inputs * l->padded_outputs;
-        for (size_t k = 0; k < weights; k++) {
-            if (!isfinite(l->weights.values[k])) return false;
-        }
-        for (size_t k = 0; k < l->padded_outputs; k++) {
-            if (!isfinite(l->bias.values[k])) return false;
-        }
-    }
-    return true;
+void add_mean_gradient(const network *net, workspace *w, const dataset *data,
+                       const uint32_t *indices, size_t rows, network *sums, score_totals *total) {
+    run_forward(net, w, data, indices, rows, 1 / (float)rows, total);
+    backward(net, w, rows);
+    step(sums, w, rows, &(sgd_config){.lr = -1});
 }

@@ -15,7 +15,6 @@ typedef struct {
     size_t padded_inputs, padded_outputs; /* as in memory */
     parameters weights; /* panels, see kernels.h */
     parameters bias; /* (padded_outputs,) */
-    float *base_weights, *base_bias; /* values before training, see save_base_parameters() */
 } layer;
 
 typedef struct {
@@ -32,10 +31,11 @@ typedef struct {
 } workspace;
 
 typedef struct {
-    double loss; /* sum over samples, without penalties: cross-entropy in nats, or squared error */
-    size_t correct; /* samples whose label scores highest */
+    double loss; /* sum over targets, without penalties: cross-entropy in nats, or squared error */
+    size_t correct; /* targets whose label scores highest */
     double error; /* sum of absolute errors */
-    size_t count;
+    size_t count; /* samples */
+    size_t targets; /* scored targets: `count`, unless a graph has several or ignores some */
     double probability; /* summed probability of class 1 of 2; evaluation only */
 } score_totals;
 
@@ -61,7 +61,13 @@ void run_batch(network *net, workspace *w, const dataset *data, const uint32_t *
 void add_clipped_gradients(const network *net, workspace *w, const dataset *data,
                            const uint32_t *indices, size_t rows, double clip, network *sums);
 
-/* Returns false if any parameter is NaN or infinite. */
-bool all_finite(const network *net);
+/* Adds the gradient of the batch's mean loss to the parameters of `sums`, and its scores to
+ * `total`. */
+void add_mean_gradient(const network *net, workspace *w, const dataset *data,
+                       const uint32_t *indices, size_t rows, network *sums, score_totals *total);
+
+/* Runs the forward pass, and returns the outputs in rows of the last layer's padded width. */
+const float *compute_outputs(const network *net, workspace *w, const dataset *data,
+                             const uint32_t *indices, size_t rows);
 
 #endif

@@ -12,6 +12,7 @@ typedef struct {
     char descr[8];
     bool fortran;
     size_t dims, rows, columns;
+    size_t axes, sizes[NPY_MAX_AXES];
 } header;
 
 static _Noreturn void malformed(const cursor *c, const char *what) {
@@ -81,6 +82,8 @@ static void parse_shape(cursor *c, header *h) {
         else if (__builtin_mul_overflow(h->columns, value, &h->columns)) {
             malformed(c, "a shape too large for this device's 32-bit guests");
         }
+        if (h->dims > NPY_MAX_AXES) h->sizes[NPY_MAX_AXES - 1] *= value;
+        else if (h->dims > 0) h->sizes[h->axes++] = value;
         h->dims++;
     }
 }
@@ -157,6 +160,7 @@ static void parse_dtype(npy *array, const char *descr) {
     }
     array->kind = key[0] == 'b' ? 'u' : key[0];
     array->item_size = (size_t)(key[1] - '0');
+    array->is_uint8 = key[0] == 'u' && key[1] == '1';
 }
 
 npy npy_read(const char *path, const char *hint) {
@@ -166,6 +170,8 @@ npy npy_read(const char *path, const char *hint) {
     if (peek(&c) != '\0' || c.at != c.end) malformed(&c, "unexpected data after the dictionary");
     npy array = {
         .path = path, .rows = h.rows, .columns = h.columns, .data = (const unsigned char *)c.end};
+    array.axes = h.axes;
+    memcpy(array.sizes, h.sizes, sizeof h.sizes);
     parse_dtype(&array, h.descr);
     if (h.dims == 0)
         fail(EXIT_BAD_INPUT, "%s is a single number; one row per sample is needed", path);

@@ -4,12 +4,16 @@
 
 #include "common.h"
 
+enum { NPY_MAX_AXES = 8 };
+
 typedef struct {
     const char *path;
     char kind; /* 'f' float, 'i' signed, 'u' unsigned or bool */
     size_t item_size; /* bytes per item */
+    bool is_uint8; /* as opposed to bool, which has the same kind and size */
     size_t rows; /* first dimension */
     size_t columns; /* product of the other dimensions; 1 where there are none */
+    size_t axes, sizes[NPY_MAX_AXES]; /* those dimensions; any beyond the limit join the last */
     const unsigned char *data; /* rows * columns items, little-endian, row-major */
 } npy;
 

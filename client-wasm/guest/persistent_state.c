@@ -28,18 +28,18 @@ static void set_path(state_file *state, const char *uri, const char *kind) {
     snprintf(state->path, sizeof state->path, KEEP_DIR "/%.*s.%s", (int)length, name, kind);
 }
 
-static void put_layers(FILE *out, const model *m) {
-    for (size_t i = 0; i < m->net.depth; i++) {
-        fprintf(out, "%zu,%zu;", m->net.layers[i].inputs, m->net.layers[i].outputs);
+static void put_shapes(FILE *out, const model *m) {
+    FOR_EACH_TENSOR(t, m) {
+        if (t->role == GRAPH_TRAINED) fprintf(out, "%zu,%zu;", t->rows, t->columns);
     }
     fputc('\n', out);
 }
 
-static bool has_layers(FILE *in, const model *m) {
-    for (size_t i = 0; i < m->net.depth; i++) {
+static bool has_shapes(FILE *in, const model *m) {
+    FOR_EACH_TENSOR(t, m) {
+        if (t->role != GRAPH_TRAINED) continue;
         char text[SHAPE_CAPACITY];
-        const layer *l = &m->net.layers[i];
-        int length = snprintf(text, sizeof text, "%zu,%zu;", l->inputs, l->outputs);
+        int length = snprintf(text, sizeof text, "%zu,%zu;", t->rows, t->columns);
         for (int c = 0; c < length; c++) {
             if (fgetc(in) != text[c]) return false;
         }
@@ -65,16 +65,16 @@ state_file state_open(const model *m, const char *kind) {
     if (state.file != NULL) {
         read_version(&state, m->uri);
         /* The version decreases if the model was recreated or restored from a backup. */
-        state.is_valid = state.version_gap >= 0 && has_layers(state.file, m);
+        state.is_valid = state.version_gap >= 0 && has_shapes(state.file, m);
     }
-    if (!state.is_valid) { /* a new model with the same name may have different layers */
+    if (!state.is_valid) { /* a new model with the same name may have different tensors */
         if (state.file != NULL) fclose(state.file);
         state.file = fopen(state.path, "w+b");
         if (state.file == NULL) fail_to_write(state.path);
     }
     rewind(state.file);
     fprintf(state.file, "%-*s\n", URI_LINE_SIZE - 1, m->uri);
-    put_layers(state.file, m);
+    put_shapes(state.file, m);
     state.read_offset = state.write_offset = ftell(state.file);
     return state;
 }

@@ -6,7 +6,7 @@
 
 typedef struct {
     FILE *file;
-    bool is_valid; /* whether the file holds state for a model with the same layer shapes */
+    bool is_valid; /* whether the file holds state for a model with the same tensor shapes */
     long version_gap; /* model versions since it was written; 0: that update was never aggregated */
     long read_offset, write_offset;
     char path[240];

@@ -23,6 +23,11 @@ static inline float portable_exp(float x) {
     return (float)((low + r4 * (middle + r4 * high)) * power);
 }
 
+static inline double portable_sigmoid(float z) {
+    double small = (double)portable_exp(-fabsf(z));
+    return (z >= 0 ? 1 : small) / (1 + small);
+}
+
 /* log(1 + x) for x from 0 to 1, as 2 artanh(x / (2 + x)). */
 static inline double portable_log1p(double x) {
     double s = x / (2 + x), s2 = s * s, s4 = s2 * s2, even = 0, odd = 0;

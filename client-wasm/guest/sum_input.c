@@ -11,19 +11,20 @@
 enum { MAX_SAMPLES = 1000000000, COMPACT_CAP = 65536, HEAD = 10, NAME_SIZE = 24 };
 /* The extension's fixed point spans at least MIN_BITS bits, up to at least 2^MIN_TOP. */
 enum { MIN_DEVICES = 3, MAX_DEVICES = 2000, MIN_BITS = 71, MIN_TOP = 37, PRECISION_BITS = 17 };
-enum { MAX_LIMBS = 4, MAX_TENSORS = 2 * MAX_LAYERS };
+enum { MAX_LIMBS = 4 };
 
 static const char path[] = OUT_DIR "/total";
 static const double max_loss = 16;
 
-/* All tensors, sorted by name, with the largest absolute delta of each. */
+typedef struct {
+    const model_tensor *source;
+    double largest; /* absolute delta */
+} tensor_delta;
+
+/* All tensors, sorted by name. */
 typedef struct {
     size_t count;
-    struct {
-        const layer *source;
-        bool is_bias;
-        double largest;
-    } tensors[MAX_TENSORS];
+    tensor_delta *tensors;
 } tensor_deltas;
 
 /* Reads a positive integer from the environment; 0 if it is not set. */
@@ -43,33 +44,22 @@ static double weight_fraction(metrics result) {
     return result.num_samples < cap ? (double)result.num_samples / (double)cap : 1;
 }
 
-/* A bias is one row, and weights are one row per output. */
-static size_t rows_of(const layer *l, bool is_bias) { return is_bias ? 1 : l->outputs; }
-
-/* Fills `row` with one row of a tensor's delta, and returns its length. */
-static size_t read_row(const layer *l, bool is_bias, size_t index, double *row) {
-    if (is_bias) {
-        for (size_t o = 0; o < l->outputs; o++)
-            row[o] = (double)l->bias.values[o] - l->base_bias[o];
-        return l->outputs;
+/* Fills `row` with one row of a tensor's delta, which is exact in float64. */
+static void read_deltas(const model_tensor *t, size_t index, double *row) {
+    for (size_t k = 0, at = row_start(t, index); k < t->columns; k++, at += t->stride) {
+        row[k] = t->role == GRAPH_FROZEN ? 0 : (double)t->state->values[at] - t->initial[at];
     }
-    size_t at = weight_index(l, index, 0);
-    for (size_t k = 0; k < l->inputs; k++, at += PANEL) {
-        row[k] = (double)l->weights.values[at] - l->base_weights[at];
-    }
-    return l->inputs;
 }
 
-static void *new_row(const layer *l, size_t item_size) {
-    return allocate(l->inputs > l->outputs ? l->inputs : l->outputs, item_size,
-                    "a row of the secure sum input");
+static void *new_row(const model_tensor *t, size_t item_size) {
+    return allocate(t->columns, item_size, "a row of the secure sum input");
 }
 
-static double max_abs_delta(const layer *l, bool is_bias) {
-    double *row = new_row(l, sizeof *row), largest = 0;
-    for (size_t r = 0; r < rows_of(l, is_bias); r++) {
-        size_t length = read_row(l, is_bias, r, row);
-        for (size_t i = 0; i < length; i++) {
+static double max_abs_delta(const model_tensor *t) {
+    double *row = new_row(t, sizeof *row), largest = 0;
+    for (size_t r = 0; r < t->rows; r++) {
+        read_deltas(t, r, row);
+        for (size_t i = 0; i < t->columns; i++) {
             if (fabs(row[i]) > largest) largest = fabs(row[i]);
         }
     }
@@ -91,12 +81,12 @@ static void split_into_limbs(double value, double steps, size_t limbs, float *to
 static void write_deltas(FILE *out, const tensor_deltas *deltas, double factor, double steps,
                          size_t limbs) {
     for (size_t t = 0; t < deltas->count; t++) {
-        const layer *l = deltas->tensors[t].source;
-        bool is_bias = deltas->tensors[t].is_bias;
-        double *row = new_row(l, sizeof *row);
-        float *encoded = new_row(l, MAX_LIMBS * sizeof *encoded);
-        for (size_t r = 0; r < rows_of(l, is_bias); r++) {
-            size_t length = read_row(l, is_bias, r, row);
+        const model_tensor *source = deltas->tensors[t].source;
+        size_t length = source->columns;
+        double *row = new_row(source, sizeof *row);
+        float *encoded = new_row(source, MAX_LIMBS * sizeof *encoded);
+        for (size_t r = 0; r < source->rows; r++) {
+            read_deltas(source, r, row);
             for (size_t i = 0; i < length; i++) {
                 if (steps == 0) encoded[i] = (float)(factor * row[i]);
                 else split_into_limbs(factor * row[i], steps, limbs, encoded + limbs * i);
@@ -197,25 +187,14 @@ static void write_file(const tensor_deltas *deltas, const training_result *train
     close_output(out, path);
 }
 
-/* Tensors are sorted by name, so layer 10 comes before layer 2. */
 static int by_name(const void *a, const void *b) {
-    char first[NAME_SIZE], second[NAME_SIZE];
-    snprintf(first, sizeof first, "%zu.", *(const size_t *)a);
-    snprintf(second, sizeof second, "%zu.", *(const size_t *)b);
-    return strcmp(first, second);
+    return strcmp(((const tensor_delta *)a)->source->name, ((const tensor_delta *)b)->source->name);
 }
 
 void write_sum_input(const model *m, training_result trained) {
-    size_t order[MAX_LAYERS];
-    for (size_t i = 0; i < m->net.depth; i++) order[i] = i;
-    qsort(order, m->net.depth, sizeof *order, by_name);
-    tensor_deltas deltas = {.count = 2 * m->net.depth};
-    for (size_t t = 0; t < deltas.count; t++) {
-        deltas.tensors[t].source = &m->net.layers[order[t / 2]];
-        deltas.tensors[t].is_bias = t % 2 == 0;
-        deltas.tensors[t].largest =
-            max_abs_delta(deltas.tensors[t].source, deltas.tensors[t].is_bias);
-    }
+    tensor_deltas deltas = {0, allocate(m->tensor_count, sizeof(tensor_delta), "the update")};
+    FOR_EACH_TENSOR(t, m) deltas.tensors[deltas.count++] = (tensor_delta){t, max_abs_delta(t)};
+    qsort(deltas.tensors, deltas.count, sizeof *deltas.tensors, by_name);
     write_file(&deltas, &trained);
 }
 

@@ -168,7 +168,10 @@ dataset load_table(const char *name, const char *schema, size_t inputs, size_t o
     d.x.item_size = sizeof *encoded;
     d.x.columns = width;
     d.x.data = (const unsigned char *)encoded;
+    d.target_size = 1;
+    d.is_regression = !expected.output.is_categorical;
     if (expected.output.is_categorical) {
+        d.classes = classes == 1 ? 2 : classes;
         bool skips_rare = is_private || expected.source != NULL;
         label_rows(&d, encoded, &y, &table.output, &expected.output, skips_rare);
     } else {

@@ -5,8 +5,8 @@
 #include "persistent_state.h"
 
 /* Encodes the largest `fraction` (0 .. 1) of each tensor's deltas as the update. The residual is
- * stored in /keep and added to this model's next update. Requires a call to use_delta_encoding()
- * before training. */
+ * stored in /keep and added to this model's next update. Requires a call to choose_update_encoding()
+ * before training. Running statistics are sent in full. */
 void encode_topk(model *m, double fraction);
 
 #endif

@@ -2,14 +2,14 @@
 
 #include <math.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "checkpoint.h"
 #include "random.h"
+#include "runner.h"
 #include "scaffold.h"
 #include "text.h"
 
-enum { EVALUATION_BATCH = 256, REPORTS = 100 };
+enum { REPORTS = 100 };
 /* A secure sum has room for about 50 metrics, those of training and evaluation together. */
 enum { MAX_CLASS_SHARES = 32, MAX_TRAINING_CLASS_SHARES = 16 };
 
@@ -42,13 +42,15 @@ void add_label_shares(metrics *result, const double *shares, size_t classes) {
     add_shares(result, shares, classes, MAX_CLASS_SHARES);
 }
 
-static void count_labels(metrics *result, const model *m, const dataset *data, const sample_set *s,
-                         size_t limit) {
-    if (data->targets != NULL) return;
-    size_t count = classes(&m->net);
+static void count_labels(metrics *result, const dataset *data, const sample_set *s, size_t limit) {
+    size_t count = data->classes, labeled = 0;
+    if (count == 0) return;
     double *shares = allocate(count, sizeof *shares, "the label shares");
-    for (size_t i = 0; i < s->count; i++) shares[data->labels[s->order[i]]]++;
-    for (size_t k = 0; k < count; k++) shares[k] /= (double)s->count;
+    for (size_t i = 0; i < s->count; i++) {
+        uint32_t label = data->labels[s->order[i]];
+        if (label != IGNORED_LABEL) shares[label]++, labeled++;
+    }
+    for (size_t k = 0; labeled > 0 && k < count; k++) shares[k] /= (double)labeled;
     add_shares(result, shares, count, limit);
     free(shares);
 }
@@ -81,8 +83,8 @@ static void split(size_t count, double share, sample_set *train_set, sample_set 
 }
 
 static metrics mean(score_totals total, const dataset *data) {
-    double count = (double)total.count;
-    if (data->targets == NULL) {
+    double count = total.targets > 0 ? (double)total.targets : 1;
+    if (!data->is_regression) {
         return (metrics){.loss = total.loss / count,
                          .score_name = "accuracy",
                          .score_value = (double)total.correct / count,
@@ -94,47 +96,29 @@ static metrics mean(score_totals total, const dataset *data) {
                      .num_samples = total.count};
 }
 
-static score_totals run_epoch(model *m, workspace *w, const dataset *data, const sample_set *s,
-                              size_t batch_size, const sgd_config *rule) {
+/* Trains on each batch, or only scores it if `o` is NULL. */
+static score_totals run_epoch(runner *r, const sample_set *s, optimizer *o) {
     score_totals total = {0};
     for (size_t start = 0, rows; start < s->count; start += rows) {
         size_t left = s->count - start;
-        rows = left < batch_size ? left : batch_size;
-        run_batch(&m->net, w, data, s->order + start, rows, rule, &total);
+        rows = left < r->batch_size ? left : r->batch_size;
+        if (o == NULL) score_batch(r, s->order + start, rows, &total);
+        else train_batch(r, s->order + start, rows, o, &total);
     }
     return total;
 }
 
-static metrics evaluate_samples(model *m, const dataset *data, const sample_set *s) {
-    size_t batch_size = s->count < EVALUATION_BATCH ? s->count : EVALUATION_BATCH;
-    workspace w = make_workspace(&m->net, batch_size, false);
-    score_totals total = run_epoch(m, &w, data, s, batch_size, NULL);
+static metrics evaluate_samples(model *m, const dataset *data, const sample_set *s,
+                                const hyperparams *h) {
+    runner r = open_runner(m, data, evaluation_batch_size(m, h, s->count), GRAPH_EVALUATION);
+    score_totals total = run_epoch(&r, s, NULL);
+    close_runner(&r);
     metrics result = mean(total, data);
-    count_labels(&result, m, data, s, MAX_CLASS_SHARES);
-    if (data->targets == NULL && classes(&m->net) == 2 && isfinite(total.probability)) {
+    count_labels(&result, data, s, MAX_CLASS_SHARES);
+    if (data->classes == 2 && isfinite(total.probability)) {
         add_extra(&result, "mean_probability", total.probability / (double)total.count);
     }
     return result;
-}
-
-/* Allocates velocities and a copy of the base parameters, if the optimizer needs them. */
-static void prepare(parameters *p, size_t count, const sgd_config *rule) {
-    if (rule->momentum != 0) p->velocity = allocate(count, sizeof(float), "momentum");
-    if (rule->proximal_mu != 0) {
-        float *base = allocate(count, sizeof *base, "the proximal term");
-        memcpy(base, p->values, count * sizeof *base);
-        p->base = base;
-    }
-}
-
-sgd_config prepare_optimizer(network *net, const hyperparams *h) {
-    sgd_config rule = {h->lr, h->momentum, h->weight_decay, h->proximal_mu};
-    for (size_t i = 0; i < net->depth; i++) {
-        layer *l = &net->layers[i];
-        prepare(&l->weights, l->padded_inputs * l->padded_outputs, &rule);
-        prepare(&l->bias, l->padded_outputs, &rule);
-    }
-    return rule;
 }
 
 void put_metrics(FILE *out, metrics result) {
@@ -157,7 +141,7 @@ static void report_epoch(metrics result, size_t epoch, size_t epochs) {
 }
 
 static void check_finite(const model *m, double loss, const hyperparams *h, size_t epoch) {
-    if (isfinite(loss) && all_finite(&m->net)) return;
+    if (isfinite(loss) && all_finite(m)) return;
     fail(EXIT_DIVERGED,
          "training diverged in epoch %zu: the loss or a parameter is no longer finite; "
          "lower lr (now %g) or scale the data down",
@@ -170,30 +154,35 @@ static void split_holdout(const dataset *data, const hyperparams *h, sample_set 
     split(data->count, data->count < h->holdout_from ? 0 : h->holdout, train_set, holdout_set);
 }
 
-static void scale_delta(float *now, const float *before, size_t count, float scale) {
-    for (size_t i = 0; i < count; i++) now[i] = before[i] + scale * (now[i] - before[i]);
+/* Running statistics are not scaled: they estimate the data, whatever the number of steps. */
+static void scale_update(model *m, float scale) {
+    FOR_EACH_TENSOR(t, m) {
+        float *now = t->state->values;
+        for (size_t i = 0; t->role == GRAPH_TRAINED && i < t->size; i++) {
+            now[i] = t->initial[i] + scale * (now[i] - t->initial[i]);
+        }
+    }
 }
 
-static void scale_update(network *net, float scale) {
-    for (size_t i = 0; i < net->depth; i++) {
-        layer *l = &net->layers[i];
-        size_t count = l->padded_inputs * l->padded_outputs;
-        scale_delta(l->weights.values, l->base_weights, count, scale);
-        scale_delta(l->bias.values, l->base_bias, l->padded_outputs, scale);
-    }
+/* Batch normalization cannot use a last batch of one sample, so each epoch leaves that out. */
+static size_t samples_per_epoch(const model *m, size_t count, size_t batch_size) {
+    return has_batch_norm(m) && count > batch_size && count % batch_size == 1 ? count - 1 : count;
 }
 
 training_result train(model *m, const dataset *data, const hyperparams *h, uint64_t seed) {
     sample_set train_set, holdout_set;
     split_holdout(data, h, &train_set, &holdout_set);
+    size_t batch_size = h->batch_size < train_set.count ? h->batch_size : train_set.count;
+    check_training_memory(m, h, batch_size);
     training_result result = {0};
-    if (holdout_set.count > 0) result.base = evaluate_samples(m, data, &holdout_set);
+    if (holdout_set.count > 0) result.base = evaluate_samples(m, data, &holdout_set, h);
     /* An extreme sample can overflow the loss, and JSON cannot represent NaN or infinity. */
     if (!isfinite(result.base.loss)) result.base = (metrics){0};
-    sgd_config rule = prepare_optimizer(&m->net, h);
-    size_t batch_size = h->batch_size < train_set.count ? h->batch_size : train_set.count;
-    workspace w = make_workspace(&m->net, batch_size, true);
-    size_t batches = (train_set.count + batch_size - 1) / batch_size;
+    optimizer o = prepare_optimizer(m, h);
+    runner r = open_runner(m, data, batch_size, GRAPH_TRAINING);
+    r.seed = seed;
+    size_t per_epoch = samples_per_epoch(m, train_set.count, batch_size);
+    size_t batches = (per_epoch + batch_size - 1) / batch_size;
     size_t epochs = h->steps ? (h->steps + batches - 1) / batches : h->epochs;
     size_t report_every = h->steps ? (epochs + REPORTS - 1) / REPORTS : 1;
     float steps = h->steps ? (float)h->steps * h->update_scale : (float)(batches * epochs);
@@ -201,38 +190,43 @@ training_result train(model *m, const dataset *data, const hyperparams *h, uint6
     scaffold_state scaffold = {.steps = 0};
     bool uses_scaffold = h->scaffold > 0 && has_persistent_storage();
     if (uses_scaffold) scaffold = apply_scaffold(m, h->scaffold, steps);
-    checkpoint saved = open_checkpoint(&m->net, data, h, epochs);
+    checkpoint saved = open_checkpoint(m, data, h, epochs);
     size_t done = resume_checkpoint(&saved);
     for (size_t epoch = 1; epoch <= epochs; epoch++) {
         /* Shuffle for completed epochs too, because each permutation builds on the previous one. */
         shuffle(train_set.order, train_set.count, &seed);
-        if (epoch <= done) continue;
-        sample_set taken = train_set;
+        sample_set taken = {train_set.order, per_epoch};
         /* The partial epoch comes first, so that the last epoch's metrics cover all samples. */
         if (epoch == 1 && h->steps % batches != 0) taken.count = h->steps % batches * batch_size;
-        result.last = mean(run_epoch(m, &w, data, &taken, batch_size, &rule), data);
+        if (epoch <= done) {
+            o.steps += (taken.count + batch_size - 1) / batch_size;
+            continue;
+        }
+        result.last = mean(run_epoch(&r, &taken, &o), data);
         check_finite(m, result.last.loss, h, epoch);
         if (epoch % report_every != 0 && epoch < epochs) continue;
         if (epoch < epochs) save_checkpoint_if_due(&saved, epoch);
         report_epoch(result.last, epoch, epochs);
     }
+    close_runner(&r);
     result.last.num_samples = train_set.count; /* the weight, even after a partial epoch */
     /* Every device reports the same names, whatever its size: a secure sum would reveal a metric
      * that only one device has. A JSON update keeps its two metrics. */
     if (m->format == SAFETENSORS) {
-        count_labels(&result.last, m, data, &train_set, MAX_TRAINING_CLASS_SHARES);
+        count_labels(&result.last, data, &train_set, MAX_TRAINING_CLASS_SHARES);
     }
     result.steps = h->steps;
     if (h->update_scale != 1) {
-        scale_update(&m->net, h->update_scale);
+        scale_update(m, h->update_scale);
         check_finite(m, result.last.loss, h, epochs);
     }
     if (uses_scaffold) save_scaffold_state(&scaffold, m);
     return result;
 }
 
-static metrics evaluate_or_fail(model *m, const dataset *data, const sample_set *s) {
-    metrics result = evaluate_samples(m, data, s);
+static metrics evaluate_or_fail(model *m, const dataset *data, const sample_set *s,
+                                const hyperparams *h) {
+    metrics result = evaluate_samples(m, data, s, h);
     if (!isfinite(result.loss)) {
         fail(EXIT_DIVERGED,
              "the loss is not finite: the model's scores overflow float32 on this data");
@@ -240,14 +234,14 @@ static metrics evaluate_or_fail(model *m, const dataset *data, const sample_set 
     return result;
 }
 
-metrics evaluate(model *m, const dataset *data) {
+metrics evaluate(model *m, const dataset *data, const hyperparams *h) {
     sample_set all = new_sample_set(data->count);
     add_range(&all, 0, data->count);
-    return evaluate_or_fail(m, data, &all);
+    return evaluate_or_fail(m, data, &all, h);
 }
 
 metrics evaluate_held_out(model *m, const dataset *data, const hyperparams *h) {
     sample_set train_set, holdout_set;
     split_holdout(data, h, &train_set, &holdout_set);
-    return holdout_set.count == 0 ? (metrics){0} : evaluate_or_fail(m, data, &holdout_set);
+    return holdout_set.count == 0 ? (metrics){0} : evaluate_or_fail(m, data, &holdout_set, h);
 }

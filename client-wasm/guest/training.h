@@ -11,7 +11,7 @@ typedef struct {
 } named_value;
 
 typedef struct {
-    double loss; /* mean per sample: cross-entropy in nats, or the squared error after scaling */
+    double loss; /* mean per target: cross-entropy in nats, or the squared error after scaling */
     const char *score_name; /* "accuracy", "mae", or NULL if samples were only counted */
     double score_value; /* accuracy from 0 to 1, or mean absolute error in the label's unit */
     size_t num_samples;
@@ -39,14 +39,11 @@ typedef struct {
 
 sample_set new_sample_set(size_t capacity);
 
-/* Allocates the optimizer's state and returns its configuration. */
-sgd_config prepare_optimizer(network *net, const hyperparams *h);
-
-/* Trains `m` in place with minibatch SGD, excluding the holdout set. Prints one line per epoch, or
+/* Trains `m` in place on minibatches, excluding the holdout set. Prints one line per epoch, or
  * at most about 100 lines if `steps` is set. Fails if training diverges. */
 training_result train(model *m, const dataset *data, const hyperparams *h, uint64_t seed);
 
-metrics evaluate(model *m, const dataset *data);
+metrics evaluate(model *m, const dataset *data, const hyperparams *h);
 
 /* Evaluates on the holdout set. Returns zeros if that is empty. */
 metrics evaluate_held_out(model *m, const dataset *data, const hyperparams *h);

@@ -4,8 +4,8 @@
 #include <string.h>
 
 #include "model_json.h"
-#include "model_safetensors.h"
 #include "text.h"
+#include "update_tensors.h"
 
 static const char update_path[] = OUT_DIR "/update";
 static const char temporary_path[] = OUT_DIR "/update.tmp";
