@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import click
-from roost.cli.commands import model_storage
+from roost.cli.commands import model_storage, model_torch
 from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, output_option, with_broker_options
@@ -79,6 +79,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     cls=SectionedCommand,
     sections={
         "Model": "--name --arch --layers --type --hidden --seed",
+        **model_torch.SECTION,
         "From the devices' tables": "--data --participants --sum-of --min-category-rows",
         "From a sample table": "--table --label --predict --leave-out --words --exact-words",
         **TABLE_FORMAT_SECTIONS,
@@ -109,6 +110,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     help="Column to predict, with --table.",
 )
 @sample_options
+@model_torch.options
 @click.option(
     "--sum-of",
     type=click.IntRange(MIN_SUM_DEVICES, MAX_SUM_DEVICES),
@@ -137,7 +139,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     help="With --data or --table, the size of each hidden layer, or 0 for none.",
 )
 @click.option(
-    "--seed", type=click.IntRange(min=0), default=0, help="Seed for an MLP's initial weights."
+    "--seed", type=click.IntRange(min=0), default=0, help="Seed for the initial weights."
 )
 @click.option(
     "--type",
@@ -166,12 +168,15 @@ def init(  # noqa: PLR0913 - an option each
 ) -> int:
     """Create a model and publish it as version 0.
 
-    Define it with --arch and --layers, or derive it from --data or --table. An MLP is a safetensors
-    file with Glorot-uniform weights. A linear model has two layers and is the JSON object
-    {"w","b"}, initialized to zero.
+    Define it with --arch and --layers, derive it from --data or --table, or convert a PyTorch
+    module with --torch. An MLP is a safetensors file with Glorot-uniform weights. A linear model
+    has two layers and is the JSON object {"w","b"}, initialized to zero.
     """
     _check_name(name)
+    conversion = model_torch.pop_options(sample)
     _check_sources(table, mount, sum_of, min_category_rows, sample)
+    if conversion:
+        return model_torch.init(call, name, seed, **conversion)
     if table is not None:
         if arch is not None or layers is not None or participants is not None:
             raise UsageError("--table defines the model; omit --arch, --layers and --participants")

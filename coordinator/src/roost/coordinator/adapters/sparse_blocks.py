@@ -1,6 +1,6 @@
 """Blockwise reading of a top-k sparsified update."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 import numpy as np
@@ -18,11 +18,11 @@ Fill = Callable[[memoryview, int], None]
 class SparseBlockReader:
     """A block reader for one sparse update. Sequential reads are fast, and any order is correct."""
 
-    def __init__(self, tensors: tuple[SparseTensor, ...], fill: Fill) -> None:
+    def __init__(self, tensors: Mapping[int, SparseTensor], fill: Fill) -> None:
         """Create a reader positioned before the first block.
 
         Args:
-            tensors: The location of each tensor's deltas in the file.
+            tensors: The location of each sparse tensor's deltas in the file, by tensor index.
             fill: Reads from the update's file.
         """
         self._tensors, self._fill = tensors, fill

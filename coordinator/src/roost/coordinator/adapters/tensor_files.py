@@ -16,7 +16,7 @@ from roost.coordinator.core.weighted_average import Floats
 from roost.protocol.round.floats import max_finite, max_magnitude, round_to, to_floats
 from roost.protocol.round.non_trainable import declared_non_trainable
 from roost.protocol.round.refusals import NOT_FINITE
-from roost.protocol.round.sparse_updates import SparseTensor, is_sparse, sparse_tensors
+from roost.protocol.round.sparse_updates import SparseTensor, sparse_tensors
 from roost.protocol.round.tensorfile import (
     DIFFERENCES,
     QUANTIZED_DTYPE,
@@ -45,7 +45,7 @@ class _Source:
     starts: tuple[int, ...]
     scales: Mapping[int, np.float32]
     is_difference: bool
-    sparse: tuple[SparseTensor, ...]
+    sparse: Mapping[int, SparseTensor]
     non_trainable: frozenset[str] | None
 
 
@@ -164,7 +164,7 @@ class UpdateBlockReader:
         return np.multiply(step, late.share, dtype=np.float64)
 
     def _read_values(self, source: _Source, tensor: int, start: int, stop: int) -> Array:
-        if source.sparse:
+        if tensor in source.sparse:
             return self._sparse[source.path].read(tensor, start, stop)
         dtype = np.dtype(source.dtypes[tensor])
         view = memoryview(self._bytes)[: (stop - start) * dtype.itemsize]
@@ -211,7 +211,7 @@ def _source(path: Path) -> _Source:
             if entry.dtype == QUANTIZED_DTYPE
         },
         layout.metadata.get(DIFFERENCES) == "true",
-        sparse_tensors(layout) if is_sparse(layout) else (),
+        sparse_tensors(layout),
         declared_non_trainable(layout.metadata),
     )
 

@@ -16,6 +16,7 @@ from roost.client.ids import require_id
 from roost.client.model_storage import delete_model, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.inference import Prediction, predict
+from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import find_version, publish_new_model, roll_back
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.privacy_notices import log_notice
@@ -34,6 +35,7 @@ from roost.tables import PredictionType, PublicColumns, ReadOptions, read_sample
 from roost.tables.public_columns import COLUMNS_KEY
 
 if TYPE_CHECKING:
+    import torch
     from pandas import DataFrame
 
 _COLUMNS: Mapping[str, Callable[[ModelVersion], object]] = {
@@ -145,6 +147,41 @@ class Models:
             return publish_new_model(
                 wire, name, model_from_sample(columns, hidden, seed), RESPONSE_TIMEOUT_S
             )
+
+    def init_from_torch(  # noqa: PLR0913 - the options of `roost model init --torch`
+        self,
+        module: torch.nn.Module | str,
+        example: Array | torch.Tensor | str | Path,
+        *,
+        loss: str,
+        name: str = DEFAULT_MODEL_NAME,
+        weights: str | Path | None = None,
+        ignore_index: int = IGNORE_INDEX,
+        seed: int = 0,
+    ) -> ModelVersion:
+        """Convert a PyTorch module for the training guest, and publish it as version 0.
+
+        Before publishing, this trains one step in both PyTorch and the guest, and compares them.
+
+        Args:
+            module: The module with its current weights, which is not modified; or `FILE.py:NAME`.
+            example: A batch of inputs, or a .npy file with one. It is not published.
+            loss: `cross_entropy`, `nll`, `mse`, `l1`, `bce` or `bce_with_logits`.
+            name: The name of the new model.
+            weights: A file with a pretrained `state_dict`: safetensors, or from `torch.save`.
+            ignore_index: The label that `cross_entropy` and `nll` skip.
+            seed: The seed of the random weights, if `module` names a file.
+
+        Raises:
+            UsageError: If the module cannot be converted, or the guest's results differ.
+            RoostError: If the name is taken.
+        """
+        _check_new_model(name, ())
+        model = model_from_torch(
+            module, example, loss, weights=weights, ignore_index=ignore_index, seed=seed
+        )
+        with self._connect() as wire:
+            return publish_new_model(wire, name, model, RESPONSE_TIMEOUT_S)
 
     def init_from_devices(
         self,

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 from roost.client.errors import RoostError, UsageError
+from roost.client.modeling.graph_models import GRAPH
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
 from roost.protocol.round.model import Model, ModelFormat, parse_model
@@ -81,7 +82,7 @@ def check_guest_can_train(wire: BrokerConnection, model_uri: str) -> Mapping[str
         return None
     model = parse_model(wire.fetch(version.topic, _FETCH_TIMEOUT_S))
     foreign = next((name for name in model.tensors if not _GUEST_TENSOR_NAME.fullmatch(name)), None)
-    if foreign is not None:
+    if foreign is not None and version.architecture != GRAPH:
         raise UsageError(
             f"{version.topic} is a script's model (it has a tensor {foreign!r}), which the "
             "built-in training guest cannot train: choose another --model, or train it with its "

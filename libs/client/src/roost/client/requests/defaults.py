@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar
 
 from roost.client.errors import UsageError
 from roost.client.ids import require_id
+from roost.client.modeling.graph_models import GRAPH, check_graph_allows_dp
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.mqtt.connection import BrokerConnection, image_reference, list_retained
 from roost.client.requests.differential_privacy import calibrate_hyperparams, check_epsilon
@@ -34,7 +35,7 @@ from roost.client.state.service_faults import Notify
 from roost.client_wasm import guest_digest
 from roost.protocol.round import feature_compatibility
 from roost.protocol.round.device_speeds import find_step_budget_error
-from roost.protocol.round.feature_compatibility import Features
+from roost.protocol.round.feature_compatibility import Feature, Features
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     MAX_RESERVE,
@@ -91,10 +92,16 @@ def apply_defaults(
     chosen = resolve_labels(wire, given)
     ensure_program_model(wire, chosen)
     filled = fill_round_defaults(wire, chosen)
+    base = find_base_version(wire, str(filled["model_uri"]))
+    is_graph = base is not None and base.architecture == GRAPH
     if "task_wasm_image" not in given:
-        filled = add_fallback_guest_images(filled, list_retained(wire, PRESENCE, Presence), tell)
+        cards = list_retained(wire, PRESENCE, Presence)
+        filled = add_fallback_guest_images(filled, cards, tell, is_graph=is_graph)
     guest_trains = given.get("task_wasm_image", default_image()) == default_image()
-    if not model_is_checked and guest_trains:
+    if base is not None and is_graph:
+        if Feature.DP in feature_compatibility.request_features(filled):
+            check_graph_allows_dp(check_guest_can_train(wire, base.topic) or {}, base.topic)
+    elif not model_is_checked and guest_trains:
         check_guest_can_train(wire, unquantized_topic(str(filled["model_uri"])))
     filled = apply_time_budget(wire, filled)
     image = str(filled["task_wasm_image"])

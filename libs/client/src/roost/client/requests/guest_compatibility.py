@@ -32,6 +32,7 @@ class GuestFeature(StrEnum):
     SECURE_AGGREGATION = "secure aggregation"
     DIFFERENTIAL_PRIVACY = "differential privacy"
     STEPS = "--work"
+    GRAPHS = "models converted from PyTorch"
 
 
 @dataclass(frozen=True)
@@ -96,7 +97,11 @@ def is_training_guest(images: str) -> bool:
 
 
 def add_fallback_guest_images(
-    request: dict[str, Any], cards: Iterable[Presence], tell: Callable[[str], object] | None = None
+    request: dict[str, Any],
+    cards: Iterable[Presence],
+    tell: Callable[[str], object] | None = None,
+    *,
+    is_graph: bool = False,
 ) -> dict[str, Any]:
     """Add training guests of earlier releases as fallbacks if a device may refuse the default one.
 
@@ -104,6 +109,7 @@ def add_fallback_guest_images(
         request: With its image, model, participants and quorum filled in.
         cards: The presences of all proplets.
         tell: Receives a warning if the request can succeed without a device that lacks a feature.
+        is_graph: Whether the model is a graph.
 
     Raises:
         UsageError: If the request needs a device whose owner allows only guests that lack one of
@@ -118,7 +124,11 @@ def add_fallback_guest_images(
     ):
         return request  # Validation reports this.
     mount, current = str(hyperparams.get("dataset", "train")), image_reference(guest_digest())
-    lacking = {image: _unsupported(request, can) for image, can in earlier_guest_images().items()}
+    needed = [*([GuestFeature.GRAPHS] if is_graph else []), *_features(request)]
+    lacking = {
+        image: _unsupported(needed, hyperparams, can)
+        for image, can in earlier_guest_images().items()
+    }
     usable = [image for image, missing in lacking.items() if not missing]
     names = [*participants, *reserve, request.get("test_on")]
     devices = [card for card in cards if card.proplet_id in names]
@@ -156,10 +166,12 @@ def _join_images(images: list[str]) -> str:
     return " ".join(images[:MAX_IMAGES])
 
 
-def _unsupported(request: Mapping[str, Any], abilities: GuestCapabilities) -> list[str]:
+def _unsupported(
+    needed: Iterable[GuestFeature], hyperparams: Mapping[str, Any], abilities: GuestCapabilities
+) -> list[str]:
     """Return the names of everything in a request that a guest does not support."""
-    features = [str(needed) for needed in _features(request) if needed not in abilities.features]
-    unknown = request.get("hyperparams", {}).keys() - abilities.hyperparams
+    features = [str(feature) for feature in needed if feature not in abilities.features]
+    unknown = hyperparams.keys() - abilities.hyperparams
     return features or [f"the hyperparameter {name}" for name in sorted(unknown)]
 
 

@@ -2,7 +2,8 @@
 
 Each tensor is a list of I8 pairs: the distance from the previous delta's index, and the quantized
 value. A delta therefore takes two bytes and can be up to 127 positions after the previous one.
-Longer gaps are bridged with deltas of 0.
+Longer gaps are bridged with deltas of 0. An otherwise dense update may hold a frozen tensor as a
+list without any pairs.
 """
 
 import math
@@ -48,19 +49,14 @@ class SparseTensor:
     scale: np.float32
 
 
-def is_sparse(layout: SafetensorsLayout) -> bool:
-    """Return whether a file is a sparse update."""
-    return any(name.startswith(SHAPE_PREFIX) for name in layout.metadata)
-
-
 def check_sparse(content: Buffer, layout: SafetensorsLayout) -> None:
     """Check that a sparse update's indices ascend and are in range.
 
     Raises:
         RejectedError: If the file is malformed (bad_model).
     """
-    for entry, tensor in zip(layout.entries, sparse_tensors(layout), strict=True):
-        distances = view(content, entry)[:, 0]
+    for index, tensor in sparse_tensors(layout).items():
+        distances = view(content, layout.entries[index])[:, 0]
         ascending = not tensor.pairs or distances.min() > 0
         if not ascending or distances.sum(dtype=np.int64) > math.prod(tensor.shape):
             raise RejectedError(
@@ -69,24 +65,28 @@ def check_sparse(content: Buffer, layout: SafetensorsLayout) -> None:
             )
 
 
-def sparse_tensors(layout: SafetensorsLayout) -> tuple[SparseTensor, ...]:
-    """Return the tensors of a sparse update in name order.
+def sparse_tensors(layout: SafetensorsLayout) -> dict[int, SparseTensor]:
+    """Return an update's sparse tensors, by their index in the layout.
 
     Raises:
         RejectedError: If the metadata or a tensor is malformed (bad_model).
     """
+    if not any(name.startswith(SHAPE_PREFIX) for name in layout.metadata):
+        return {}
     if layout.metadata.get(DIFFERENCES) != "true":
         raise RejectedError(
             BAD_MODEL, "a sparse update must be marked as differences in its metadata"
         )
-    tensors = []
-    for entry in layout.entries:
+    named = {i: e for i, e in enumerate(layout.entries) if SHAPE_PREFIX + e.name in layout.metadata}
+    has_only_frozen = named and all(entry.size == 0 for entry in named.values())
+    tensors = {}
+    for index, entry in named.items() if has_only_frozen else enumerate(layout.entries):
         pairs = entry.shape[0] if entry.shape[1:] == (_PAIR,) else None
         if entry.dtype != UPDATE_DTYPES["I8"] or pairs is None:
             raise RejectedError(BAD_MODEL, f"tensor '{entry.name}' is not a list of I8 pairs")
         shape, scale = _shape(layout, entry.name), quantization_scale_of(layout, entry.name)
-        tensors.append(SparseTensor(entry.name, shape, entry.start, pairs, scale))
-    return tuple(tensors)
+        tensors[index] = SparseTensor(entry.name, shape, entry.start, pairs, scale)
+    return tensors
 
 
 def _shape(layout: SafetensorsLayout, name: str) -> tuple[int, ...]:

@@ -24,7 +24,7 @@ from roost.protocol.round.model import (
 )
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.refusals import BAD_MODEL, BAD_UPDATE
-from roost.protocol.round.sparse_updates import check_sparse, is_sparse, sparse_tensors
+from roost.protocol.round.sparse_updates import check_sparse, sparse_tensors
 from roost.protocol.round.tensorfile import (
     QUANTIZED_DTYPE,
     UPDATE_DTYPES,
@@ -87,7 +87,7 @@ class Update:
             stay as they were sent, usually as a view of the payload.
         layout: The location of each tensor in ``file``.
         is_private: Whether the update claims to have been trained with the requested DP noise.
-        magnitudes: The largest absolute value of each tensor, by name. Empty if it is sparse.
+        magnitudes: The largest absolute value of each dense tensor, by name.
     """
 
     round_id: str
@@ -106,9 +106,11 @@ class Update:
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
         """The name and shape of each tensor, in name order."""
-        sparse = is_sparse(self.layout)
-        tensors = sparse_tensors(self.layout) if sparse else self.layout.entries
-        return tuple((tensor.name, tensor.shape) for tensor in tensors)
+        sparse = sparse_tensors(self.layout)
+        return tuple(
+            (entry.name, sparse[index].shape if index in sparse else entry.shape)
+            for index, entry in enumerate(self.layout.entries)
+        )
 
 
 def parse_update(payload: bytes | memoryview) -> Update:
@@ -220,11 +222,11 @@ def _file(content: object) -> tuple[ModelFormat, Buffer]:
 
 def _check_values(file: Buffer, layout: SafetensorsLayout) -> dict[str, float]:
     """Validate an update's values, and return the largest magnitude of each dense tensor."""
-    if is_sparse(layout):
-        check_sparse(file, layout)
-        return {}
-    magnitudes = {}
-    for entry in layout.entries:
+    check_sparse(file, layout)
+    magnitudes, sparse = {}, sparse_tensors(layout)
+    for index, entry in enumerate(layout.entries):
+        if index in sparse:
+            continue
         magnitudes[entry.name] = check_finite(entry.name, view(file, entry), MAX_MAGNITUDE)
         if entry.dtype == QUANTIZED_DTYPE:
             magnitudes[entry.name] *= float(quantization_scale_of(layout, entry.name))

@@ -1,0 +1,80 @@
+"""The options of `roost model init` that convert a PyTorch module."""
+
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from click.core import ParameterSource
+from roost.cli.errors import UsageError
+from roost.cli.options import CommandContext, combine_options
+from roost.client.modeling.torch_graph.converted import LOSSES
+from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
+from roost.client.models import publish_new_model, require_unused_name
+
+SECTION: Final = {"From a PyTorch module": "--torch --example --loss --weights --ignore-index"}
+_NAMES: Final = ("torch", "example", "loss", "weights", "ignore_index")
+_OTHER_SOURCES: Final = ("arch", "layers", "mount", "table", "participants", "hidden", "kind")
+
+options = combine_options(
+    click.option(
+        "--torch",
+        metavar="FILE.py:NAME",
+        help="Convert a PyTorch module, so that devices train it without PyTorch. NAME is a "
+        "module, or a class or function that returns one when called without arguments.",
+    ),
+    click.option(
+        "--example",
+        type=click.Path(path_type=Path),
+        metavar="FILE.npy",
+        help="A batch of inputs, which sets their shape and type. It is not published.",
+    ),
+    click.option("--loss", type=click.Choice(LOSSES), help="Loss function to train with."),
+    click.option(
+        "--weights",
+        type=click.Path(path_type=Path),
+        metavar="FILE",
+        help="Pretrained weights: a state_dict saved as safetensors or with torch.save.",
+    ),
+    click.option(
+        "--ignore-index",
+        type=int,
+        metavar="LABEL",
+        show_default=str(IGNORE_INDEX),
+        help="Label that cross_entropy and nll skip, such as padding.",
+    ),
+)
+
+
+def pop_options(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Remove this module's options from a command's arguments, and return those that were given.
+
+    Raises:
+        UsageError: If they are incomplete, or combined with another source of the model.
+    """
+    given = {name: value for name in _NAMES if (value := arguments.pop(name)) is not None}
+    if not given:
+        return given
+    if "torch" not in given:
+        raise UsageError(f"--{next(iter(given)).replace('_', '-')} needs --torch FILE.py:NAME")
+    if not {"example", "loss"} <= given.keys():
+        raise UsageError("--torch needs --example FILE.npy and --loss, such as cross_entropy")
+    context = click.get_current_context()
+    for option in context.command.params:
+        source = context.get_parameter_source(option.name or "")
+        if option.name in _OTHER_SOURCES and source is ParameterSource.COMMANDLINE:
+            raise UsageError(f"--torch defines the model; omit {option.opts[0]}")
+    return given
+
+
+def init(call: CommandContext, name: str, seed: int, *, torch: str, **conversion: Any) -> int:
+    """Convert the module, publish it as version 0 of `name`, and return the exit code."""
+    with call.connect() as connection:
+        require_unused_name(connection, name)  # before the conversion, which is slow
+    model = model_from_torch(torch, seed=seed, **conversion)
+    call.out.note("the training guest matches PyTorch in evaluation and after one training step")
+    with call.connect() as connection:
+        version = publish_new_model(connection, name, model, call.timeout_s)
+    call.out.result(
+        version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
+    )
+    return 0
