@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "e94ef9ecb69135703c9f5702d31782901bda0aa3fe2f7ebf141b1e5f5ca50e33";
+    return "7fa38fadb60c7d9aa1c09d23e1679b2bdd9278ca0714829d2b0c5aed98a35610";
 }
