@@ -68,6 +68,7 @@ nav:
   - Guides:
       - Training:
           - guides/training/experiments.md
+          - guides/training/pytorch-on-devices.md
           - guides/training/scripts.md
           - guides/training/converting.md
           - guides/training/simulation.md

@@ -314,10 +314,10 @@ def test_ids_are_required_and_bounded(name: str, value: str | None) -> None:
     assert_refused(run(Job(GOOD_JSON, GOOD_DATA, env=env)), name)
 
 
-@pytest.mark.parametrize("argv", [["predict"], ["train", "now"], ["evaluate", "all", "now"]])
+@pytest.mark.parametrize("argv", [["forecast"], ["train", "now"], ["evaluate", "all", "now"]])
 def test_unknown_arguments_are_refused(argv: list[str]) -> None:
     """Only train and evaluate exist."""
-    assert_refused(run(Job(GOOD_JSON, GOOD_DATA, argv=argv)), "train, evaluate or describe")
+    assert_refused(run(Job(GOOD_JSON, GOOD_DATA, argv=argv)), "evaluate, predict or describe")
     argv = ["evaluate", "some"]
     assert_refused(run(Job(GOOD_JSON, GOOD_DATA, argv=argv)), "all or held_out")
 

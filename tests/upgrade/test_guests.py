@@ -102,3 +102,11 @@ def test_a_device_that_the_quorum_can_spare_is_only_a_warning():
     add_fallback_guest_images(request, [card("a"), card("b", SECOND)], warnings.append)
     assert len(warnings) == 1
     assert warnings[0].startswith("warning: b lets only an earlier training guest")
+
+
+def test_a_graph_model_needs_the_current_guest():
+    """GUEST-080."""
+    offline = [card("a"), card("b", status=PresenceStatus.OFFLINE)]
+    assert add_fallback_guest_images(REQUEST, offline, is_graph=True) == REQUEST
+    with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
+        add_fallback_guest_images(REQUEST, [card("a"), card("b", EARLIER[0])], is_graph=True)

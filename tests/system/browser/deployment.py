@@ -126,9 +126,13 @@ class Deployment:
         schema, _ = merge_schemas({"": import_table(file, folder / "data", label).description()})
         tensors = init_mlp([schema.sizes[0], 8, schema.sizes[1]], 1)
         told = {"architecture": "mlp", "schema": schema.to_json()}
-        about = ModelLabel(name=name, publish_id=name, digest=digest(tensors))
-        form = ModelFormat.SAFETENSORS
-        payload = encode_model(Model(form, tensors, with_label(form, told, about)))
+        self.publish_model(name, Model(ModelFormat.SAFETENSORS, tensors, told))
+
+    def publish_model(self, name: str, model: Model) -> None:
+        """Publish a model as version 0."""
+        label = ModelLabel(name=name, publish_id=name, digest=digest(model.tensors))
+        metadata = with_label(model.form, model.metadata, label)
+        payload = encode_model(Model(model.form, model.tensors, metadata))
         self.operator.publish("fl/models/publish", payload)
         self.operator.wait("fl/models/index", lambda said: name in said["models"])
 

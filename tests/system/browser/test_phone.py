@@ -7,6 +7,7 @@ from typing import Any
 
 import httpx
 import pytest
+from roost.protocol.round.model import parse_model
 from roost.protocol.task.request import TaskRequest
 
 from .conftest import Phone
@@ -84,6 +85,21 @@ def test_a_round_together(phone: Phone) -> None:
     phone.browser.when("document.querySelector('[data-outcome=\"sent\"]') !== null")
     assert update == on_a_proplet(phone, order)
     assert_base_is_measured(outcome, json.loads(update))
+
+
+def test_a_graph_model_gives_the_bytes_of_wasmtime(phone: Phone) -> None:
+    """It has a convolution, an LSTM, attention, dropout and a frozen layer (GUEST-088)."""
+    site, device, name = phone.site, phone.device, f"graph-{phone.device}"
+    file = Path(__file__).parents[2] / "client_wasm/sampler.safetensors"
+    site.publish_model(name, parse_model(file.read_bytes()))
+    phone.plug_in()
+    hyperparams = {"epochs": 2, "optimizer": "adamw", "max_grad_norm": 0.5, "seed": 1}
+    devices = [LINUX[0], device]
+    site.start_round(name, devices, model_uri=f"fl/models/{name}_v0", hyperparams=hyperparams)
+    wasmtime, browser = (site.operator.wait_bytes(f"fl/rounds/{name}/updates/{d}") for d in devices)
+    outcome = site.operator.wait(f"fl/rounds/{name}/complete")
+    assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
+    assert browser == wasmtime
 
 
 def assert_base_is_measured(outcome: Any, update: Any) -> None:

@@ -74,6 +74,23 @@ final class ProgramTests: XCTestCase {
         XCTAssertEqual(FileManager.default.files(in: fixture.folder.appendingPathComponent("phone/work")), [])
     }
 
+    /// tests/client_wasm/test_graph_models.py checks that Wasmtime gives this digest (GUEST-088).
+    func testAGraphGivesTheBytesOfWasmtime() async throws {
+        var fixture = try Fixture(folder: makeFolder())
+        fixture.model = try Data(contentsOf: repository.appendingPathComponent("tests/client_wasm/sampler.safetensors"))
+        let samples = (0..<20).map { (i: Int) -> [Float] in [Float(i % 5), Float(i % 3), Float(i % 7)] }
+        try Dataset(samples: samples, labels: (0..<20).map { $0 % 2 })
+            .write(to: fixture.folder.appendingPathComponent("train"))
+        let task = try fixture.task(
+            settings: #"{"epochs": 2, "batch_size": 6, "optimizer": "adamw", "max_grad_norm": 0.5}"#)
+        let (outcome, _) = try await fixture.run(task)
+        XCTAssertEqual([outcome.message, outcome.errorTail], [nil, nil])
+        _ = try await fixture.runner.upload(task)
+        XCTAssertEqual(
+            Crypto.sha256(try XCTUnwrap(fixture.uploaded.value["update"])).hex,
+            "GRAPHDIGEST")
+    }
+
     func testItsExitEndsTheRunAndNotTheApp() async throws {
         let fixture = try Fixture(folder: makeFolder())
         let (outcome, _) = try await fixture.run(fixture.task(settings: #"{"dataset": "secret"}"#))

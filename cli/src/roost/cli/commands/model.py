@@ -138,9 +138,7 @@ _name_option = click.option("--name", default=DEFAULT_MODEL_NAME, help="Name of 
     metavar="16,8",
     help="With --data or --table, the size of each hidden layer, or 0 for none.",
 )
-@click.option(
-    "--seed", type=click.IntRange(min=0), default=0, help="Seed for the initial weights."
-)
+@click.option("--seed", type=click.IntRange(min=0), default=0, help="Seed for the initial weights.")
 @click.option(
     "--type",
     "kind",

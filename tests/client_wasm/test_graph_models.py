@@ -1,0 +1,217 @@
+"""The guest's training features on a graph model. These tests need no PyTorch."""
+
+import hashlib
+import json
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+from runpy import run_path
+
+import numpy as np
+import pytest
+import safetensors.numpy
+from roost.client.errors import UsageError
+from roost.client.modeling.graph_models import check_graph_allows_dp
+from roost.coordinator.adapters.aggregation import aggregate_updates
+from roost.protocol.round.model import Model, encode_model, parse_model
+from roost.protocol.round.quantization import quantize_model
+from roost.protocol.round.secure_aggregation_total import read_total, total_to_deltas
+from roost.protocol.round.tensorfile import read_layout
+from roost.protocol.round.update import parse_update
+
+from .runner import IDS, Job, mount, npy, random_layers, run, safetensors_model
+from .test_hostile import RESOURCES, assert_refused
+
+ROOT = Path(__file__).parents[2]
+MODEL = Path(__file__).with_name("sampler.safetensors").read_bytes()
+BASE = parse_model(MODEL).tensors
+FROZEN = [name for name in BASE if name.startswith("frozen.")]
+STATISTICS = [name for name in BASE if "running_" in name]
+TRAINED = [name for name in BASE if name not in (*FROZEN, *STATISTICS)]
+X = np.random.default_rng(0).normal(size=(41, 3)).astype("f4")
+Y = (X.sum(1) > 0).astype("i8")
+SETTINGS = {"epochs": 3, "batch_size": 8, "seed": 1}
+JOB = Job(MODEL, mount(X, Y), SETTINGS)
+DP_SGD = {"noise": 1, "rate": 0.5, "steps": 2, "clip": 1, "count_noise": 1}
+
+
+def changed(hyperparams=(), job=JOB, **env):
+    return replace(job, hyperparams={**job.hyperparams, **dict(hyperparams)}, env={**IDS, **env})
+
+
+def deltas(job, folder):
+    """Return the change in each tensor after the coordinator aggregates the job's update."""
+    outcome = run(job)
+    assert outcome.code == 0, outcome.stderr
+    update = parse_update(outcome.files["update"])
+    assert dict(update.shapes) == {name: tensor.shape for name, tensor in BASE.items()}
+    base, sent, result = folder / "base", folder / "update", folder / "result"
+    base.write_bytes(MODEL)
+    sent.write_bytes(update.file)
+    aggregate_updates([sent], [update.num_samples], read_layout(MODEL), result, origin=base)
+    return {name: new - BASE[name] for name, new in safetensors.numpy.load_file(result).items()}
+
+
+def flat(tensors, names=TRAINED):
+    return np.concatenate([tensors[name].ravel() for name in names])
+
+
+def test_training_lowers_the_loss():
+    """The last batch has one sample, which batch normalization cannot use (GUEST-080)."""
+    events = run(changed({"epochs": 20, "optimizer": "adamw", "lr": 0.02})).events
+    assert events[-1]["loss"] < events[0]["loss"] / 2
+    assert events[-1]["num_samples"] == len(X) - 1
+
+
+@pytest.mark.parametrize(("kind", "error"), [("F32", 0), ("F16", 1e-3), ("I8", 1e-2)])
+def test_frozen_tensors_are_neither_trained_nor_sent(kind, error, tmp_path):
+    """GUEST-081, GUEST-082, UPDATE-013."""
+    job = changed(UPDATE_TYPE=kind)
+    sent = safetensors.numpy.load(run(job).update["update"])
+    assert [sent[name].size for name in FROZEN] == [0, 0]
+    exact, rounded = deltas(JOB, tmp_path), deltas(job, tmp_path)
+    assert not flat(rounded, FROZEN).any()
+    for name in (*TRAINED, *STATISTICS):
+        assert abs(rounded[name] - exact[name]).max() <= error * abs(exact[name]).max() + 2e-7
+    assert flat(exact, STATISTICS).all()
+    assert (abs(flat(rounded, STATISTICS)) <= abs(flat(exact, STATISTICS)) + 2e-7).all()
+
+
+def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
+    """GUEST-082."""
+    job = replace(changed(UPDATE_TYPE="topk:0.1"), keep=tmp_path)
+    exact, first = deltas(JOB, tmp_path), deltas(job, tmp_path)
+    assert 0.05 < np.mean(flat(first) != 0) < 0.15
+    np.testing.assert_allclose(flat(first, STATISTICS), flat(exact, STATISTICS), atol=0.01)
+    idle = changed({"lr": 1e-30}, job, UPDATE_TYPE="topk:0.1", MODEL_URI="global_model_v1")
+    second = deltas(idle, tmp_path)
+    errors = [np.linalg.norm(flat(exact) - flat(first) - more) for more in (0, flat(second))]
+    assert errors[1] < 0.9 * errors[0]
+
+
+def test_fedprox_stays_closer_to_the_base_model(tmp_path):
+    free, held = (flat(deltas(changed({"proximal_mu": mu}), tmp_path)) for mu in (0, 5))
+    assert np.linalg.norm(held) < np.linalg.norm(free) / 2
+
+
+def test_scaffold_corrects_only_trained_tensors(tmp_path):
+    """With a negligible learning rate, a device follows the global model's last move."""
+    job = replace(changed({"scaffold": 1, "lr": 1e-30}), keep=tmp_path)
+    model = parse_model(MODEL)
+    earlier = {name: tensor - np.float32(0.01) for name, tensor in BASE.items()}
+    run(replace(job, model=encode_model(Model(model.form, earlier, model.metadata))))
+    corrected = deltas(changed((), job, MODEL_URI="fl/models/global_model_v1"), tmp_path)
+    np.testing.assert_allclose(flat(corrected), 0.01, atol=1e-5)
+    assert not flat(corrected, FROZEN).any()
+
+
+def test_a_step_budget_scales_parameters_but_not_statistics(tmp_path):
+    """GUEST-082."""
+    plain, scaled = (deltas(changed(STEPS="7", UPDATE_SCALE=s), tmp_path) for s in ("1", "2"))
+    np.testing.assert_allclose(flat(scaled), 2 * flat(plain), atol=1e-6)
+    np.testing.assert_array_equal(flat(scaled, STATISTICS), flat(plain, STATISTICS))
+
+
+@pytest.mark.parametrize("env", [{}, {"STEPS": "13"}])
+def test_a_resumed_run_gives_the_same_bytes(env, tmp_path):
+    """AdamW's state, the statistics and the dropout masks all continue."""
+    job = changed({"optimizer": "adamw", "checkpoint_s": 0}, **env)
+    whole, resumed = (run(replace(job, checkpoint=tmp_path)) for _ in range(2))
+    assert [event["epoch"] for event in resumed.events] == [3]
+    assert resumed.files == whole.files == run(job).files
+
+
+def test_a_secure_sum_input_holds_the_plain_update(tmp_path):
+    total = run(changed(UPDATE_TYPE="sum", MAX_SAMPLES="1000")).files["total"]
+    summed = total_to_deltas(total, read_total(total).share, read_layout(MODEL).entries)
+    summed, plain = safetensors.numpy.load(summed), deltas(JOB, tmp_path)
+    np.testing.assert_allclose(flat(summed, BASE), flat(plain, BASE), atol=1e-6)
+
+
+def test_a_quantized_model_gives_a_similar_loss():
+    jobs = (replace(JOB, model=m, argv=["evaluate"]) for m in (MODEL, bytes(quantize_model(MODEL))))
+    exact, quantized = (run(job).events[0]["loss"] for job in jobs)
+    assert quantized == pytest.approx(exact, rel=0.02)
+
+
+def test_dp_sgd_rejects_batch_norm_before_it_names_a_cost():
+    """GUEST-084."""
+    job = replace(changed({"dp_sgd": DP_SGD}, ROOST_COST="ask"), files={}, input="private_model")
+    assert_refused(outcome := run(job), "batch normalization", "GroupNorm")
+    assert not outcome.files
+    assert_refused(run(replace(job, env=IDS)), "batch normalization")
+    with pytest.raises(UsageError, match="batch normalization"):
+        check_graph_allows_dp(parse_model(MODEL).metadata, "m")
+
+
+def test_too_little_memory_is_reported_before_the_first_step():
+    """GUEST-085."""
+    many = mount(np.zeros((200_000, 3), "u1"), np.zeros(200_000, "u1"))
+    outcome = run(Job(MODEL, many, {"batch_size": 200_000}))
+    assert_refused(outcome, "batches of 180000 needs", "MB", "lower batch_size", code=RESOURCES)
+
+
+@pytest.mark.parametrize(
+    ("job", "words"),
+    [
+        (replace(JOB, files=mount(X[:, :2].copy(), Y)), ["(n, 2)", "expects (n, 3)"]),
+        (replace(JOB, files=mount(X, X)), ["y.npy has the shape (n, 3)"]),
+        (replace(JOB, files=mount(X, Y + 1)), ["labels 0 to 1"]),
+        (replace(JOB, files=mount(X, Y[1:])), ["counts must match"]),
+        (replace(JOB, files={"train/x.npy": npy(X)}), ["cannot open", "y.npy"]),
+        (changed({"optimizer": "adam"}), ['"sgd" or "adamw"']),
+        (changed({"optimizer": "adamw", "momentum": 0.9}), ["only to SGD"]),
+        (replace(JOB, model=MODEL.replace(b'"graph":', b'"other":')), ["has no graph"]),
+        (replace(JOB, model=MODEL.replace(b'"head.bias":', b'"head\\"ias":')), ["quotes"]),
+        (replace(JOB, argv=["predict", "0"]), ["from 1 to 100"]),
+    ],
+)
+def test_bad_input_is_named(job, words):
+    """GUEST-083."""
+    assert_refused(run(job), *words)
+
+
+@pytest.mark.parametrize("model", [MODEL, safetensors_model(random_layers((3, 4, 2), 1))])
+def test_predictions_agree_with_evaluation(model):
+    """GUEST-086."""
+    outcome = run(Job(model, {"train/predict.npy": npy(X)}, argv=["predict"]))
+    lines = [json.loads(line) for line in outcome.files["predictions"].splitlines()]
+    scores = run(Job(model, mount(X, Y), argv=["evaluate"])).events[0]
+    assert np.mean([line["class"] for line in lines] == Y) == scores["accuracy"]
+    chances = [
+        line["probabilities"][line["top"].index(y)] for line, y in zip(lines, Y, strict=True)
+    ]
+    assert -np.log(chances).mean() == pytest.approx(scores["loss"], rel=1e-5)
+
+
+def test_predictions_never_read_the_training_samples():
+    """GUEST-086."""
+    assert_refused(run(replace(JOB, argv=["predict", "raw"])), "predict.npy")
+    assert_refused(run(replace(changed(ROOST_COST="ask"), argv=["predict"])), "privacy budget")
+
+
+def test_the_swift_tests_expect_the_bytes_of_wasmtime():
+    x = np.array([[i % 5, i % 3, i % 7] for i in range(20)], "f4")
+    settings = {"epochs": 2, "batch_size": 6, "optimizer": "adamw", "max_grad_norm": 0.5}
+    env = {"ROUND_ID": "r", "MODEL_URI": "m", "PROPLET_ID": "p"}
+    update = run(Job(MODEL, mount(x, np.arange(20) % 2), settings, env=env)).files["update"]
+    digest = hashlib.sha256(update).hexdigest()
+    tests = (ROOT / "ios-bridge/swift/Tests/RoostTests/ProgramTests.swift").read_text()
+    is_expected = digest in tests
+    assert is_expected, f"set the digest in testAGraphGivesTheBytesOfWasmtime to {digest}"
+
+
+@pytest.mark.thorough
+def test_the_native_build_gives_the_same_bytes(tmp_path):
+    """GUEST-088."""
+    pytest.importorskip("ziglang", reason="SKIPPED LOUDLY: `make guest` installs the compiler")
+    run_path(str(ROOT / "client-wasm/build.py"))["GUEST"].build_native(tmp_path / "guest")
+    for name in ("in", "out", "data/train"):
+        (tmp_path / name).mkdir(parents=True)
+    (tmp_path / "in/model").write_bytes(MODEL)
+    for name, content in JOB.files.items():
+        (tmp_path / "data" / name).write_bytes(content)
+    for job in (changed({"momentum": 0.9}), changed({"optimizer": "adamw", "max_grad_norm": 0.5})):
+        env = {**IDS, "HYPERPARAMS": json.dumps(job.hyperparams)}
+        subprocess.run([tmp_path / "guest"], cwd=tmp_path, env=env, check=True, capture_output=True)
+        assert (tmp_path / "out/update").read_bytes() == run(job).files["update"]
