@@ -27,6 +27,7 @@ class Sampler(nn.Module):
         self.head = nn.Linear(6, 2)
 
     def forward(self, x):
+        """Return the logits."""
         x = self.image(self.frozen(x).view(-1, 1, 4, 4)).flatten(2)
         return self.head(self.block(self.lstm(x)[0]).mean(1))
 

@@ -83,15 +83,20 @@ def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
     exact, first = deltas(JOB, tmp_path), deltas(job, tmp_path)
     assert 0.05 < np.mean(flat(first) != 0) < 0.15
     np.testing.assert_allclose(flat(first, STATISTICS), flat(exact, STATISTICS), atol=0.01)
-    idle = changed({"lr": 1e-30}, job, UPDATE_TYPE="topk:0.1", MODEL_URI="global_model_v1")
+    idle = changed(
+        {"lr": 1e-30}, job, UPDATE_TYPE="topk:0.1", MODEL_URI="fl/models/global_model_v1"
+    )
     second = deltas(idle, tmp_path)
     errors = [np.linalg.norm(flat(exact) - flat(first) - more) for more in (0, flat(second))]
     assert errors[1] < 0.9 * errors[0]
 
 
-def test_fedprox_stays_closer_to_the_base_model(tmp_path):
-    free, held = (flat(deltas(changed({"proximal_mu": mu}), tmp_path)) for mu in (0, 5))
-    assert np.linalg.norm(held) < np.linalg.norm(free) / 2
+def test_fedprox_pulls_toward_the_base_model(tmp_path):
+    """The second step also moves back by lr * mu times the first."""
+    runs = [(0, 1), (0, 2), (5, 2)]
+    jobs = [changed({"proximal_mu": mu, "batch_size": 64, "epochs": n}) for mu, n in runs]
+    first, free, held = (flat(deltas(job, tmp_path)) for job in jobs)
+    np.testing.assert_allclose(held, free - 0.1 * 5 * first, atol=1e-6)
 
 
 def test_scaffold_corrects_only_trained_tensors(tmp_path):

@@ -316,7 +316,7 @@ def test_ids_are_required_and_bounded(name: str, value: str | None) -> None:
 
 @pytest.mark.parametrize("argv", [["forecast"], ["train", "now"], ["evaluate", "all", "now"]])
 def test_unknown_arguments_are_refused(argv: list[str]) -> None:
-    """Only train and evaluate exist."""
+    """The message lists the commands."""
     assert_refused(run(Job(GOOD_JSON, GOOD_DATA, argv=argv)), "evaluate, predict or describe")
     argv = ["evaluate", "some"]
     assert_refused(run(Job(GOOD_JSON, GOOD_DATA, argv=argv)), "all or held_out")

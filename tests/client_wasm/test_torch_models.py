@@ -29,7 +29,7 @@ number = 3
 """
 
 
-class NextToken(nn.Module):
+class _NextToken(nn.Module):
     def __init__(self):
         super().__init__()
         self.embedding, self.head = nn.Embedding(9, 4), nn.Linear(4, 9)
@@ -50,7 +50,7 @@ def cnn():
 @pytest.fixture(scope="module")
 def language():
     torch.manual_seed(0)
-    module = NextToken()
+    module = _NextToken()
     model = model_from_torch(module, TOKENS[:, :5], "cross_entropy", ignore_index=0)
     return module, encode_model(model)
 
@@ -169,12 +169,12 @@ def test_an_autoencoder_needs_no_labels_and_scores_anomalies():
         assert run(Job(model, files)).events[0]["loss"] == pytest.approx(errors.mean(), rel=1e-5)
 
 
-class Moody(nn.Linear):
+class _ModeDependent(nn.Linear):
     def forward(self, x):
         return super().forward(x) * (1 if self.training else 2)
 
 
-class Hooked(nn.Linear):
+class _Hooked(nn.Linear):
     def forward(self, x):
         output = super().forward(x)
         if output.requires_grad and not torch.compiler.is_compiling():
@@ -182,7 +182,9 @@ class Hooked(nn.Linear):
         return output
 
 
-@pytest.mark.parametrize(("kind", "words"), [(Moody, "evaluation mode"), (Hooked, "training step")])
+@pytest.mark.parametrize(
+    ("kind", "words"), [(_ModeDependent, "evaluation mode"), (_Hooked, "training step")]
+)
 def test_a_module_that_the_guest_runs_differently_is_rejected(kind, words):
     """GUEST-087."""
     with pytest.raises(UsageError, match=words):

@@ -88,7 +88,7 @@ final class ProgramTests: XCTestCase {
         _ = try await fixture.runner.upload(task)
         XCTAssertEqual(
             Crypto.sha256(try XCTUnwrap(fixture.uploaded.value["update"])).hex,
-            "GRAPHDIGEST")
+            "029188eec10d5a975da4f72326836d83fe2bbf1ac47a300596768d2cb716842b")
     }
 
     func testItsExitEndsTheRunAndNotTheApp() async throws {

@@ -148,7 +148,7 @@ class Models:
                 wire, name, model_from_sample(columns, hidden, seed), RESPONSE_TIMEOUT_S
             )
 
-    def init_from_torch(  # noqa: PLR0913 - the options of `roost model init --torch`
+    def init_from_torch(
         self,
         module: torch.nn.Module | str,
         example: Array | torch.Tensor | str | Path,

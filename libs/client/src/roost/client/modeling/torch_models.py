@@ -21,7 +21,7 @@ _MAX_SAMPLES: Final = 8
 _IMAGE_RANK: Final = 3
 
 
-def model_from_torch(  # noqa: PLR0913 - the options of `roost model init --torch`
+def model_from_torch(
     module: torch.nn.Module | str,
     example: NDArray[Any] | torch.Tensor | str | Path,
     loss: str,
