@@ -275,7 +275,8 @@ static void link_nodes(graph *g, graph_tensor *tensors, size_t count) {
     for (size_t i = 0; i < count; i++) tensors[i].role = GRAPH_FROZEN;
     for (size_t i = 0; i < g->node_count; i++) {
         graph_node *node = &g->nodes[i];
-        if (is_operator(node, "input") != (i == 0)) reject(node, "only node 0 must be the input");
+        if (is_operator(node, "input") != (i == 0))
+            reject(node, "node 0, and no other, must be the input");
         if (is_operator(node, "tensor")) bind_tensor(g, node, tensors, count);
         if (is_operator(node, "batch_norm")) bind_statistics(g, node);
         bool is_alias = is_operator(node, "reshape");

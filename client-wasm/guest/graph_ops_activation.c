@@ -74,6 +74,26 @@ static vec approximate_density(vec x) {
     return cdf * (1 - cdf) * (1.59576912f + 0.21406445f * x * x);
 }
 
+/* Near 0, where the difference cancels, it uses the Taylor series. */
+static vec vec_erf(vec x) {
+    vec x2 = x * x;
+    vec series = 1.12837917f * x * (1 - x2 * (1.f / 3 - x2 * (1.f / 10 - x2 * (1.f / 42))));
+    return choose(x2 < 0.04f, series, 2 * normal_cdf(x * 1.41421356f) - 1);
+}
+
+/* sin(x + quarters * pi / 2), by reduction to [-pi / 2, pi / 2] and a Taylor series. */
+static vec vec_sin(vec x, int quarters) {
+    const double pi = 3.141592653589793, rounder = 6755399441055744; /* 1.5 * 2^52 */
+    for (size_t i = 0; i < LANES; i++) {
+        double halves = x[i] / pi + quarters * 0.5, nearest = halves + rounder - rounder;
+        double r = (halves - nearest) * pi, series = 1;
+        for (int n = 15; n > 1; n -= 2) series = 1 - series * r * r / (n * (n - 1));
+        bool is_even = nearest / 2 + rounder - rounder == nearest / 2;
+        x[i] = (float)(is_even ? r * series : -r * series);
+    }
+    return x;
+}
+
 static vec hard_sigmoid(vec x) { return vec_clamp(x + 3, 0, 6) / 6; }
 
 /* clang-format off */
@@ -93,6 +113,9 @@ ACTIVATION(gelu_tanh, x * approximate_cdf(x), approximate_cdf(x) + x * approxima
 ACTIVATION(softplus, vec_softplus(x), vec_sigmoid(x));
 ACTIVATION(exp, vec_exp(x), y);
 ACTIVATION(log, vec_log(x), 1 / x);
+ACTIVATION(erf, vec_erf(x), 1.12837917f * vec_exp(-x * x));
+ACTIVATION(sin, vec_sin(x, 0), vec_sin(x, 1));
+ACTIVATION(cos, vec_sin(x, 1), -vec_sin(x, 0));
 ACTIVATION(abs, vec_abs(x), indicator(x > 0) - indicator(x < 0));
 ACTIVATION(pow, vec_pow(x, s->alpha), s->alpha == 0 ? splat(0) : vec_pow(x, s->alpha - 1) * s->alpha);
 /* clang-format on */
@@ -162,6 +185,9 @@ const graph_operator *graph_activation_operators(void) {
         OPERATOR(softplus, 0),
         OPERATOR(exp, 0),
         OPERATOR(log, 0),
+        OPERATOR(erf, 0),
+        OPERATOR(sin, 0),
+        OPERATOR(cos, 0),
         OPERATOR(abs, 0),
         OPERATOR(pow, HAS_ALPHA),
         {0},

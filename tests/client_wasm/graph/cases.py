@@ -257,6 +257,7 @@ def recurrent(cell, gates):
 OPERATORS = {
     **{name: unary(getattr(F, name)) for name in ("relu", "hardsigmoid", "hardswish", "silu")},
     **{name: unary(getattr(torch, name)) for name in ("sigmoid", "tanh", "exp", "abs")},
+    **{name: unary(getattr(torch, name)) for name in ("erf", "sin", "cos")},
     "gelu": unary(F.gelu),
     "gelu_tanh": unary(lambda x: F.gelu(x, approximate="tanh")),
     "softplus": unary(F.softplus),

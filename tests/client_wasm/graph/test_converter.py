@@ -92,7 +92,10 @@ def write_into_slice(x):
 @pytest.mark.parametrize(
     ("function", "reason"),
     [
-        (lambda x: x.cumsum(1), r"aten.cumsum at .*test_converter.py:\d+ \(`return self.function"),
+        (
+            lambda x: x.sort().values,
+            r"aten.sort at .*test_converter.py:\d+ \(`return self.function",
+        ),
         (lambda x: x + torch.randn(4), "aten.randn at .* not supported"),
         (lambda x: x / len(x), "depends on the batch size"),
         (lambda x: x.view(8, 1), r"cannot run the model at .*test_converter.py.* any batch size"),

@@ -205,7 +205,10 @@ class Formulas(nn.Module):
     def forward(self, x):
         x = self.frozen(self.fc(x))
         a, b = x.chunk(2, -1)
+        last = (a[..., 0] > 0).sum(1) - 1
         parts = [
+            *(x[torch.arange(len(x)), last], x.gather(1, (a > 0).long()), x.cumsum(1), x.erf()),
+            F.channel_shuffle(x, 3),
             *(
                 F.selu(x),
                 F.celu(x, 2),
@@ -230,6 +233,18 @@ class Formulas(nn.Module):
         return torch.cat([part.reshape(len(x), -1) for part in parts], 1)
 
 
+class LinearProbe(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.backbone = nn.Sequential(nn.Linear(6, 4), nn.BatchNorm1d(4), nn.ReLU(inplace=True))
+        self.head = nn.Linear(4, 2)
+
+    def forward(self, x):
+        with torch.no_grad():
+            features = self.backbone(x)
+        return self.head(features)
+
+
 class BagOfWords(nn.Module):
     def __init__(self):
         super().__init__()
@@ -251,6 +266,7 @@ MODELS = {
     BiLstm: ((4, 3), "cross_entropy"),
     TiedLanguageModel: (TOKENS, "cross_entropy"),
     BagOfWords: (TOKENS, "cross_entropy"),
+    LinearProbe: ((6,), "l1"),
     Gpt: (TOKENS, "cross_entropy"),
     TextEncoder: (TOKENS, "cross_entropy"),
     CausalEncoder: (TOKENS, "cross_entropy"),

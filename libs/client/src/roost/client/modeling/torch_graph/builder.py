@@ -6,7 +6,7 @@ import base64
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeAlias
 
 import numpy as np
 import torch
@@ -36,7 +36,7 @@ class Value:
         return tuple(self.layout.shape)
 
 
-Operand = Value | torch.Tensor | float
+Operand: TypeAlias = Value | torch.Tensor | float
 """A value that is computed at run time, or a constant."""
 
 

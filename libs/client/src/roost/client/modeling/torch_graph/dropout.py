@@ -14,7 +14,7 @@ _PROBABILITY = {
 }
 
 
-class DropoutDisabled(TorchFunctionMode):
+class DropoutDisabled(TorchFunctionMode):  # type: ignore[misc]  # mypy skips torch
     """A context manager in which every kind of dropout has probability 0, even in training mode."""
 
     def __torch_function__(

@@ -188,9 +188,8 @@ def _lower(
 ) -> tuple[GraphBuilder, int]:
     builder = GraphBuilder()
     lowerer = Lowerer(builder, _placeholders(program, module, builder))
-    output = builder.view(
-        lowerer.run(program.graph, _output_node(program)), lambda t: t.permute(axes)
-    )
+    (output,) = lowerer.run(program.graph, [_output_node(program)])
+    output = builder.view(output, lambda t: t.permute(axes))
     return builder, builder.materialize(builder.reshape(output, -1, *output_shape))
 
 

@@ -7,6 +7,7 @@ import operator
 import re
 import sysconfig
 from collections import Counter
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -61,20 +62,20 @@ class Lowerer:
         self._seen_writes: dict[fx.Node, int] = {}
         self._last_writer: dict[fx.Node, fx.Node] = {}
 
-    def run(self, graph: fx.Graph, output: fx.Node) -> Value:
-        """Lower the nodes that `output` needs, and return its value.
+    def run(self, graph: fx.Graph, outputs: Sequence[fx.Node]) -> list[Any]:
+        """Lower the nodes that `outputs` need, and return their values.
 
         Raises:
             UsageError: If one of those nodes is not supported.
         """
-        needed = _needed_nodes(graph, output)
+        needed = _needed_nodes(graph, outputs)
         try:
             for node in graph.nodes:
                 if node in needed:
                     self._builder.origin = _origin(node)
                     self._results[node] = self._lower(node)
                     self._track_memory(node)
-            return self._builder.value(self._read(output))
+            return [self._read(output) for output in outputs]
         except UnsupportedError as error:
             raise UsageError(f"cannot convert {self._builder.origin}: {error}; {_DOCS}") from None
 
@@ -87,11 +88,12 @@ class Lowerer:
 
     def _track_memory(self, node: fx.Node) -> None:
         owner = self._owner[node] = self._owner[node.all_input_nodes[0]] if _aliases(node) else node
-        if _is_in_place(node) and isinstance(self._results[node], Value):
-            self._writes[owner] += 1
-            self._last_writer[owner] = node
+        if _is_in_place(node) and not owner.name.endswith("num_batches_tracked"):
             is_state = owner.op == "placeholder" and self._is_stored(self._results[owner])
             require(not is_state, "it modifies a parameter or buffer")
+            if isinstance(self._results[node], Value):
+                self._writes[owner] += 1
+                self._last_writer[owner] = node
         self._seen_writes[node] = self._writes[owner]
 
     def _is_stored(self, x: Any) -> bool:
@@ -100,17 +102,16 @@ class Lowerer:
     def _lower(self, node: fx.Node) -> Any:
         if node.op == "placeholder":
             return self._placeholders[node.name]
-        require(
-            node.op == "call_function",
-            "torch.no_grad, autocast and torch.cond are not supported in forward "
-            "(freeze layers with requires_grad_(False))",
-        )
+        if node.op == "get_attr":
+            return getattr(node.graph.owning_module, str(node.target))
         args: Any = fx.node.map_arg(node.args, self._read)
         kwargs: Any = fx.node.map_arg(node.kwargs, self._read)
         target: Any = node.target
         if target is operator.getitem:
             require(args[0][args[1]] is not None, "the indices of extrema are not supported")
             return args[0][args[1]]
+        if _is_block(node):
+            return self._lower_block(args[1].graph, args[2:], keeps_gradient=args[0])
         require(hasattr(target, "_schema"), "this operator is not supported")
         name = _plain_name(node)
         if name in _TEMPLATED or (name in ("type_as", "expand_as") and not _has_value(args[0])):
@@ -124,6 +125,17 @@ class Lowerer:
         require(name in LOWERINGS, "this operator is not supported")
         return LOWERINGS[name](self._builder, _call(node, args, kwargs))
 
+    def _lower_block(self, graph: fx.Graph, inputs: Any, *, keeps_gradient: bool) -> list[Any]:
+        """Lower the body of a `with torch.no_grad()` or `with torch.enable_grad()`."""
+        names = [node.name for node in graph.find_nodes(op="placeholder")]
+        body = Lowerer(self._builder, dict(zip(names, inputs, strict=True)))
+        results = body.run(graph, graph.output_node().args[0])
+        writes_input = any(owner.op == "placeholder" for owner in body._last_writer)
+        require(not writes_input, "it modifies a tensor from outside its torch.no_grad block")
+        if keeps_gradient:
+            return results
+        return [self._builder.elementwise("detach", x) if _has_value(x) else x for x in results]
+
 
 def _has_value(x: Any) -> bool:
     return any(map(_has_value, x)) if isinstance(x, (list, tuple)) else isinstance(x, Value)
@@ -131,6 +143,10 @@ def _has_value(x: Any) -> bool:
 
 def _schema(node: fx.Node) -> Any:
     return getattr(node.target, "_schema", None)
+
+
+def _is_block(node: fx.Node) -> bool:
+    return node.target is torch.ops.higher_order.wrap_with_set_grad_enabled
 
 
 def _is_in_place(node: fx.Node) -> bool:
@@ -151,13 +167,13 @@ def _plain_name(node: fx.Node) -> str:
     return name if name.endswith("__") else name.removesuffix("_")
 
 
-def _needed_nodes(graph: fx.Graph, output: fx.Node) -> set[fx.Node]:
-    """Return the ancestors of `output` and of all in-place operators."""
-    needed = {output}
+def _needed_nodes(graph: fx.Graph, outputs: Sequence[fx.Node]) -> set[fx.Node]:
+    """Return the ancestors of `outputs` and of everything that may write in place."""
+    needed = set(outputs)
     for node in reversed(graph.nodes):
         if _schema(node) and _plain_name(node) in _IGNORED:
             continue
-        if node in needed or _is_in_place(node):
+        if node in needed or _is_in_place(node) or _is_block(node):
             needed.update([node, *node.all_input_nodes])
     return needed
 

@@ -16,6 +16,7 @@ def scaled(b: GraphBuilder, x: Operand, factor: float) -> Value:
 
 
 @lowers("relu", "sigmoid", "tanh", "silu", "hardsigmoid", "hardswish", "exp", "log", "abs")
+@lowers("erf", "sin", "cos")
 def _same_name(b: GraphBuilder, call: Call) -> Value:
     return b.elementwise(call.name, call[0])
 

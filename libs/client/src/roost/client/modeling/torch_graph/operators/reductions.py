@@ -5,6 +5,7 @@ import math
 from collections.abc import Sequence
 from typing import Any
 
+import torch
 from roost.client.modeling.torch_graph.builder import GraphBuilder, Operand, Value, shape_of
 from roost.client.modeling.torch_graph.operators.registry import Call, lowers, require
 
@@ -30,6 +31,12 @@ def _axes(call: Call) -> Sequence[int]:
 @lowers("sum", "mean")
 def _sum(b: GraphBuilder, call: Call) -> Value:
     return b.reshape(reduce(b, call.name, call[0], _axes(call)), *call.shape)
+
+
+@lowers("cumsum")
+def _cumulative_sum(b: GraphBuilder, call: Call) -> Value:
+    x = b.transpose(call[0], call["dim"], -1)
+    return b.transpose(b.linear(x, torch.ones(x.shape[-1], x.shape[-1]).tril()), call["dim"], -1)
 
 
 @lowers("max", "min", "amax", "amin")

@@ -2,6 +2,7 @@
 
 import torch
 from roost.client.modeling.torch_graph.builder import GraphBuilder, Operand, Value, shape_of
+from roost.client.modeling.torch_graph.operators.reductions import reduce
 from roost.client.modeling.torch_graph.operators.registry import Call, lowers, require
 from torch.nn import functional
 
@@ -82,10 +83,48 @@ def _index_select(b: GraphBuilder, call: Call) -> Value:
 @lowers("index")
 def _index(b: GraphBuilder, call: Call) -> Value:
     axes = [axis for axis, index in enumerate(call["indices"]) if index is not None]
+    if axes == [0, 1] and _enumerates_rows(call[0], *call["indices"][:2]):
+        ones = [1] * (len(call[0].shape) - 1)
+        return b.reshape(
+            _gather_along(b, call[0], b.reshape(call[1][1], -1, *ones), 1), *call.shape
+        )
     require(len(axes) == 1, "only one axis can be indexed with a tensor")
     indices = call["indices"][axes[0]]
     require(getattr(indices, "dtype", None) != torch.bool, "use masked_fill instead of a mask")
     return b.lookup(call[0], indices, axes[0])
+
+
+def _enumerates_rows(x: Operand, rows: Operand, columns: Operand) -> bool:
+    """Return whether this is `x[torch.arange(len(x)), columns]`, with one column per row."""
+    count = shape_of(x)[0]
+    is_range = isinstance(rows, torch.Tensor) and rows.tolist() == list(range(count))
+    return is_range and shape_of(columns) == (count,)
+
+
+def _gather_along(b: GraphBuilder, x: Operand, indices: Operand, axis: int) -> Value:
+    """Gather by summing over a one-hot mask. The summed axis stays, with size 1."""
+    length, ones = shape_of(x)[axis], [1] * (len(shape_of(x)) - axis - 1)
+    # The lookup resolves negative indices, and checks their range at run time.
+    shifted = b.elementwise("add", indices, float(length))
+    checked = b.lookup(torch.arange(length).repeat(2), shifted, 0)
+    positions = torch.arange(length).view(-1, *ones)
+    mask = b.elementwise("eq", b.view(checked, lambda t: t.unsqueeze(axis + 1)), positions)
+    terms = b.elementwise("where", mask, b.view(x, lambda t: t.unsqueeze(axis)), 0.0)
+    return reduce(b, "sum", terms, [axis + 1])
+
+
+@lowers("gather")
+def _gather(b: GraphBuilder, call: Call) -> Value:
+    axis = call["dim"] % len(call.shape)
+    used = tuple(slice(None if i == axis else size) for i, size in enumerate(call.shape))
+    x = b.view(call[0], lambda t: t[used])
+    return b.reshape(_gather_along(b, x, call["index"], axis), *call.shape)
+
+
+@lowers("channel_shuffle")
+def _channel_shuffle(b: GraphBuilder, call: Call) -> Value:
+    groups = b.reshape(call[0], call.shape[0], call["groups"], -1, *call.shape[2:])
+    return b.reshape(b.transpose(groups, 1, 2), *call.shape)
 
 
 @lowers("flip", "roll")
