@@ -134,6 +134,7 @@ nav:
       - reference/strategy-api.md
       - reference/rest-api.md
       - reference/training-guest.md
+      - reference/operators.md
       - reference/settings.md
       - reference/metrics.md
       - reference/error-codes.md
@@ -149,6 +150,7 @@ nav:
       - repository/specs/round-protocol.md
       - repository/specs/phone.md
       - repository/specs/guest.md
+      - repository/specs/graph.md
       - repository/specs/private-sums.md
       - repository/specs/joining.md
       - repository/specs/api.md

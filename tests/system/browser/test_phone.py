@@ -95,10 +95,12 @@ def test_a_graph_model_gives_the_bytes_of_wasmtime(phone: Phone) -> None:
     phone.plug_in()
     hyperparams = {"epochs": 2, "optimizer": "adamw", "max_grad_norm": 0.5, "seed": 1}
     devices = [LINUX[0], device]
-    site.start_round(name, devices, model_uri=f"fl/models/{name}_v0", hyperparams=hyperparams)
-    wasmtime, browser = (site.operator.wait_bytes(f"fl/rounds/{name}/updates/{d}") for d in devices)
-    outcome = site.operator.wait(f"fl/rounds/{name}/complete")
+    round_id, uri = f"r-{name}", f"fl/models/{name}_v0"
+    site.start_round(round_id, devices, model_uri=uri, hyperparams=hyperparams)
+    received = site.operator.hear_until(f"fl/rounds/{round_id}/complete")
+    outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
+    wasmtime, browser = (received[f"fl/rounds/{round_id}/updates/{each}"][0] for each in devices)
     assert browser == wasmtime
 
 

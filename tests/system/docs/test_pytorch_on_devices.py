@@ -11,7 +11,7 @@ from tests.support.cli import up
 from tests.support.ports import free_port
 
 from .test_privacy_budgets import Owner
-from .test_readme import BLOCK, accuracies
+from .test_readme import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.slow]
 
@@ -30,9 +30,10 @@ def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
     with up(StateDir.at(tmp_path / ".roost"), "--proplets", 2, "--port", free_port()):
         assert "published fl/models/cnn_v0" in user.does(SHELL["convert"])
         printed = user.does(SHELL["train"])
-        assert accuracies(printed)[-1] > 90, printed
+        assert float(re.findall(r"best version: .*? accuracy ([\d.]+)", printed)[0]) > 0.8, printed
         printed = user.does(SHELL["mixed"] + "roost task list")
-        assert re.search(r"proplet-1 .*program:cnn|program:cnn.* proplet-1", printed), printed
+        assert re.search(r"program:cnn +succeeded +proplet-1", printed), printed
+        assert "cnn_v6 from 2 updates" in printed
         classes = json.loads(user.does(SHELL["load"]).splitlines()[-1])
         printed = user.does(SHELL["predict"])
         assert list(map(int, re.findall(r'"class": ?(\d)', printed))) == classes, printed

@@ -60,6 +60,7 @@ def model_from_torch(
 
 def _read_example(example: NDArray[Any] | torch.Tensor | str | Path) -> NDArray[Any]:
     """Return the first samples of an example batch."""
+    array: NDArray[Any]
     if isinstance(example, str | Path):
         try:
             array = np.lib.format.open_memmap(Path(example).expanduser(), mode="r")
