@@ -1,0 +1,20 @@
+"""The options of `roost model init --torch` are checked before anything is loaded."""
+
+import pytest
+
+COMPLETE = ("--torch", "net.py:Net", "--example", "x.npy", "--loss", "mse")
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (COMPLETE[:4], "--torch needs --example FILE.npy and --loss"),
+        (("--ignore-index", "0"), "--ignore-index needs --torch"),
+        ((*COMPLETE, "--data", "train"), "omit --data"),
+        ((*COMPLETE, "--type", "F16"), "omit --type"),
+    ],
+)
+def test_incomplete_or_conflicting_options_are_named(roost, options, words):
+    answer = roost("model", "init", *options)
+    assert answer.code == 2
+    assert words in answer.err
