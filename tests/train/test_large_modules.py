@@ -119,6 +119,18 @@ def test_a_change_lost_in_rounding_causes_one_warning(
     assert capsys.readouterr().out == ""
 
 
+@pytest.mark.parametrize(("number", "warns"), [(1, True), (2, False)])
+def test_some_unchanged_bf16_tensors_are_reported_in_the_first_round_only(
+    torch: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str], number: int, warns: bool
+) -> None:
+    """Normalization weights near 1 rarely move in bfloat16."""
+    module = torch.nn.Linear(3, 1).bfloat16()
+    module.weight.grad = torch.ones_like(module.weight)
+    base = {"weight": bf16(VALUES), "bias": np.zeros(1, BF16)}
+    add_in_round(ScriptTask(tmp_path / "t", base, number), module, 1e-4)
+    assert (BF16_HINT in capsys.readouterr().out) == warns
+
+
 @pytest.mark.parametrize("is_in_host_memory", [True, False], ids=["cpu", "accelerator"])
 @pytest.mark.parametrize("dtype", ["bfloat16", "float32", "float8_e4m3fn"])
 def test_a_strided_tensor_is_loaded_in_place(

@@ -272,11 +272,7 @@ class Participation:
         """
         learned = new.keys() - fixed
         if idle := [name for name in same if name in learned]:
-            names, cause = self._model.diagnose_unchanged(idle, is_whole=len(idle) == len(learned))
-            if any(new[name].dtype == BF16 for name in names):
-                cause += f". {BF16_HINT}"
-            if names:
-                warn(f"this round changed nothing in {format_names(names)}: {cause}")
+            self._warn_of_idle(new, idle, is_whole=len(idle) == len(learned))
         changed = {name: new[name] for name in learned.difference(same)}
         if is_rounded_away(self._base.tensors, changed) and self._sends_parameters:
             warn(ROUNDED_AWAY_MESSAGE)
@@ -286,6 +282,18 @@ class Participation:
                 "model: training restarts instead of continuing from the global model, so more "
                 "rounds will not help. Check whether the script loads a checkpoint in the block"
             )
+
+    def _warn_of_idle(self, new: Views, idle: list[str], *, is_whole: bool) -> None:
+        """Warn of the trainable tensors that were probably left unchanged by mistake."""
+        names, cause = self._model.diagnose_unchanged(idle, is_whole=is_whole)
+        if not is_whole and self._task.version > 0:
+            # A few BF16 tensors are unchanged in most rounds, so report them only in the first.
+            names = [name for name in names if new[name].dtype != BF16]
+        if any(new[name].dtype == BF16 for name in names):
+            # Only the first sentence fits, because a long warning is truncated.
+            cause = f"{cause.partition('. ')[0]}. {BF16_HINT}"
+        if names:
+            warn(f"this round changed nothing in {format_names(names)}: {cause}")
 
     def _write_update(
         self, header: Mapping[str, Any], metrics: Mapping[str, Any], new: Views, fixed: set[str]

@@ -23,8 +23,8 @@ OTHER_MODEL_HINT = (
 )
 """The default hint for a model that is unchanged although the script trained."""
 BF16_HINT = (
-    "bfloat16 also rounds away steps below about 0.3% of a value, so a higher learning rate or "
-    "training in float32 may help"
+    "Or the steps are too small for bfloat16, which drops changes below about 0.3% of a value. "
+    "That is normal for normalization weights; for others, raise the learning rate or use float32"
 )
 """A further cause of unchanged bfloat16 parameters."""
 ROUNDED_AWAY_MESSAGE = (
