@@ -21,6 +21,7 @@ from roost.cli.errors import CliError
 from roost.protocol.task.release import PYTHON, Package, Release
 
 DEVICE_DEPENDENCIES: Final = (
+    "blake3",
     "click",
     "cryptography",
     "httpx",
