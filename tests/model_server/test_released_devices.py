@@ -17,26 +17,14 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
+from tests.support.releases import export_release
 
 __all__ = ["roost"]
 pytestmark = [
     pytest.mark.system,
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is missing"),
 ]
-RELEASE = "d25cc5a"
-SOURCES = ("protocol/src", "chassis/src", "proplet/src")
 MANIFESTS = "blobs/model-server/+/manifest"
-
-
-@pytest.fixture
-def released_path(tmp_path: Path) -> str:
-    """Export the release's proplet, and return the PYTHONPATH that selects it."""
-    archive = tmp_path / "release.tar"
-    command = ["git", "archive", "-o", str(archive), RELEASE, *SOURCES]
-    if subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode:
-        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {RELEASE}")
-    subprocess.run(["tar", "-xf", str(archive), "-C", str(tmp_path)], check=True)
-    return os.pathsep.join(str(tmp_path / source) for source in SOURCES)
 
 
 @contextmanager
@@ -74,10 +62,22 @@ def await_cleared(connection: BrokerConnection, url: str) -> None:
         connection.await_message(lambda message: not message.payload, 60.0, "not cleared")
 
 
+def peak_retained(connection: BrokerConnection, blobs: int) -> int:
+    """Wait until this many blobs were retained and cleared, and return the most at one time."""
+    held, seen, peak = set[str](), set[str](), 0
+    while held or len(seen) < blobs:
+        message = connection.await_message(lambda _: True, 60.0, f"still retained: {held}")
+        (held.add if message.payload else held.discard)(message.topic)
+        seen.add(message.topic)
+        peak = max(peak, len(held))
+    return peak
+
+
 def test_a_released_proplet_trains_and_the_model_can_be_deleted(
-    roost: Roost, released_path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Chunks exist only while they are needed (MODEL-062, MODEL-063, MODEL-071, MODEL-073)."""
+    released_path = export_release(tmp_path, "protocol", "chassis", "proplet")
     monkeypatch.setenv("ROOST_RETAINED_MB", "0")
     state, devices = StateDir.at(tmp_path / "site"), StateDir.at(tmp_path / "devices")
     partition_digits(state, ["proplet-1"], 0)
@@ -99,7 +99,7 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         with released_proplet(url, devices, released_path):
             both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
             run("experiment", "start", "--rounds", 2, *both)
-        await_cleared(connection, url)
+        assert peak_retained(connection, blobs=2) == 1
 
         sha256 = find_version(connection, "global_model", "2").sha256
         run("model", "retain", "2")

@@ -92,9 +92,7 @@ MODEL_IN_USE: Final = Refusal(
     346, "model_in_use", "Wait until it has finished, or run `roost experiment stop ID`."
 )
 NO_DISK_SPACE: Final = Refusal(
-    347,
-    "no_disk_space",
-    "Free up space on the server, for example with `roost model delete`, or lower ROOST_KEEP_GB.",
+    347, "no_disk_space", "Free up space on the server, for example with `roost model delete`."
 )
 BAD_MODEL_REQUEST: Final = Refusal(
     348, "bad_model_request", "Fix the request and use a new request_id."

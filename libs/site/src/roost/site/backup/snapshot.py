@@ -13,6 +13,7 @@ import sqlite3
 from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from roost.chassis.storage.file_locks import try_lock
 from roost.client.errors import RoostError, UsageError
@@ -23,6 +24,8 @@ from roost.site.state_dir import StateDir
 _LOCK_TIMEOUT_S = 3.0
 """The lock timeout. A service exits if it has to wait more than 5 s for its own database."""
 _SCANS = 2
+_LARGE_FILE_BYTES = 16 * 1024 * 1024
+"""A larger file that cannot be linked is only opened while the services are blocked."""
 
 
 @contextmanager
@@ -43,13 +46,17 @@ def snapshot(
     with _staging(state.root) as staging, ExitStack() as readers:
         copy = staging / "state"  # It gets the original's permissions, inside a private folder.
         names = [path.relative_to(state.root) for path in find_databases(state.root)]
+        unlinked: dict[Path, BinaryIO] = {}
         with _block_writes(state, names):
             reading = [(readers.enter_context(_reader(state.root / d)), d) for d in names]
             # Scan twice, so that a file renamed during a scan is caught under one of its names.
             for _ in range(_SCANS):
                 contents = scan_state_dir(state.root, with_data=with_data)
                 for name in sorted(contents.files):
-                    _link(state.root / name, copy / name)
+                    if (file := _link(state.root / name, copy / name)) is not None:
+                        unlinked[copy / name] = readers.enter_context(file)
+        for target, file in unlinked.items():
+            _copy_open_file(file, target)
         for name in contents.user_folders:
             (copy / name).mkdir(parents=True, exist_ok=True)
         if skipped is not None:
@@ -164,17 +171,31 @@ def _copy_permissions(root: Path, copy: Path) -> None:
                 shutil.chown(path, original.st_uid, original.st_gid)
 
 
-def _link(source: Path, target: Path) -> None:
-    """Hard-link or copy a file, skipping it if it has been deleted in the meantime."""
+def _link(source: Path, target: Path) -> BinaryIO | None:
+    """Hard-link or copy a file, skipping it if it has been deleted in the meantime.
+
+    Returns:
+        The open source if it is large and cannot be linked. The target is then still empty.
+    """
     if target.exists():
-        return
+        return None
     target.parent.mkdir(parents=True, exist_ok=True)
-    try:
-        os.link(source, target)
-    except FileNotFoundError:
-        return
-    except OSError:  # another file system, or another user's file
+    with suppress(FileNotFoundError):
         try:
+            os.link(source, target)
+        except OSError:  # another file system, or another user's file
+            if source.stat().st_size > _LARGE_FILE_BYTES:
+                file = source.open("rb")
+                target.touch(mode=0o600)
+                return file
             shutil.copy2(source, target)
-        except FileNotFoundError:
-            return
+    return None
+
+
+def _copy_open_file(file: BinaryIO, target: Path) -> None:
+    """Copy a file's content, permissions and times, even if it was deleted after it was opened."""
+    with target.open("wb") as out:
+        shutil.copyfileobj(file, out)
+    status = os.fstat(file.fileno())
+    target.chmod(status.st_mode & 0o777)
+    os.utime(target, (status.st_atime, status.st_mtime))
