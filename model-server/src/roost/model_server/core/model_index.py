@@ -52,8 +52,6 @@ def retains_all(view: StateView) -> bool:
 
 def best_version(versions: list[Version]) -> Version | None:
     """Return the best version of a model, or None if none was evaluated."""
-    if not versions:
-        return None
     entries = tuple(map(_entry, versions))
     winner = ModelLine(latest=versions[-1].version, versions=entries).best
     return next((v for v in versions if winner and v.version == winner.version), None)
