@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from roost.chassis.file_locks import try_lock
 from roost.chassis.files import READ_WRITE
-from roost.chassis.storage.file_locks import try_lock
 from roost.cli.errors import UsageError
 
 _TIMEOUT_S = 60

@@ -30,8 +30,8 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from roost.chassis.file_locks import try_lock
 from roost.chassis.files import write_atomic
-from roost.chassis.storage.file_locks import try_lock
 from roost.client.errors import UsageError
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE, INSTANCE_FILE, LocalInstance
 from roost.site.service_registry import always_started_services, service_names

@@ -4,8 +4,8 @@ import os
 from pathlib import Path
 
 from roost.chassis.errors import InvalidSettingError, StateLockedError
+from roost.chassis.file_locks import try_lock
 from roost.chassis.storage.disk_faults import is_storage_error
-from roost.chassis.storage.file_locks import try_lock
 
 
 def lock_state(folder: Path) -> int:

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from roost.chassis.errors import CorruptBlobError, InsufficientSpaceError
+from roost.chassis.file_locks import try_lock
 from roost.chassis.files import READ_WRITE, safe_filename
-from roost.chassis.storage.file_locks import try_lock
 from roost.wire.blob import Manifest
 
 MAX_BYTES: Final = 16 * 1024**3

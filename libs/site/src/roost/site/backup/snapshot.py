@@ -15,7 +15,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO
 
-from roost.chassis.storage.file_locks import try_lock
+from roost.chassis.file_locks import try_lock
 from roost.client.errors import RoostError, UsageError
 from roost.site.backup.file_selection import STAGING, find_databases, is_database, scan_state_dir
 from roost.site.secret_files import is_root, lock_folder, make_private_folder

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from roost.chassis.file_locks import try_lock
 from roost.chassis.files import sync, sync_descriptor, write_atomic
-from roost.chassis.storage.file_locks import try_lock
 from roost.proplet.core.data_grants import PrivacyBudgetLimit
 from roost.proplet.core.privacy_ledger import (
     PrivacyBudgetLedger,

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.storage.file_locks import try_lock
+from roost.chassis.file_locks import try_lock
 from roost.chassis.transfer.blobs import file_sha256
 from roost.images.errors import ImageRejectedError
 from roost.proplet.guest.untrusted_dirs import remove_stale
