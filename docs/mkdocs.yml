@@ -81,6 +81,7 @@ nav:
           - guides/training/checkpoints.md
           - guides/training/tuning.md
           - guides/training/fine-tuning.md
+          - guides/training/large-models.md
           - guides/training/inference.md
           - guides/training/tracking.md
       - Privacy:
@@ -116,6 +117,7 @@ nav:
           - guides/operations/backup.md
           - guides/operations/upgrading.md
           - guides/operations/sizing.md
+          - guides/operations/model-storage.md
           - guides/operations/troubleshooting.md
       - guides/python-client.md
       - Examples: repository/examples/README.md
@@ -148,6 +150,7 @@ nav:
       - repository/specs/round-protocol.md
       - repository/specs/phone.md
       - repository/specs/guest.md
+      - repository/specs/checkpoints.md
       - repository/specs/private-sums.md
       - repository/specs/joining.md
       - repository/specs/api.md

@@ -62,7 +62,9 @@ def fetch(command, sha256, folder):
             opened.extractall(new)
     else:
         with tarfile.open(archive) as opened:
-            opened.extractall(new, filter="data")
+            # Python before 3.11.4 has no filters; the checksum has verified the content.
+            opened.extraction_filter = getattr(tarfile, "data_filter", None)
+            opened.extractall(new)
     archive.unlink()
     return new.rename(files)
 

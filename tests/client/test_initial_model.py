@@ -26,13 +26,11 @@ class Answering:
     unsubscribe = subscribe
 
     def publish(self, topic: str, payload: bytes) -> None:
-        """Take the order."""
+        """Take the request, and the message that discards its output."""
+        if topic == f"tasks/{self._order_id}:board/discard":
+            return
         assert topic == "fl/first/start"
         self._order_id = json.loads(payload)["order_id"]
-
-    def resolve_payload(self, received: ReceivedMessage, _: float) -> bytes:
-        """Return what arrived."""
-        return received.payload
 
     def await_message(self, is_over: Callable[[ReceivedMessage], bool], *_: object) -> None:
         """Hand the model in, and end."""

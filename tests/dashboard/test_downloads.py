@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor, as_completed
 from itertools import islice
 
 import pytest
+from roost.client import models
 from roost.client.errors import RoostError
-from roost.client.model_api import Models
 from roost.client.tasks import Tasks
 from roost.protocol.task.topics import CANCEL
 
@@ -21,7 +21,7 @@ DEADLINE_S = 60.0
 @pytest.mark.parametrize(
     ("method", "path", "kind", "name"),
     [
-        ("GET", "/api/v1/models/m/versions/1/file", Models, "fetch"),
+        ("GET", "/api/v1/models/m/versions/1/file", models, "find_version"),
         ("POST", "/api/v1/tasks/t/output", Tasks, "output"),
     ],
 )
@@ -30,7 +30,7 @@ def test_downloads_leave_the_places_for_orders(
     monkeypatch: pytest.MonkeyPatch,
     method: str,
     path: str,
-    kind: type,
+    kind: object,
     name: str,
 ) -> None:
     """Regression: after 16 clicks on large files nobody could cancel a task."""

@@ -63,6 +63,10 @@ class Site:
         """Return a version's file."""
         return next(content for each, content in self.line if each.topic == topic)
 
+    def open_version(self, _wire: Any, wanted: ModelVersion, _s: float) -> Model:
+        """Return a version's model."""
+        return parse_model(self.fetch(wanted.topic, 0))
+
     def learn(self, publish_id: str) -> Model:
         """Train the newest version: each training adds 1."""
         newest = parse_model(self.line[-1][1]).tensors["w"][0]
@@ -108,6 +112,7 @@ def test_nothing_is_lost_and_nothing_counts_twice(
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HOME", str(site.home))
         patch.setattr(site_round, "model_index", site.index)
+        patch.setattr(site_round, "open_version", site.open_version)
         patch.setattr(site_round, "publish_next_version", site.publish)
         patch.setattr(
             site_round,

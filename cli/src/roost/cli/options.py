@@ -14,6 +14,7 @@ import click
 from roost.cli.errors import CliError, UsageError, WaitTimeoutError
 from roost.cli.output import CommandOutput
 from roost.cli.team_context import team_context
+from roost.cli.transfer_display import TransferDisplay
 from roost.client.mqtt.broker_discovery import DEFAULT_STATE, resolve_broker_url
 from roost.site.state_dir import StateDir
 
@@ -117,6 +118,7 @@ class CommandContext:
 
         silence_logs()
         with BrokerConnection.connect(self.broker_url) as connection:
+            connection.on_transfer = TransferDisplay(self.out)
             yield connection
 
 

@@ -43,6 +43,7 @@ def build(settings: DashboardSettings, context: ServiceContext) -> ServiceCompon
         settings.broker,
         reply_topic_client_name(settings.username, NAME),
     )
+    watch.sharing.scratch = settings.state_dir  # In a container, /tmp is held in memory.
     is_open = is_loopback(listening)
     web = create_app(
         watch,

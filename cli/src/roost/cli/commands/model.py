@@ -25,16 +25,22 @@ from roost.cli.tabular.parsing_options import (
     convert_table_errors,
     table_format_options,
 )
+from roost.client.checkpoints.attachments import has_archive, has_attachments
+from roost.client.checkpoints.model_file import map_file, map_model
+from roost.client.checkpoints.reading import read_checkpoint
 from roost.client.formatting.text_table import to_json_line
+from roost.client.model_download import resumable_download, save_model, temporary_download
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.inference import predict_rows
 from roost.client.modeling.onnx_export import export_onnx
+from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import (
     create_model,
     delegate_versioning_to_coordinator,
     find_version,
     publish_initial_version,
     publish_new_model,
+    push_checkpoint,
     roll_back,
 )
 from roost.client.privacy_protection import PrivacyProtection
@@ -51,13 +57,12 @@ from roost.protocol.round.messages import (
     ModelIndex,
     ModelVersion,
 )
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.privacy import format_epsilon
+from roost.protocol.round.tensorfile import Buffer
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
-from roost.site.output_file import open_output_file
+from roost.site.output_file import is_stream, open_output_file
 from roost.tables.schemas.schema import MIN_CATEGORY_ROWS
-from roost.wire.refusal import RejectedError
 
 MIN_LAYERS, MAX_LAYERS = 2, 64
 _COLUMNS = ("model", "version", "latest", "best", "form", "size", "parent", "from")
@@ -238,23 +243,20 @@ def _check_sources(
 
 
 @group.command("push")
-@click.argument("file", type=click.Path(path_type=Path))
+@click.argument("path", type=click.Path(path_type=Path))
 @_name_option
 @with_broker_options
-def push(call: CommandContext, file: Path, name: str) -> int:
-    """Publish FILE as version 0 of a new model.
+def push(call: CommandContext, path: Path, name: str) -> int:
+    """Publish a checkpoint as version 0 of a new model.
 
-    FILE is a safetensors file, or a JSON object such as {"w","b"}.
+    PATH is a safetensors file, a JSON object such as {"w","b"}, or a Hugging Face directory,
+    sharded or not. A directory's configuration and tokenizer files stay with every version. To
+    resume an interrupted upload, run the command again.
     """
     _check_name(name)
-    try:
-        model = parse_model(file.read_bytes())
-    except OSError as error:
-        raise UsageError(f"cannot read {file}: {error.strerror}") from error
-    except RejectedError as error:
-        raise UsageError(f"{file} is not a model: {error}") from error
+    checkpoint = read_checkpoint(path, call.out.note)
     with call.connect() as connection:
-        version = publish_new_model(connection, name, model, call.timeout_s)
+        version = push_checkpoint(connection, name, checkpoint, call.timeout_s)
     call.out.result(
         version.model_dump(mode="json"), f"published {version.topic} ({version.size} bytes)"
     )
@@ -287,20 +289,38 @@ def list_(call: CommandContext) -> None:
 
 @group.command("pull")
 @click.argument("which", default="latest")
-@output_option("a file named after the version")
+@click.option(
+    "-o",
+    "--output",
+    type=click.Path(readable=False),
+    show_default="named after the version",
+    help="File or directory to write, or - for standard output.",
+)
 @_name_option
 @with_broker_options
-def pull(call: CommandContext, which: str, output: Path | None, name: str) -> None:
-    """Download a model version to a file.
+def pull(call: CommandContext, which: str, output: str | None, name: str) -> None:
+    """Download a model version to a file or directory.
 
-    WHICH is a version number, a topic, `latest` or `best`.
+    WHICH is a version number, a topic, `latest` or `best`. A Hugging Face model is saved as a
+    directory that `from_pretrained` loads, unless --output ends with `.safetensors`. To resume an
+    interrupted download, run the command again.
     """
     with call.connect() as connection:
         version = find_version(connection, name, which)
-        payload = connection.fetch(version.topic, call.timeout_s)
-    suffix = "json" if version.form == "json" else "safetensors"
-    file = output or Path(f"{version.topic.rpartition('/')[2]}.{suffix}")
-    _save(call, version, payload, file)
+        stem = version.topic.rpartition("/")[2]
+        target = output or f"{stem}.{'json' if version.form == 'json' else 'safetensors'}"
+        if is_stream(Path(target)):
+            with temporary_download(connection, version, call.timeout_s) as file:
+                _save(call, version, map_file(file), Path(target))
+            return
+        with resumable_download(connection, version, Path(target), call.timeout_s) as file:
+            metadata = map_model(file).metadata
+            if output is None and has_archive(metadata):
+                target = f"{stem}/"
+            elif output is None and has_attachments(metadata):
+                call.out.note("add `-o DIRECTORY` to save the model for `from_pretrained`")
+            save_model(connection, file, target, call.timeout_s, call.out.note)
+    _report_saved(call, version, version.size, Path(target))
 
 
 @group.command("export")
@@ -317,19 +337,23 @@ def export(call: CommandContext, which: str, output: Path | None, name: str) -> 
     """
     with call.connect() as connection:
         version = find_version(connection, name, which)
-        model = parse_model(connection.fetch(version.topic, call.timeout_s))
+        model = open_for_inference(connection, version, call.timeout_s)
     stem = version.topic.rpartition("/")[2]
     _save(call, version, export_onnx(model, stem), output or Path(f"{stem}.onnx"))
 
 
-def _save(call: CommandContext, version: ModelVersion, content: bytes, file: Path) -> None:
+def _save(call: CommandContext, version: ModelVersion, content: Buffer, file: Path) -> None:
     with open_output_file(file) as out:
         out.write(content)
     if str(file) != "-":
-        call.out.result(
-            {**version.model_dump(mode="json"), "file": str(file), "size": len(content)},
-            f"{version.topic}: {len(content)} bytes in {file}",
-        )
+        _report_saved(call, version, len(content), file)
+
+
+def _report_saved(call: CommandContext, version: ModelVersion, size: int, path: Path) -> None:
+    call.out.result(
+        {**version.model_dump(mode="json"), "file": str(path), "size": size},
+        f"{version.topic}: {size} bytes in {path}",
+    )
 
 
 @group.command("predict", cls=SectionedCommand, sections=TABLE_FORMAT_SECTIONS)
@@ -356,10 +380,10 @@ def predict(
         pass  # Open it now, or the error would be blamed on the output file.
     with call.connect() as connection:
         version = find_version(connection, name, which)
-        payload = connection.fetch(version.topic, call.timeout_s)
+        model = open_for_inference(connection, version, call.timeout_s)
     unknown: dict[str, str] = {}
     with convert_table_errors(file), open_output_file(output) as out:
-        rows = predict_rows(parse_model(payload), file, build_parse_options(reading), out, unknown)
+        rows = predict_rows(model, file, build_parse_options(reading), out, unknown)
     for column, word in unknown.items():
         call.out.note(
             f"the model does not know {word!r} in column {column!r}; it matches no category"

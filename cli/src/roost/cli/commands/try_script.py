@@ -65,7 +65,7 @@ from roost.site.state_dir import StateDir
     "--round-time",
     "round_s",
     type=click.FloatRange(min=0, min_open=True),
-    default=3600.0,
+    show_default="3600, plus the time for transfers",
     metavar="S",
     help="Round timeout in seconds.",
 )
@@ -73,9 +73,9 @@ from roost.site.state_dir import StateDir
     "-o",
     "--output",
     "model",
-    type=click.Path(dir_okay=False, path_type=Path),
-    show_default="a file in the state folder",
-    help="File to save the final model to.",
+    type=click.Path(readable=False),
+    show_default="in the state folder",
+    help="File to save the final model to, or a directory for a Hugging Face model.",
 )
 @with_local_options
 def try_script(

@@ -4,10 +4,12 @@ import os
 import re
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from roost.chassis.transfer.blobs import BlobFolder
 from roost.cli.background import running_roost
 from roost.cli.device.allowed_programs import allow_program
 from roost.cli.errors import CliError, UsageError
@@ -15,13 +17,25 @@ from roost.cli.output import CommandOutput
 from roost.cli.ports import free_port
 from roost.cli.rounds.progress import format_metrics_percent, format_round_outcome
 from roost.cli.rounds.script_warnings import WarningReporter
+from roost.cli.simulation.disk_usage import (
+    MAX_HISTORY_BYTES,
+    SERVICE_SETTINGS,
+    disk_space_warning,
+    remove_model_copies,
+)
 from roost.cli.simulation.python_interpreter import ScriptInterpreter
 from roost.cli.simulation.script_output_files import (
     report_written_files,
     shared_cache_folders,
     writable_root_folders,
 )
+from roost.cli.transfer_display import TransferDisplay
 from roost.cli.wait_with_progress import ExperimentReporter
+from roost.client.checkpoints.attachments import has_attachments
+from roost.client.checkpoints.model_file import map_file, map_model
+from roost.client.model_download import save_model, temporary_download
+from roost.client.model_storage import delete_model
+from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import (
     RequestFields,
@@ -35,16 +49,17 @@ from roost.client.state.queries import get_task_states, model_index
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.run_as_user import login_name
-from roost.protocol.round.messages import Evaluation, ExperimentStart, RoundComplete
+from roost.protocol.round.messages import Evaluation, ExperimentStart, ModelVersion, RoundComplete
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.site.output_file import open_output_file
+from roost.site.output_file import is_stream, open_output_file
 from roost.site.state_dir import StateDir
 from roost.train.progress_output import PRINTED
 from roost.wire.ids import derive_id
 
 _FETCH_S = 30.0
-_MEMORY_MB = 2**30
-"""Effectively unlimited, so that the script runs out of memory just as it would on its own."""
+_ROUND_S = 3600.0
+_DEADLINE_S = 86_400.0
+_MODEL_FOLDER = "model"
 _DISPLAY_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
 
 
@@ -59,8 +74,8 @@ class SimulationConfig:
         devices: The number of simulated devices.
         rounds: The number of rounds.
         hyperparams: The hyperparameters, available to the script as `fl.settings`.
-        round_s: The timeout of a round in seconds.
-        model: The file for the final model, or None to save it in the state folder.
+        round_s: The timeout of a round in seconds, or None for an hour plus the time for transfers.
+        model: The file or directory for the final model, or None to save it in the state folder.
         broker: `auto`, `embedded` or `mosquitto`.
         strategy: The request fields that select the aggregation strategy.
         per_round: The number of devices sampled per round, or None for all.
@@ -76,8 +91,8 @@ class SimulationConfig:
     devices: int
     rounds: int
     hyperparams: Mapping[str, Any] = field(default_factory=dict)
-    round_s: float = 3600.0
-    model: Path | None = None
+    round_s: float | None = None
+    model: str | Path | None = None
     broker: str = "auto"
     strategy: RequestFields = field(default_factory=dict)
     per_round: int | None = None
@@ -90,6 +105,11 @@ class SimulationConfig:
     def devices_per_round(self) -> int:
         """The number of devices that train in each round."""
         return min(self.per_round or self.devices, self.devices)
+
+    @property
+    def timeout_s(self) -> float:
+        """The time that the script may take per round, in seconds."""
+        return self.round_s or _ROUND_S
 
     @property
     def name(self) -> str:
@@ -134,18 +154,23 @@ def run_simulation(out: CommandOutput, site: StateDir, simulation: SimulationCon
     options += ["--slow", str(simulation.slow)] if simulation.slow else []
     # Hide the display: a plot window would block each device in each round until closed.
     env = {name: value for name, value in os.environ.items() if name not in _DISPLAY_VARIABLES}
+    env = {**SERVICE_SETTINGS, **env, "ROOST_BLOBS_DIR": str(site.blobs)}
     out.line(f"{simulation.script} on {simulation.devices} devices (logs in {site.logs})")
     out.step(f"starting {simulation.devices} devices …")
-    with running_roost(site, "--port", str(free_port()), *options, env=env) as roost:
+    with (
+        ExitStack() as after_shutdown,
+        running_roost(site, "--port", str(free_port()), *options, env=env) as roost,
+    ):
         roost.ready(site)
         instance = site.read_instance()
         assert instance is not None
         started_at = time.time()
         try:
             with BrokerConnection.connect(instance.broker) as connection:
-                return _train(out, connection, site, simulation)
+                _run_steps(out, connection, site, simulation, after_shutdown)
         finally:
             report_written_files(out, site, simulation.name, simulation.proplets, started_at)
+    return 0
 
 
 def _allow_script(site: StateDir, simulation: SimulationConfig) -> None:
@@ -173,7 +198,6 @@ def _allow_script(site: StateDir, simulation: SimulationConfig) -> None:
         },
         write=(str(site.root), *map(str, shared_cache_folders(Path.home(), os.environ, folder))),
         overlay=tuple(map(str, {folder, script_dir, Path.home(), *writable_root_folders()})),
-        memory_mb=_MEMORY_MB,
         user=login_name(),
         stay=True,
         unconfined=True,
@@ -192,8 +216,10 @@ def _request_fields(simulation: SimulationConfig, model: str) -> RequestFields:
         "hyperparams": dict(simulation.hyperparams),
         "k_of_n": simulation.devices_per_round,
         "on_timeout": "aggregate",  # A failed device only loses its own update.
-        "timeout_s": simulation.round_s,
+        "timeout_s": simulation.timeout_s,
     }
+    if simulation.round_s is None and simulation.update_type != "sum":
+        fields["deadline_s"] = _DEADLINE_S
     if simulation.devices_per_round < simulation.devices:
         # Evaluate on all devices: the few sampled for the next round would give a biased result.
         fields |= {"participants_per_round": simulation.devices_per_round, "evaluate_every": 1}
@@ -207,21 +233,51 @@ def _request_fields(simulation: SimulationConfig, model: str) -> RequestFields:
     }
 
 
-def _train(
-    out: CommandOutput, connection: BrokerConnection, site: StateDir, simulation: SimulationConfig
-) -> int:
-    """Create version 0, run the rounds and save the final model."""
+def _run_steps(
+    out: CommandOutput,
+    connection: BrokerConnection,
+    site: StateDir,
+    simulation: SimulationConfig,
+    after_shutdown: ExitStack,
+) -> None:
+    """Create version 0, run the rounds, and save the final model.
+
+    A run with a large history keeps only the final model, or its newest versions if it fails.
+    """
+    connection.blobs, connection.scratch = BlobFolder(site.blobs), site.root
+    connection.on_transfer = TransferDisplay(out)
     out.step(f"initializing the model with {simulation.script} …")
     warned = WarningReporter(out, connection)
     first = create_initial_model(
         connection,
         simulation.name,
         simulation.image,
-        simulation.proplets,
+        simulation.proplets[:1],
         hyperparams=simulation.hyperparams,
-        timeout_s=simulation.round_s,
+        timeout_s=simulation.timeout_s,
         tell=warned.report,
     )
+    is_large = first.size * (simulation.rounds + 1) > MAX_HISTORY_BYTES
+    if is_large:
+        after_shutdown.callback(remove_model_copies, site)
+    else:  # The stored version stays, so the saved model must not be a link to it.
+        connection.blobs = BlobFolder()
+    if warning := disk_space_warning(site, first.size, simulation.devices_per_round):
+        out.note(warning)
+    topic = _train(out, connection, simulation, first, warned)
+    _save_model(out, connection, site, simulation, find_version(connection, simulation.name, topic))
+    if is_large:
+        delete_model(connection, simulation.name, None, _FETCH_S)
+
+
+def _train(
+    out: CommandOutput,
+    connection: BrokerConnection,
+    simulation: SimulationConfig,
+    first: ModelVersion,
+    warned: WarningReporter,
+) -> str:
+    """Run the rounds, and return the topic of the final version."""
     out.step("training …")
     fields = apply_time_budget(connection, _request_fields(simulation, first.topic))
     request = build_request(ExperimentStart, apply_epsilon(connection, fields, out.note))
@@ -232,20 +288,41 @@ def _train(
         warned,
     )
     for complete in reporter.experiment.follow(
-        connection, request.experiment_id, request, simulation.round_s
+        connection, request.experiment_id, request, simulation.timeout_s
     ):
         reporter.on_round(complete)
     reporter.finish()
-    model = reporter.experiment.model
-    file = simulation.model or site.root / f"{simulation.name}.safetensors"
-    with open_output_file(file) as target:
-        target.write(connection.fetch(model, _FETCH_S))
+    return reporter.experiment.model
+
+
+def _save_model(
+    out: CommandOutput,
+    connection: BrokerConnection,
+    site: StateDir,
+    simulation: SimulationConfig,
+    version: ModelVersion,
+) -> None:
+    """Save the final model, by default also as a directory if it is a Hugging Face model."""
+    target = simulation.model or site.root / f"{simulation.name}.safetensors"
+    path, folder = Path(target), None
+    with temporary_download(connection, version, _FETCH_S) as file:
+        try:
+            if is_stream(path):
+                with open_output_file(path) as stream:
+                    stream.write(map_file(file))
+            elif save_model(connection, file, target, _FETCH_S, out.note):
+                folder = path
+            elif simulation.model is None and has_attachments(map_model(file).metadata):
+                folder = site.root / _MODEL_FOLDER
+                save_model(connection, file, folder, _FETCH_S, out.note)
+        except OSError as error:
+            raise UsageError(f"cannot write {path}: {error.strerror}") from error
+    shown = str(_relative_to_cwd(folder or path))
+    how = f"`from_pretrained({shown!r})`" if folder else f"`fl.load(model, {shown!r})`"
     out.result(
-        {"event": "finished", "model": str(file)},
-        f"\nThe model is in {_relative_to_cwd(file)}. Load it in your script with `fl.load(model, "
-        f"{str(_relative_to_cwd(file))!r})`.",
+        {"event": "finished", "model": str(path), **({"directory": str(folder)} if folder else {})},
+        f"\nThe model is in {shown}. Load it in your script with {how}.",
     )
-    return 0
 
 
 @dataclass
@@ -320,10 +397,13 @@ class _RoundReporter:
             proplet, state = min(with_stderr.items(), key=_failed_first)
             return f"{self.simulation.script} failed on {proplet}: {describe_task_failure(state)}"
         for proplet, state in tasks.items():
-            if complete.duration_s >= self.simulation.round_s and (detail := describe_hang(state)):
+            if complete.duration_s >= self.simulation.timeout_s and (
+                detail := describe_hang(state)
+            ):
                 return (
                     f"{self.simulation.script} was still running on {proplet} when the round "
-                    f"timed out after {self.simulation.round_s:g} s (--round-time). {detail}"
+                    f"timed out after {self.simulation.timeout_s:g} s (--round-time). "
+                    f"{detail}"
                 )
         return format_round_outcome(complete)
 

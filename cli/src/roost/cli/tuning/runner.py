@@ -10,6 +10,7 @@ from roost.cli.tuning.ranking import Trial, TuningMetric, pruning_rounds, trials
 from roost.cli.tuning.search_grid import Setting, apply_trial_setting, format_trial_setting
 from roost.client.errors import RoostError
 from roost.client.experiments import CurveRow, Experiment, Experiments
+from roost.client.model_download import open_version
 from roost.client.models import find_version, publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.requests.defaults import RequestFields, build_request
@@ -21,7 +22,6 @@ from roost.client.state.service_faults import noop_notify
 from roost.client.state.time_left import append_time_left, estimate_time_left
 from roost.protocol.round.feature_compatibility import Feature
 from roost.protocol.round.messages import ExperimentStart, ExperimentState, ExperimentStatus
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.model_label import without_label
 from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topic
 from roost.protocol.task.presence import Presence
@@ -113,7 +113,7 @@ class Tuner:
         """Publish the trials' copies of the base model, under names that later searches reuse."""
         uri = self.request["model_uri"]
         base = find_version(connection, "", unquantized_topic(uri))
-        model = parse_model(connection.fetch(base.topic, self.call.timeout_s))
+        model = open_version(connection, base, self.call.timeout_s)
         model = replace(model, metadata=without_label(model.metadata))
         stem = f"{(MODEL.match(base.topic) or {})['name'][:18]}-{base.digest[:4]}".replace("_", "-")
         topics = [

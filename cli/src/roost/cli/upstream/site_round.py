@@ -13,7 +13,8 @@ days without a link are added to the next model that arrives.
 import json
 import re
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -23,16 +24,18 @@ import click
 from roost.chassis.program_task_reader import ProgramTask, iter_tasks
 from roost.cli.upstream.round_cancellation import cancel_closed_rounds
 from roost.cli.upstream.update_acceptance import was_update_aggregated
-from roost.cli.upstream.update_encoding import encode_update
+from roost.cli.upstream.update_encoding import open_base_model, write_site_update
 from roost.cli.upstream.update_tracking import (
     UPSTREAM_ROUND_PREFIX,
     UPSTREAM_VERSION_PREFIX,
     UpstreamUpdateTracker,
 )
+from roost.client.checkpoints.model_file import write_model
 from roost.client.deployment import Roost
 from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM
-from roost.client.models import model_versions, publish_next_version
+from roost.client.model_download import fetch_header, open_version
+from roost.client.models import find_version, model_versions, publish_next_version
 from roost.client.mqtt.connection import BrokerConnection, silence_logs
 from roost.client.requests.initial_model_creation import ensure_program_model
 from roost.client.rounds import Policy, round_options_to_fields
@@ -52,11 +55,10 @@ from roost.protocol.round.messages import (
     RoundStatus,
 )
 from roost.protocol.round.metric_aggregation import SPREAD, WORST_TENTH
-from roost.protocol.round.model import Model, digest, encode_model, parse_model
+from roost.protocol.round.model import Model, digest
 from roost.protocol.round.model_label import without_label
-from roost.protocol.round.tensorfile import widen_to_f32
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
-from roost.protocol.round.update import BASE, Metrics, UpdateHeader, pack_update
+from roost.protocol.round.update import BASE
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables import TableError, combine_table_summaries
 from roost.wire.ids import derive_id
@@ -132,9 +134,11 @@ class SiteRound:
             return
         file = self.task.inputs / "model"
         if not file.exists():
-            (self.task.outputs / "model").write_bytes(self._initial_model())
+            model = self._initial_model()
+            with (self.task.outputs / "model").open("wb") as out:
+                write_model(out, model)
             return
-        base = parse_model(widen_to_f32(file.read_bytes()))
+        base = open_base_model(file, self._folder)
         if _EVALUATE in self.task.args:
             evaluation = json.dumps(self._evaluate(base))
             print(evaluation, flush=True)
@@ -143,24 +147,39 @@ class SiteRound:
         start_digest, outcomes = self._train(base)
         last = outcomes[-1]
         assert last.model_topic is not None
-        learned = self.roost.models.pull(last.model_topic)
-        header = UpdateHeader(
-            round_id=self._upstream_env["ROUND_ID"],
-            base_model_uri=self._upstream_env["MODEL_URI"],
-            num_samples=last.samples,
-        )
+        version, learned = self._open(self._name, last.model_topic)
         measured = outcomes[0].base_evaluation if start_digest == digest(base.tensors) else {}
-        metrics: Metrics = {**last.metrics, **({BASE: measured} if measured else {})}
-        kind = self._upstream_env.get("UPDATE_TYPE", "F32")
-        sent = encode_update(base, learned.model, kind)
-        update = pack_update(header, metrics, sent.file)
-        made_by = learned.version.publish_id
-        known = Model(base.form, sent.tensors, {})
-        self.last_update.store_pending_update(known, made_by, self._upstream_env["ROUND_ID"])
-        (self.task.outputs / "update").write_bytes(update)
+        # The update becomes an output only after its parameters have been recorded.
+        unsent = self.task.outputs / ".update"
+        known = write_site_update(
+            unsent,
+            base,
+            learned,
+            self._upstream_env,
+            samples=last.samples,
+            metrics={**last.metrics, **({BASE: measured} if measured else {})},
+            scratch=self._folder,
+        )
+        self.last_update.store_pending_update(
+            Model(base.form, known), version.publish_id, self._upstream_env["ROUND_ID"]
+        )
+        unsent.replace(self.task.outputs / "update")
         print(json.dumps(last.metrics), flush=True)
 
-    def _initial_model(self) -> bytes:
+    @contextmanager
+    def _connect(self) -> Iterator[BrokerConnection]:
+        """Connect to this site's broker, with large temporary files on the disk of its state."""
+        with self.roost.wire() as connection:
+            connection.scratch = self._folder
+            yield connection
+
+    def _open(self, name: str, which: str) -> tuple[ModelVersion, Model]:
+        """Download a local version to a temporary file."""
+        with self._connect() as connection:
+            version = find_version(connection, name, which)
+            return version, open_version(connection, version, _FETCH_S)
+
+    def _initial_model(self) -> Model:
         """Return this site's newest model, to initialize an upstream Roost that lacks it."""
         # Upstream names a model after its program unless the user specified a name.
         name = DEFAULT_MODEL_NAME if self._name == SITE_PROGRAM else self._name
@@ -171,15 +190,15 @@ class SiteRound:
                 "task_wasm_image": image,
                 "hyperparams": self._hyperparams,
             }
-            with self.roost.wire() as connection:
+            with self._connect() as connection:
                 ensure_program_model(connection, {**request, "timeout_s": self._time_s})
         if name not in self.roost.models():
             raise RoostError(
                 f"this site has no model {name!r} to start from. On the upstream Roost, create one "
                 "with `roost experiment start --data NAME` (tabular data) or `roost model init`"
             )
-        model = self.roost.models.pull(name=name).model
-        return encode_model(Model(model.form, model.tensors, without_label(model.metadata)))
+        _, model = self._open(name, "latest")
+        return Model(model.form, model.tensors, without_label(model.metadata))
 
     def _describe(self) -> dict[str, Any]:
         """Return one combined ``table.json`` description of all local tables."""
@@ -227,7 +246,7 @@ class SiteRound:
 
         It is published under a separate name, so that the site's newest version is unaffected.
         """
-        with self.roost.wire() as connection:
+        with self._connect() as connection:
             local_id = self._local_round_id(connection, _EVALUATION_MODEL, model)
             copy = Model(model.form, model.tensors, _local_metadata(model))
             publish_id = derive_id(UPSTREAM_VERSION_PREFIX, local_id)
@@ -251,7 +270,7 @@ class SiteRound:
         Returns:
             The digest of the model that the rounds started from, and their outcomes.
         """
-        with self.roost.wire() as connection:
+        with self._connect() as connection:
             local_id = self._local_round_id(connection, self._name, base)
             start = self._import_model(
                 connection, base, derive_id(UPSTREAM_VERSION_PREFIX, local_id)
@@ -282,7 +301,7 @@ class SiteRound:
         )
         if first is None:
             return round_id
-        earlier_digest = parse_model(connection.fetch(first.topic, _FETCH_S)).metadata.get(
+        earlier_digest = fetch_header(connection, first, _FETCH_S).metadata.get(
             _UPSTREAM_DIGEST_KEY
         )
         base_digest = digest(base.tensors)
@@ -309,7 +328,7 @@ class SiteRound:
             own = next(
                 (v for v in reversed(line) if self.last_update.may_descend_from_stored(v)), None
             )
-            newest = parse_model(connection.fetch(own.topic, _FETCH_S)) if own else None
+            newest = open_version(connection, own, _FETCH_S) if own else None
             tensors = (
                 base.tensors
                 if newest is None
@@ -334,9 +353,15 @@ class SiteRound:
     @property
     def last_update(self) -> UpstreamUpdateTracker:
         """The record of this site's last update for this model."""
+        return UpstreamUpdateTracker(self._folder / f"{self._name}.safetensors")
+
+    @property
+    def _folder(self) -> Path:
+        """The directory for this site's records and temporary files, which is created if needed."""
         # With Kafka this is a user's home, possibly shared by several sites, so key by broker.
         folder = Path.home() / ".local/state/roost/sites" / quote(self.roost.broker, safe="")
-        return UpstreamUpdateTracker(folder / f"{self._name}.safetensors")
+        folder.mkdir(parents=True, exist_ok=True)
+        return folder
 
     def _start(self, round_id: str, model: str, **more: str) -> None:
         policy: Policy = {

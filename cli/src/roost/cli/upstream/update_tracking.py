@@ -1,13 +1,17 @@
 """Tracking of this site's changes that the global model includes, so none is lost or resent."""
 
+import math
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import numpy as np
-from roost.chassis.files import write_atomic
+from roost.chassis.files import open_atomic
+from roost.client.checkpoints.disk_arrays import allocate_like, iter_blocks
+from roost.client.checkpoints.model_file import map_model, write_model
+from roost.protocol.round.floats import Array, max_magnitude, round_to, to_floats
 from roost.protocol.round.messages import ModelVersion
-from roost.protocol.round.model import Model, Tensors, encode_safetensors, parse_model
+from roost.protocol.round.model import Model, ModelFormat, Tensors
 from roost.protocol.round.non_trainable import declared_non_trainable, find_non_trainable
 from roost.wire.ids import derive_id
 
@@ -55,14 +59,15 @@ class UpstreamUpdateTracker:
     @staticmethod
     def _write(file: Path, model: Model, metadata: dict[str, str]) -> None:
         file.parent.mkdir(parents=True, exist_ok=True)
-        write_atomic(file, encode_safetensors(model.tensors, metadata))
+        with open_atomic(file) as out:
+            write_model(out, Model(ModelFormat.SAFETENSORS, model.tensors, metadata))
 
     @property
     def pending_round(self) -> str | None:
         """The upstream round of a submitted update whose fate is still unknown, or None."""
         if not self._submitted_file.exists():
             return None
-        return str(parse_model(self._submitted_file.read_bytes()).metadata[_ROUND])
+        return str(map_model(self._submitted_file).metadata[_ROUND])
 
     def resolve(self, *, counted: bool) -> None:
         """Record whether upstream aggregated the pending update; if not, its changes are resent."""
@@ -79,7 +84,7 @@ class UpstreamUpdateTracker:
         """
         if not version.publish_id.startswith(f"{UPSTREAM_ROUND_PREFIX}:") or not self.file.exists():
             return True
-        made_by = parse_model(self.file.read_bytes()).metadata.get(_MADE_BY)
+        made_by = map_model(self.file).metadata.get(_MADE_BY)
         if made_by in (None, version.publish_id):
             return True
         origin, _, round_id = str(made_by).partition(":")
@@ -91,9 +96,9 @@ class UpstreamUpdateTracker:
         """Return whether a model's parameters equal those stored in the tracking file."""
         if not self.file.exists():
             return False
-        stored = parse_model(self.file.read_bytes()).tensors
+        stored = map_model(self.file).tensors
         return stored.keys() == model.tensors.keys() and all(
-            np.array_equal(stored[name], array) for name, array in model.tensors.items()
+            _is_equal(stored[name], array) for name, array in model.tensors.items()
         )
 
     def add_local_progress(self, base: Model, newest: Model) -> Tensors:
@@ -107,7 +112,7 @@ class UpstreamUpdateTracker:
         """
         if not self.file.exists():
             return base.tensors
-        last = parse_model(self.file.read_bytes()).tensors
+        last = map_model(self.file).tensors
         same_shapes = all(
             {name: array.shape for name, array in tensors.items()}
             == {name: array.shape for name, array in base.tensors.items()}
@@ -118,11 +123,19 @@ class UpstreamUpdateTracker:
         fixed = find_non_trainable(
             base.tensors, [declared_non_trainable(newest.metadata)], base.metadata
         )
-        merged = dict(base.tensors)
-        for name in base.tensors.keys() - fixed:
-            array = base.tensors[name]
-            delta = newest.tensors[name].astype(np.float64) - last[name]
-            with np.errstate(over="ignore"):
-                merged[name] = (array + delta).astype(array.dtype)
-        finite = all(np.isfinite(array).all() for array in merged.values())
-        return merged if finite else base.tensors
+        trainable = {name: array for name, array in base.tensors.items() if name not in fixed}
+        merged = allocate_like(trainable, self.file.parent)
+        for name, array in trainable.items():
+            for total, old, new, known in iter_blocks(
+                merged[name], array, newest.tensors[name], last[name]
+            ):
+                delta = to_floats(new).astype(np.float64) - to_floats(known)
+                total[:] = round_to(to_floats(old) + delta, array.dtype.str)
+        finite = all(math.isfinite(max_magnitude(array)) for array in merged.values())
+        return {**base.tensors, **merged} if finite else base.tensors
+
+
+def _is_equal(first: Array, second: Array) -> bool:
+    return first.shape == second.shape and all(
+        np.array_equal(to_floats(a), to_floats(b)) for a, b in iter_blocks(first, second)
+    )

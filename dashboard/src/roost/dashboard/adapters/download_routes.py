@@ -1,11 +1,15 @@
 """Routes that download model versions and task outputs."""
 
+import os
 import threading
+from contextlib import ExitStack
 from http import HTTPStatus
 from typing import Annotated, Any, Final, Literal
 
 from fastapi import APIRouter, HTTPException, Path, Query, Request, Response
+from fastapi.responses import FileResponse
 from pydantic import BaseModel, Field
+from roost.client.rounds import RESPONSE_TIMEOUT_S
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, wait_until_finished
 from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
@@ -14,10 +18,11 @@ from roost.dashboard.adapters.uploads import OCTET_STREAM
 from roost.protocol.task.outcome import MAX_TEXT_CHARS
 from roost.protocol.task.state import TaskState, TaskStatus
 from starlette.concurrency import run_in_threadpool
+from starlette.types import Receive, Scope, Send
 
 _MEDIA_TYPES: Final = {"json": "application/json", "safetensors": OCTET_STREAM}
-_DOWNLOAD_LOCK: Final = threading.Lock()
-"""Serializes model downloads, because each file is held in memory until it is sent."""
+_EXPORT_LOCK: Final = threading.Lock()
+"""Serializes ONNX exports, which are built in memory."""
 DOWNLOAD_LIMIT: Final = (threading.BoundedSemaphore(8), "downloads are in progress")
 """A separate limit for downloads, which can take minutes and must not block other requests."""
 
@@ -56,16 +61,51 @@ def _file(
     wanted: Annotated[Literal["stored", "onnx"], Query(alias="format")] = "stored",
 ) -> Response:
     """The stored format is safetensors, or JSON for a model that was published as JSON."""
-    with limit_concurrency_and_map_errors(*DOWNLOAD_LIMIT), _DOWNLOAD_LOCK:
-        entry, content = watch.sharing.roost().models.fetch(version, name)
-        stem, form, tag = f"{name}_v{entry.version}", str(entry.form), entry.sha256
-        if wanted == "onnx":
-            from roost.client.modeling.onnx_export import export_onnx  # noqa: PLC0415 - loads NumPy
-            from roost.protocol.round.model import parse_model  # noqa: PLC0415
+    # These imports load NumPy.
+    from roost.client.model_download import temporary_download  # noqa: PLC0415
+    from roost.client.modeling.onnx_export import export_onnx  # noqa: PLC0415
+    from roost.client.modeling.trainable_models import open_for_inference  # noqa: PLC0415
+    from roost.client.models import find_version  # noqa: PLC0415
 
-            content, form, tag = export_onnx(parse_model(content), stem), wanted, f"{tag}.onnx"
-    headers = {"Content-Disposition": f'attachment; filename="{stem}.{form}"', "ETag": f'"{tag}"'}
-    return Response(content, headers=headers, media_type=_MEDIA_TYPES.get(form, OCTET_STREAM))
+    with ExitStack() as resources:
+        resources.enter_context(limit_concurrency_and_map_errors(*DOWNLOAD_LIMIT))
+        with watch.sharing.wire() as connection:
+            entry = find_version(connection, name, version)
+            stem = f"{name}_v{entry.version}"
+            if wanted == "onnx":
+                with _EXPORT_LOCK:
+                    model = open_for_inference(connection, entry, RESPONSE_TIMEOUT_S)
+                    content = export_onnx(model, stem)
+                headers = _file_headers(f"{stem}.onnx", f"{entry.sha256}.onnx")
+                return Response(content, headers=headers, media_type=OCTET_STREAM)
+            file = resources.enter_context(
+                temporary_download(connection, entry, RESPONSE_TIMEOUT_S)
+            )
+        headers = _file_headers(f"{stem}.{entry.form}", entry.sha256)
+        media_type = _MEDIA_TYPES.get(entry.form, OCTET_STREAM)
+        return _TemporaryFileResponse(file, headers, media_type, resources.pop_all())
+
+
+def _file_headers(name: str, tag: str) -> dict[str, str]:
+    return {"Content-Disposition": f'attachment; filename="{name}"', "ETag": f'"{tag}"'}
+
+
+class _TemporaryFileResponse(FileResponse):
+    """A response that streams a file, honours `Range`, and releases the file however it ends."""
+
+    chunk_size = 2**20
+
+    def __init__(
+        self, file: os.PathLike[str], headers: dict[str, str], media_type: str, resources: ExitStack
+    ) -> None:
+        super().__init__(file, headers=headers, media_type=media_type)
+        self._resources = resources
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        try:
+            await super().__call__(scope, receive, send)
+        finally:
+            self._resources.close()
 
 
 @router.get(

@@ -178,5 +178,5 @@ def _load_model(watch: LiveReadModel, name: str, version: str) -> tuple[int, "Mo
                 _MODEL_CACHE.clear()
                 _MODEL_CACHE[entry.sha256] = parse_model(
                     connection.fetch(entry.topic, RESPONSE_TIMEOUT_S)
-                )
+                ).widened()
             return entry.version, _MODEL_CACHE[entry.sha256]

@@ -192,9 +192,13 @@ class Models(_AsyncWrapper[model_api.Models]):
     __call__ = _wrap_method(model_api.Models.__call__)
     init = _wrap_method(model_api.Models.init)
     init_from_devices = _wrap_method(model_api.Models.init_from_devices)
+    push = _wrap_method(model_api.Models.push)
+    download = _wrap_method(model_api.Models.download)
     pull = _wrap_method(model_api.Models.pull)
     fetch = _wrap_method(model_api.Models.fetch)
     roll_back = _wrap_method(model_api.Models.roll_back)
+    delete = _wrap_method(model_api.Models.delete)
+    retain = _wrap_method(model_api.Models.retain)
     predict = _wrap_method(model_api.Models.predict)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -10,13 +11,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from roost.client.checkpoints.reading import read_checkpoint
 from roost.client.errors import UsageError
 from roost.client.formatting.text_table import TabularList
 from roost.client.ids import require_id
+from roost.client.model_download import resumable_download, save_model
 from roost.client.model_storage import delete_model, retain_version
 from roost.client.modeling.architectures import MAX_WIDTH
 from roost.client.modeling.inference import Prediction, predict
-from roost.client.models import find_version, publish_new_model, roll_back
+from roost.client.models import find_version, publish_new_model, push_checkpoint, roll_back
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.privacy_notices import log_notice
 from roost.client.rounds import RESPONSE_TIMEOUT_S, ConnectionFactory
@@ -195,8 +198,51 @@ class Models:
             )
         return version
 
+    def push(self, path: str | Path, name: str = DEFAULT_MODEL_NAME) -> ModelVersion:
+        """Publish a checkpoint as version 0 of a new model, streaming it from disk.
+
+        The `roost.client` logger reports any parts of the checkpoint that are left out.
+
+        Args:
+            path: A safetensors or JSON file, or a Hugging Face directory.
+            name: The name of the new model.
+
+        Raises:
+            UsageError: If the name is invalid, or the checkpoint is incomplete or unsupported.
+            RoostError: If the name is taken.
+        """
+        _check_new_model(name, ())
+        checkpoint = read_checkpoint(Path(path).expanduser(), log_notice)
+        with self._connect() as wire:
+            return push_checkpoint(wire, name, checkpoint, RESPONSE_TIMEOUT_S)
+
+    def download(
+        self, path: str | Path, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME
+    ) -> ModelVersion:
+        """Stream a model version to disk and return its index entry. A repeated call resumes.
+
+        Args:
+            path: A file, or a directory for `from_pretrained`. It is a directory if it exists as
+                one or ends with a slash, or if the model has a configuration and `path` has no
+                suffix such as `.safetensors`.
+            which: The version, as for `pull`.
+            name: The model's name.
+
+        Raises:
+            NotFound: If there is no such version.
+            UsageError: If `path` cannot be written.
+        """
+        target = os.path.expanduser(path)  # noqa: PTH111 - `Path` drops a trailing slash
+        with self._connect() as wire:
+            version = find_version(wire, name, str(which))
+            with resumable_download(wire, version, Path(target), RESPONSE_TIMEOUT_S) as file:
+                save_model(wire, file, target, RESPONSE_TIMEOUT_S, log_notice)
+        return version
+
     def pull(self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME) -> PulledModel:
-        """Download and parse a model version.
+        """Download a model version into memory, with BF16 tensors converted to float32.
+
+        Use `download` for a large model.
 
         Args:
             which: `latest`, `best`, a version number, or a version's topic.
@@ -206,7 +252,7 @@ class Models:
             NotFound: If there is no such version. The message lists the newest ones.
         """
         version, content = self.fetch(which, name)
-        return PulledModel(version, parse_model(content))
+        return PulledModel(version, parse_model(content).widened())
 
     def fetch(
         self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME

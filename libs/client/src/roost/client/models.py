@@ -4,8 +4,10 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.checkpoints.reading import Checkpoint
 from roost.client.errors import NotFound, RoostError
 from roost.client.ids import generate_id
+from roost.client.model_submission import NOT_LISTED, submit_model, tensor_bytes
 from roost.client.modeling.architectures import init_linear, init_mlp
 from roost.client.mqtt.connection import (
     BrokerConnection,
@@ -22,20 +24,17 @@ from roost.protocol.round.messages import (
     RefusedPublish,
     Rollback,
 )
-from roost.protocol.round.model import Model, ModelFormat, digest, encode_model
-from roost.protocol.round.model_label import ModelLabel, read_label, rollback_publish_id, with_label
+from roost.protocol.round.model import Model, ModelFormat, digest
+from roost.protocol.round.model_label import ModelLabel, read_label, rollback_publish_id
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.tensorfile import Array
-from roost.protocol.round.topics import (
-    COORDINATOR_STATE,
-    MODEL_ADOPT,
-    MODEL_INDEX,
-    MODEL_PUBLISH,
-    MODEL_ROLLBACK,
-)
+from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_ADOPT, MODEL_INDEX, MODEL_ROLLBACK
+from roost.wire.blob import INLINE_LIMIT
 
 _MAX_VERSIONS_SHOWN = 5
+_MIN_ROLLBACK_BYTES_PER_S = 2_000_000
+"""How fast slow services copy a version during a rollback, which reports no progress."""
 
 
 def create_model(arch: str, layers: Sequence[int], seed: int, kind: str = "F32") -> Model:
@@ -76,22 +75,21 @@ def publish_initial_version(
             f"{first.topic} already exists with different weights, and versions are never "
             "overwritten: choose another --name, or a new --state"
         )
-    publish_id = generate_id("init")
+    # With a fixed id, a repeated command sends the same file, so that its upload resumes.
+    is_large = tensor_bytes(model) > INLINE_LIMIT
+    publish_id = f"init-{model_digest[:8]}" if is_large else generate_id("init")
     label = ModelLabel(
         name=name, publish_id=publish_id, digest=model_digest, dp_spent=_privacy_spent(model)
     )
-    labelled = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
-    wire.subscribe(MODEL_INDEX.template)
-    wire.send(MODEL_PUBLISH.template, encode_model(labelled))
-    return await_version(
-        wire,
-        lambda index: next(
-            (v for v in model_versions(index, name) if v.version == 0 and v.digest == model_digest),
-            None,
-        ),
-        timeout_s,
-        publish_id=publish_id,
-    )
+
+    def published(index: ModelIndex) -> ModelVersion | None:
+        versions = model_versions(index, name)
+        return next((v for v in versions if v.version == 0 and v.digest == model_digest), None)
+
+    verdict = submit_model(wire, label, model, published, timeout_s)
+    if isinstance(verdict, RefusedPublish):
+        raise RoostError(verdict.reason, code=verdict.code)
+    return verdict
 
 
 def _privacy_spent(model: Model) -> Spent | None:
@@ -111,6 +109,16 @@ def publish_new_model(
     """
     require_unused_name(wire, name)
     return publish_initial_version(wire, name, model, timeout_s)
+
+
+def push_checkpoint(
+    wire: BrokerConnection, name: str, checkpoint: Checkpoint, timeout_s: float
+) -> ModelVersion:
+    """Publish a checkpoint and its attachments as version 0. See `publish_new_model` for errors."""
+    require_unused_name(wire, name)
+    for archive_name, archive in checkpoint.archives.items():
+        publish_initial_version(wire, archive_name, archive, timeout_s)
+    return publish_initial_version(wire, name, checkpoint.model, timeout_s)
 
 
 def require_unused_name(wire: BrokerConnection, name: str) -> None:
@@ -147,7 +155,10 @@ def publish_next_version(
         WaitTimeoutError: If no model server responds.
     """
     model_digest = digest(model.tensors)
-    wire.subscribe(MODEL_INDEX.template)
+
+    def published(index: ModelIndex) -> ModelVersion | None:
+        return next((v for v in model_versions(index, name) if v.publish_id == publish_id), None)
+
     while True:
         index = model_index(wire)
         versions = model_versions(index, name) if index else ()
@@ -159,47 +170,11 @@ def publish_next_version(
             publish_id=publish_id,
             digest=model_digest,
         )
-        result = _publish_as(wire, label, model, timeout_s)
+        result = submit_model(wire, label, model, published, timeout_s)
         if isinstance(result, ModelVersion):
             return result
         if result.code != VERSION_TAKEN.code:
             raise RoostError(result.reason, code=result.code)
-
-
-def _publish_as(
-    wire: BrokerConnection, label: ModelLabel, model: Model, timeout_s: float
-) -> ModelVersion | RefusedPublish:
-    """Publish a model and wait until the model index lists it as a version or as rejected."""
-    labelled = Model(model.form, model.tensors, with_label(model.form, model.metadata, label))
-    wire.send(MODEL_PUBLISH.template, encode_model(labelled))
-    received = wire.await_message(
-        lambda received: _publish_result(label, received) is not None,
-        timeout_s,
-        "the model server has not listed the version; is it running?",
-    )
-    result = _publish_result(label, received)
-    assert result is not None
-    return result
-
-
-def _publish_result(
-    label: ModelLabel, received: ReceivedMessage
-) -> ModelVersion | RefusedPublish | None:
-    """Return an upload's accepted version or rejection from a model index message, or None."""
-    index = decode_received(MODEL_INDEX, received, ModelIndex)
-    if index is None:
-        return None
-    listed = (
-        version
-        for version in model_versions(index, label.name)
-        if version.publish_id == label.publish_id
-    )
-    refused = (
-        refusal
-        for refusal in index.refusals
-        if (refusal.publish_id, refusal.version) == (label.publish_id, label.version)
-    )
-    return next(listed, None) or next(refused, None)
 
 
 def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
@@ -256,10 +231,7 @@ def await_version(
                 raise RoostError(refused.reason, code=refused.code)
         return wanted(index) is not None
 
-    timeout_message = "the model server has not listed the version; is it running?"
-    version = wanted(
-        await_state(wire, MODEL_INDEX, ModelIndex, answered, timeout_s, timeout_message)
-    )
+    version = wanted(await_state(wire, MODEL_INDEX, ModelIndex, answered, timeout_s, NOT_LISTED))
     assert version is not None
     return version
 
@@ -321,7 +293,7 @@ def roll_back(
     wire.publish(MODEL_ROLLBACK.template, request)
     wire.await_message(
         answered,
-        timeout_s,
+        timeout_s + old.size / _MIN_ROLLBACK_BYTES_PER_S,
         "no new version was published; are the coordinator and the model server running?",
     )
     return created[0]

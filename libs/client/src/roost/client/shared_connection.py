@@ -11,10 +11,13 @@ import queue
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.chassis.transfer.server import BlobServer
 from roost.client.errors import NoBroker
 from roost.client.mqtt.connection import BrokerConnection
 from roost.wire.topic import matches
@@ -24,6 +27,8 @@ if TYPE_CHECKING:
 
 _FETCH_LOCKS: Final = tuple(threading.Lock() for _ in range(16))
 """Locks chosen by topic hash: a connection delivers a topic only to its latest subscriber."""
+_MAX_OFFLINE_S: Final = 30.0
+"""How long a download waits for a lost connection, during which it occupies a thread."""
 
 
 class RetainedCache(Protocol):
@@ -42,6 +47,8 @@ class SharedConnection(BrokerConnection):
     def __init__(self, session: SessionPort, url: str, client: str, memory: RetainedCache) -> None:
         """Wrap an existing connection; see `SharedConnectionFactory`."""
         self.url, self.client, self.session = url, client, session
+        self.blob_server = BlobServer(session)
+        self._reader, self._max_offline_s = client, _MAX_OFFLINE_S
         self._cache = memory
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
         self._subscriptions: set[str] = set()
@@ -79,10 +86,11 @@ class SharedConnection(BrokerConnection):
         }
         return [by_topic[topic] for topic in sorted(by_topic)]
 
-    def fetch(self, topic: str, timeout_s: float) -> bytes:
-        """Return a topic's retained payload, after waiting for any concurrent fetch of it."""
-        with _FETCH_LOCKS[hash(topic) % len(_FETCH_LOCKS)]:
-            return super().fetch(topic, timeout_s)
+    @contextmanager
+    def _fetching(self, topic: str) -> Iterator[RetainedFetcher]:
+        """Provide a fetcher for a topic's payload, after any concurrent fetch of it."""
+        with _FETCH_LOCKS[hash(topic) % len(_FETCH_LOCKS)], super()._fetching(topic) as fetcher:
+            yield fetcher
 
     def deliver(self, received: ReceivedMessage) -> None:
         """Put a newly arrived message into the inbox if it matches a subscription."""
@@ -115,6 +123,9 @@ class SharedConnectionFactory:
         )
         self._session, self._url = session, url
         self._open: set[SharedConnection] = set()
+        self._blob_server = BlobServer(session)
+        self.scratch: Path | None = None
+        """The directory for large temporary files, or None for the system's."""
 
     @contextmanager
     def wire(self) -> Iterator[BrokerConnection]:
@@ -126,6 +137,7 @@ class SharedConnectionFactory:
         if not self._session.connected:
             raise NoBroker(f"the broker at {self._url} is unreachable; try again when it is back")
         wire = self._make()
+        wire.scratch, wire.blob_server = self.scratch, self._blob_server
         self._open.add(wire)
         try:
             yield wire

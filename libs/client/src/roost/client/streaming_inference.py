@@ -1,10 +1,10 @@
 """Streaming inference: predicting one row at a time with a model's newest version."""
 
 from roost.client.modeling.inference import predict_record, require_schema
+from roost.client.modeling.trainable_models import open_for_inference
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.protocol.round.messages import ModelIndex
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import MODEL_INDEX
 from roost.tables import TableError
 from roost.wire.json import InvalidJsonError, read_json
@@ -27,7 +27,7 @@ class LatestModelPredictor:
 
     def _fetch(self) -> None:
         self._version = find_version(self._wire, self._name, "latest")
-        self._model = parse_model(self._wire.fetch(self._version.topic, self._timeout_s))
+        self._model = open_for_inference(self._wire, self._version, self._timeout_s)
         require_schema(self._model)
 
     def predict_line(self, line: str) -> dict[str, object]:

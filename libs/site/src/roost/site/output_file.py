@@ -10,6 +10,11 @@ from roost.chassis.files import open_atomic
 from roost.client.errors import UsageError
 
 
+def is_stream(target: Path) -> bool:
+    """Return whether an output is standard output, a pipe or a device."""
+    return str(target) == "-" or (target.exists() and not target.is_file() and not target.is_dir())
+
+
 @contextmanager
 def open_output_file(target: Path, *, mode: int | None = None) -> Iterator[BinaryIO]:
     """Open a user-specified output file for writing.

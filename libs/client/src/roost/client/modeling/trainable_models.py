@@ -7,13 +7,20 @@ from typing import Any, Final, NamedTuple
 
 import numpy as np
 from roost.client.errors import RoostError, UsageError
+from roost.client.model_download import fetch_header, open_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.state.queries import model_index
-from roost.protocol.round.model import Model, ModelFormat, parse_model
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model import Model, ModelFormat
 from roost.protocol.round.tensorfile import Array
+from roost.wire.blob import INLINE_LIMIT
 
 _GUEST_TENSOR_NAME: Final = re.compile(r"layers\.\d+\.(weight|bias)")
 _FETCH_TIMEOUT_S: Final = 60.0
+_NOT_DENSE: Final = (
+    "the model is neither linear nor an MLP (architecture `mlp`), so only its training "
+    "script defines the network: download the safetensors file and load it in that script"
+)
 
 
 class Layer(NamedTuple):
@@ -57,11 +64,20 @@ def dense_layers(model: Model) -> list[Layer]:
         layer.weight.shape[:-1] == layer.bias.shape == (layer.bias.size,) for layer in layers
     )
     if not (layers and shapes_match and all(a.outputs == b.inputs for a, b in pairwise(layers))):
-        raise RoostError(
-            "the model is neither linear nor an MLP (architecture `mlp`), so only its training "
-            "script defines the network: download the safetensors file and load it in that script"
-        )
+        raise RoostError(_NOT_DENSE)
     return layers
+
+
+def open_for_inference(wire: BrokerConnection, version: ModelVersion, timeout_s: float) -> Model:
+    """Download a version to run or export it, with BF16 tensors converted to float32.
+
+    Raises:
+        RoostError: If it is a large model from a script, which is not downloaded.
+    """
+    is_dense = version.form == ModelFormat.JSON or version.architecture == "mlp"
+    if version.size > INLINE_LIMIT and not is_dense:
+        raise RoostError(_NOT_DENSE)
+    return open_version(wire, version, timeout_s).widened()
 
 
 def check_guest_can_train(wire: BrokerConnection, model_uri: str) -> Mapping[str, Any] | None:
@@ -79,12 +95,17 @@ def check_guest_can_train(wire: BrokerConnection, model_uri: str) -> Mapping[str
     version = index.find(model_uri) if index else None
     if version is None or version.architecture == "mlp" or version.form != ModelFormat.SAFETENSORS:
         return None
-    model = parse_model(wire.fetch(version.topic, _FETCH_TIMEOUT_S))
-    foreign = next((name for name in model.tensors if not _GUEST_TENSOR_NAME.fullmatch(name)), None)
+    header = fetch_header(wire, version, _FETCH_TIMEOUT_S)
+    foreign = next((name for name in header.dtypes if not _GUEST_TENSOR_NAME.fullmatch(name)), None)
     if foreign is not None:
         raise UsageError(
             f"{version.topic} is a script's model (it has a tensor {foreign!r}), which the "
             "built-in training guest cannot train: choose another --model, or train it with its "
             "script by passing --program NAME"
         )
-    return model.metadata
+    if "BF16" in header.dtypes.values():
+        raise UsageError(
+            f"{version.topic} has BF16 tensors, which the built-in training guest cannot read: "
+            "push it as F32 or F16, or train it with a script by passing --program NAME"
+        )
+    return header.metadata

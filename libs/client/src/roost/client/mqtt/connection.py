@@ -7,6 +7,7 @@ delivers in order, so all retained messages have arrived once the marker comes b
 
 from __future__ import annotations
 
+import math
 import queue
 import random
 import secrets
@@ -24,7 +25,8 @@ from roost.chassis import logs
 from roost.chassis.effects import Publish
 from roost.chassis.errors import (
     BrokerRejectedError,
-    CorruptBlobError,
+    BrokerUnavailableError,
+    ChassisError,
     FetchTimeoutError,
     TLSConfigError,
 )
@@ -35,11 +37,15 @@ from roost.chassis.mqtt.tls import diagnose_no_response, diagnose_tls_failure
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.settings import BrokerSettings
-from roost.chassis.transfer.blobs import blob_messages, build_manifest
+from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
+from roost.chassis.transfer.partial_files import PartialFiles
+from roost.chassis.transfer.server import BlobServer
 from roost.client.errors import NoBroker, RoostError, UsageError, WaitTimeoutError
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
+from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY
+from roost.protocol.task.transfers import TransferDirection
 from roost.wire.blob import INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.message import Message, summarize_validation_error
 from roost.wire.refusal import RejectedError
@@ -77,13 +83,24 @@ class BrokerConnection:
         session: The underlying MQTT session, used for blob transfers.
         url: The broker's URL.
         client: The name used in this connection's reply topics; see `reply_topic_client_name`.
+        blob_server: The server of the files that this connection uploads on demand.
+        blobs: The folder through which local services share files as hard links.
+        scratch: The directory for large temporary files, or None for the system's.
+        on_transfer: Receives the progress of downloads and uploads, unless it is None.
     """
+
+    blobs = BlobFolder()
+    scratch: Path | None = None
+    on_transfer: TransferListener | None = None
+    _reader = OPERATOR
+    _max_offline_s = math.inf
 
     def __init__(self, settings: BrokerSettings) -> None:
         self.url, self._settings = settings.broker, settings
         connection = f"roost-{secrets.token_hex(4)}"
         self.client = reply_topic_client_name(settings.username, connection)
         self.session = self._session(connection)
+        self.blob_server = BlobServer(self.session)
         self._inbox: queue.SimpleQueue[ReceivedMessage] = queue.SimpleQueue()
         self._subscriptions: set[str] = set()
         self._fatal: list[str] = []
@@ -310,9 +327,15 @@ class BrokerConnection:
             WaitTimeoutError: If the message or a chunk does not arrive in time.
             RoostError: If the data is corrupt.
         """
-        return self._download(
-            topic, lambda f: RetainedFetcher(self.session).fetch_payload(topic, timeout_s, f)
-        )
+        return self.resolve_payload(self._fetch_message(topic, timeout_s), timeout_s)
+
+    def fetch_prefix(self, topic: str, size: int, timeout_s: float) -> bytes:
+        """Return the first `size` bytes of a topic's payload, unverified. See `fetch`."""
+        received = self._fetch_message(topic, timeout_s)
+        if received.content_type != MANIFEST_CONTENT_TYPE:
+            return received.payload[:size]
+        with self._fetching(topic) as fetcher:
+            return fetcher.fetch_prefix(Manifest.decode(received.payload), size, timeout_s)
 
     def resolve_payload(self, received: ReceivedMessage, timeout_s: float) -> bytes:
         """Return a received message's payload, downloading the blob if the payload is a manifest.
@@ -323,24 +346,62 @@ class BrokerConnection:
         """
         if received.content_type != MANIFEST_CONTENT_TYPE:
             return received.payload
+        with self._fetching(received.topic) as fetcher:
+            return bytes(fetcher.fetch_bytes(Manifest.decode(received.payload), timeout_s))
 
-        def fetch(file: Path) -> None:
-            manifest = Manifest.decode(received.payload)
-            RetainedFetcher(self.session).fetch_blob(manifest, timeout_s, file)
+    def download(
+        self,
+        source: str | ReceivedMessage,
+        into: Path,
+        timeout_s: float,
+        *,
+        partials: Path | None = None,
+        description: str | None = None,
+    ) -> None:
+        """Stream a payload to a file. A lost connection pauses the download until it is back.
 
-        return self._download(received.topic, fetch)
+        Args:
+            source: A message, or the topic on which one is retained.
+            into: The file. If `blobs` is set, it may be a hard link, and must not be modified.
+            timeout_s: How long to wait for progress while connected.
+            partials: The directory in which an interrupted download stays for the next call.
+            description: The name to show in progress reports, or None for the topic's last level.
 
-    def _download(self, topic: str, fetch: Callable[[Path], object]) -> bytes:
-        """Run a blob download into a temporary file and return its bytes, converting errors."""
-        with tempfile.TemporaryDirectory(prefix="roost-") as folder:
-            file = Path(folder, "payload")
-            try:
-                fetch(file)
-            except FetchTimeoutError as error:
-                raise WaitTimeoutError(str(error)) from error
-            except (CorruptBlobError, RejectedError) as error:
-                raise RoostError(f"{topic}: {error}") from error
-            return file.read_bytes()
+        Raises:
+            WaitTimeoutError: If the download stalls.
+            RoostError: If the data is corrupt or does not fit on the disk.
+        """
+        received = self._fetch_message(source, timeout_s) if isinstance(source, str) else source
+        if received.content_type != MANIFEST_CONTENT_TYPE:
+            into.write_bytes(received.payload)
+            return
+        name = description or received.topic.rpartition("/")[2]
+        with self._fetching(received.topic) as fetcher:
+            fetcher.partials = PartialFiles(partials)
+            fetcher.fetch_blob(
+                Manifest.decode(received.payload),
+                timeout_s,
+                into,
+                progress=TransferMeter(name, TransferDirection.DOWNLOAD, self.on_transfer).update,
+                link=True,
+                offline_s=self._max_offline_s,
+            )
+
+    def _fetch_message(self, topic: str, timeout_s: float) -> ReceivedMessage:
+        with self._fetching(topic) as fetcher:
+            return fetcher.fetch_topic(topic, timeout_s)
+
+    @contextmanager
+    def _fetching(self, topic: str) -> Iterator[RetainedFetcher]:
+        """Provide a fetcher for a topic's payload, and convert its errors to the client's."""
+        try:
+            yield RetainedFetcher(self.session, self.blobs, reader=self._reader)
+        except FetchTimeoutError as error:
+            raise WaitTimeoutError(str(error)) from error
+        except BrokerUnavailableError as error:
+            raise NoBroker(f"{self.url}: {error}") from error
+        except (ChassisError, RejectedError) as error:
+            raise RoostError(f"{topic}: {error}") from error
 
     def upload_blob(self, file: Path, *, content_type: str | None = None) -> Manifest:
         """Publish a file as an operator blob and return its manifest. Safe to repeat.

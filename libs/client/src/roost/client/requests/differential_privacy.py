@@ -9,6 +9,7 @@ from typing import Any, Final
 from roost.client.errors import RoostError, UsageError
 from roost.client.formatting.quantities import format_count
 from roost.client.ids import generate_id
+from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
 from roost.client.requests import dp_calibration
 from roost.client.requests.budget_checks import PrivacyBudgetCheck
@@ -31,7 +32,6 @@ from roost.protocol.round.messages import (
     RoundStatus,
     UpdateType,
 )
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.privacy import (
     DEFAULT_DELTA,
     DP_SGD,
@@ -347,7 +347,7 @@ def _evaluation_cost(
 
 def _schema(wire: BrokerConnection, base: ModelVersion) -> Schema | None:
     """Return the column schema of a tabular model, or None for any other model."""
-    text = parse_model(wire.fetch(base.topic, _COUNT_TIMEOUT_S)).metadata.get("schema")
+    text = fetch_header(wire, base, _COUNT_TIMEOUT_S).metadata.get("schema")
     return None if text is None else schema_from_json(text)
 
 

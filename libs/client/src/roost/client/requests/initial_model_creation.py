@@ -1,20 +1,23 @@
 """Creating version 0 of a model by running its training program on a device."""
 
+import contextlib
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from roost.chassis.received_message import ReceivedMessage
+from roost.client.checkpoints.model_file import map_file
 from roost.client.errors import RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.models import publish_initial_version
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
+from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
 from roost.protocol.round.messages import ModelVersion
-from roost.protocol.round.model import parse_model
+from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
 from roost.protocol.task.presence import Presence
@@ -22,16 +25,20 @@ from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.protocol.task.stderr_summary import clean_stderr, find_error_line
-from roost.protocol.task.topics import PRESENCE, STATE
+from roost.protocol.task.topics import CANCEL, DISCARD, PRESENCE, STATE
 from roost.protocol.task.warnings import warnings_in
+from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import derive_id
 from roost.wire.refusal import RejectedError
 
 # These topics must match `workloads/first-model.toml`.
 _REQUEST_TOPIC = "fl/first/start"
 _RESULT_TOPIC = "fl/first/{order_id}/{proplet}"
-_FETCH_TIMEOUT_S = 60.0
-_DEFAULT_TIMEOUT_S = 300.0
+_STALL_TIMEOUT_S = 120.0
+_DEFAULT_TIMEOUT_S = 1800.0
+"""How long a program may take to load its data and build its model, which reports no progress."""
+_TRANSFER_DEADLINE_S = 86_400.0
+"""How long the device keeps serving its model if this process is killed before it discards it."""
 _LIBRARY_PREFIX = "roost.train: "
 _SUBMISSION_HINT = (
     "a Python script submits its model with `import roost.train as fl` and `with fl.round(model, "
@@ -136,7 +143,7 @@ def create_initial_model(
         proplets: The devices to run it on. Only the first one's model is used, but a program that
             stays loaded is then warm on all of them.
         hyperparams: The hyperparameters of the later rounds. DP-SGD settings are removed.
-        timeout_s: How long to wait for the model.
+        timeout_s: How long to wait for the program. Transfers continue while they advance.
         tell: Receives the program's warnings.
 
     Raises:
@@ -151,18 +158,39 @@ def create_initial_model(
         "model_uri": MODEL.format(name=name, version=0),
         "hyperparams": {key: value for key, value in hyperparams.items() if key != DP_SGD},
         "timeout_s": timeout_s,
+        "deadline_s": max(timeout_s, _TRANSFER_DEADLINE_S),
+        "on_demand": True,
     }
     result_topic = _RESULT_TOPIC.format(order_id=order_id, proplet=proplets[0])
     making = _ModelCreation(wire, name, image, result_topic, tell)
-    making.await_all(
-        [STATE.format(task_id=derive_id(order_id, proplet)) for proplet in proplets], request
-    )
+    task_ids = [derive_id(order_id, proplet) for proplet in proplets]
+    release_topic = CANCEL
     try:
-        model = parse_model(making.payload)
+        making.await_all([STATE.format(task_id=task_id) for task_id in task_ids], request)
+        release_topic = DISCARD
+        assert making.output is not None
+        model = _download_model(wire, making.output, f"initial model from {proplets[0]}")
     except RejectedError as error:
         reason = _explain_missing_model(making.stderr.get(proplets[0], ""), error)
         raise RoostError(f"{image} on {proplets[0]} produced no model: {reason}") from error
-    return publish_initial_version(wire, name, model, _FETCH_TIMEOUT_S)
+    finally:
+        with contextlib.suppress(RoostError):  # The tasks' deadline has the same effect.
+            for task_id in task_ids:
+                wire.publish(release_topic.format(task_id=task_id), b"")
+    return publish_initial_version(wire, name, model, _STALL_TIMEOUT_S)
+
+
+def _download_model(wire: BrokerConnection, output: ReceivedMessage, description: str) -> Model:
+    """Return the model that a task's output contains or refers to, without reading it into memory.
+
+    Raises:
+        RejectedError: If the output is not a model with finite values.
+    """
+    if output.content_type != MANIFEST_CONTENT_TYPE:
+        return parse_model(output.payload)
+    with scratch_directory(Manifest.decode(output.payload).size, wire.scratch) as folder:
+        wire.download(output, folder / "model", _STALL_TIMEOUT_S, description=description)
+        return parse_model(map_file(folder / "model"))
 
 
 @dataclass
@@ -175,7 +203,7 @@ class _ModelCreation:
         image: The program.
         result: The topic on which the model is published.
         tell: Receives the program's warnings.
-        payload: The payload received on `result`.
+        output: The message received on `result`.
         stderr: The program's standard error, by proplet.
         running: The latest states of the unfinished tasks, by topic.
     """
@@ -185,7 +213,7 @@ class _ModelCreation:
     image: str
     result: str
     tell: Notify
-    payload: bytes = b""
+    output: ReceivedMessage | None = None
     stderr: dict[str, str] = field(default_factory=dict)
     running: dict[str, TaskState] = field(default_factory=dict)
 
@@ -214,7 +242,7 @@ class _ModelCreation:
         """Process a task state or the model payload; return whether its topic is now complete."""
         state = decode_received(STATE, received, TaskState)
         if received.topic == self.result:
-            self.payload = self.wire.resolve_payload(received, _FETCH_TIMEOUT_S)
+            self.output = received
         elif state is None or not state.state.final:
             self.running |= {} if state is None else {received.topic: state}
             return False

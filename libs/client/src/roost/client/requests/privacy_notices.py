@@ -4,13 +4,13 @@ import logging
 from collections.abc import Mapping
 from typing import Any, Final
 
+from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, list_retained
 from roost.client.privacy_protection import PrivacyProtection
 from roost.client.requests.secure_aggregation import apply_secure_aggregation_policies
 from roost.client.state.queries import model_index, online_proplets
 from roost.client.state.service_faults import Notify
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME
-from roost.protocol.round.model import parse_model
 from roost.protocol.round.topics import MODEL, unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -158,7 +158,7 @@ def model_schema(wire: BrokerConnection, model_uri: str) -> Schema | None:
     version = index.find(unquantized_topic(model_uri)) if index else None
     if version is None or version.architecture != "mlp":
         return None
-    text = parse_model(wire.fetch(version.topic, _FETCH_TIMEOUT_S)).metadata.get("schema")
+    text = fetch_header(wire, version, _FETCH_TIMEOUT_S).metadata.get("schema")
     try:
         return None if text is None else schema_from_json(text)
     except TableError:  # The devices report it when they train.

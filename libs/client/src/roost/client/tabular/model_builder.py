@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from roost.client.errors import RoostError, UsageError
+from roost.client.model_download import fetch_header
 from roost.client.modeling.architectures import init_mlp
 from roost.client.modeling.trainable_models import check_guest_can_train
 from roost.client.models import find_version, publish_new_model, require_unused_name
@@ -18,7 +19,7 @@ from roost.client.state.queries import model_index, online_proplets
 from roost.client.tabular.device_queries import TableQuery, find_incompatible_devices, query_devices
 from roost.client.tabular.schema_builder import QueryContext, SchemaBuilder
 from roost.protocol.round.messages import ModelVersion
-from roost.protocol.round.model import Model, ModelFormat, parse_model
+from roost.protocol.round.model import Model, ModelFormat
 from roost.protocol.round.topics import unquantized_topic
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
@@ -159,7 +160,7 @@ def _find_compatible_devices(
     wire = survey.wire
     version = find_version(wire, name, name if "/" in name else "latest")
     if metadata is None:
-        metadata = parse_model(wire.fetch(version.topic, survey.timeout_s)).metadata
+        metadata = fetch_header(wire, version, survey.timeout_s).metadata
     schema_text = metadata.get("schema")
     names = online_proplets(wire, draining=False)
     if schema_text is None or not names:

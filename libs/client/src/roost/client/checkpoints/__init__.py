@@ -1,0 +1,1 @@
+"""Model files and Hugging Face checkpoint directories, read and written as streams."""

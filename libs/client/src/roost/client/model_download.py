@@ -1,0 +1,192 @@
+"""Downloading model versions to files and directories, in bounded memory."""
+
+import contextlib
+import os
+import shutil
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from roost.chassis.storage.file_locks import try_lock
+from roost.client.checkpoints.attachments import (
+    ADAPTER_CONFIG,
+    CONFIG,
+    has_attachments,
+    read_attachments,
+)
+from roost.client.checkpoints.model_file import map_model
+from roost.client.checkpoints.writing import link_or_copy, write_directory
+from roost.client.errors import RoostError, UsageError
+from roost.client.mqtt.connection import BrokerConnection
+from roost.client.scratch import require_free_space, scratch_directory
+from roost.client.state.queries import model_index
+from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.model import Model, ModelFormat, parse_model
+from roost.protocol.round.tensorfile import MAX_HEADER_BYTES
+from roost.protocol.round.topics import MODEL
+from roost.wire.blob import INLINE_LIMIT
+from roost.wire.json import read_json
+
+_MAX_VERIFIED_FOR_HEADER: Final = 8 * 2**20
+_USUAL_HEADER_BYTES: Final = 256 * 1024
+_LENGTH_BYTES: Final = 8
+_FILE_SUFFIXES: Final = (".safetensors", ".json", ".bin", ".pt", ".pth", ".st", ".model")
+
+
+class ModelHeader(NamedTuple):
+    """The description of a model file, without its values.
+
+    Attributes:
+        dtypes: The safetensors type of each tensor, such as `BF16`, by name; empty for JSON.
+        metadata: The file's metadata.
+    """
+
+    dtypes: Mapping[str, str]
+    metadata: Mapping[str, Any]
+
+
+def fetch_header(wire: BrokerConnection, version: ModelVersion, timeout_s: float) -> ModelHeader:
+    """Return a version's header. Of a large version, download only that, which is not verified.
+
+    Raises:
+        WaitTimeoutError: If the download makes no progress for `timeout_s` seconds.
+        RoostError: If the data is corrupt.
+    """
+    if version.size <= _MAX_VERIFIED_FOR_HEADER or version.form == ModelFormat.JSON:
+        content = wire.fetch(version.topic, timeout_s)
+        if version.form == ModelFormat.JSON:
+            return ModelHeader({}, parse_model(content).metadata)
+    else:
+        content = wire.fetch_prefix(version.topic, _USUAL_HEADER_BYTES, timeout_s)
+    end = _LENGTH_BYTES + min(int.from_bytes(content[:_LENGTH_BYTES], "little"), MAX_HEADER_BYTES)
+    if end > len(content):
+        content = wire.fetch_prefix(version.topic, end, timeout_s)
+    try:
+        header = read_json(content[_LENGTH_BYTES:end])
+        metadata = dict(header.pop("__metadata__", {}))
+        return ModelHeader({name: entry["dtype"] for name, entry in header.items()}, metadata)
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise RoostError(f"cannot read the header of {version.topic}: {error}") from error
+
+
+def open_version(wire: BrokerConnection, version: ModelVersion, timeout_s: float) -> Model:
+    """Download a version to a temporary file, and return a model whose tensors are views of it.
+
+    The disk space is released with the last reference to the tensors.
+
+    Raises:
+        WaitTimeoutError: If the download makes no progress for `timeout_s` seconds.
+        RoostError: If the data is corrupt, or there is not enough disk space.
+    """
+    with temporary_download(wire, version, timeout_s) as file:
+        return map_model(file)
+
+
+@contextlib.contextmanager
+def temporary_download(
+    wire: BrokerConnection, version: ModelVersion, timeout_s: float
+) -> Iterator[Path]:
+    """Download a version to a temporary file. See `open_version` for errors."""
+    with scratch_directory(version.size, wire.scratch) as folder:
+        wire.download(version.topic, folder / "model", timeout_s)
+        yield folder / "model"
+
+
+@contextlib.contextmanager
+def resumable_download(
+    wire: BrokerConnection, version: ModelVersion, target: Path, timeout_s: float
+) -> Iterator[Path]:
+    """Download a version into a hidden directory next to `target`, and provide its file.
+
+    If the download of a large version is interrupted, the directory stays and the next call resumes
+    from it. Otherwise it is deleted on exit.
+
+    Raises:
+        UsageError: If `target` cannot be written, or another process is downloading to it.
+        WaitTimeoutError: If the download makes no progress for `timeout_s` seconds.
+        RoostError: If the data is corrupt, or there is not enough disk space.
+    """
+    resolved = target.resolve()
+    folder = (
+        resolved / ".download"
+        if resolved.is_dir()
+        else resolved.with_name(f".{resolved.name}.download")
+    )
+    can_resume = version.size > INLINE_LIMIT
+    try:
+        folder.mkdir(exist_ok=True)
+        with (folder / "lock").open("wb") as lock:
+            if not try_lock(lock.fileno()):
+                can_resume = True  # The directory belongs to that process.
+                raise UsageError(f"another process is downloading to {target}; wait for it")
+            partial = folder / version.sha256[:16]
+            _prepare(partial, version.size)
+            wire.download(version.topic, partial / "model", timeout_s, partials=partial / "parts")
+            can_resume = False
+            yield partial / "model"
+    except OSError as error:
+        raise UsageError(f"cannot write {target}: {error.strerror}") from error
+    finally:
+        if not can_resume:
+            shutil.rmtree(folder, ignore_errors=True)
+
+
+def _prepare(partial: Path, size: int) -> None:
+    """Create a version's download directory, delete those of other versions, and check the disk."""
+    for other in partial.parent.iterdir():
+        if other != partial and other.is_dir():
+            shutil.rmtree(other)
+    partial.mkdir(exist_ok=True)
+    (partial / "model").unlink(missing_ok=True)
+    received = sum(file.stat().st_size for file in partial.rglob("*") if file.is_file())
+    require_free_space(partial.parents[1], size - received, "save the model on another disk")
+
+
+def names_directory(target: str | Path) -> bool:
+    """Return whether a path is an existing directory or ends with a slash."""
+    return os.fspath(target).endswith(("/", os.sep)) or Path(target).is_dir()
+
+
+def save_model(
+    wire: BrokerConnection,
+    file: Path,
+    target: str | Path,
+    timeout_s: float,
+    warn: Callable[[str], None],
+) -> bool:
+    """Save a downloaded model as a file or as a Hugging Face directory.
+
+    Args:
+        wire: The broker connection, for attachments that are stored separately.
+        file: The downloaded model file. It must not be modified afterwards.
+        target: A directory if it is one or ends with a slash, or if the model has attachments and
+            the path is new and has no suffix such as `.safetensors`. Otherwise a file.
+        timeout_s: How long a download may stall.
+        warn: Receives a message for each problem that `from_pretrained` would have.
+
+    Returns:
+        Whether a directory was written.
+
+    Raises:
+        UsageError: If a JSON model is to be saved as a directory.
+        RoostError: If the attachments are damaged.
+        OSError: If `target` cannot be written.
+    """
+    model, path = map_model(file), Path(target)
+    is_file_name = path.exists() or path.suffix in _FILE_SUFFIXES
+    if not names_directory(target) and (is_file_name or not has_attachments(model.metadata)):
+        link_or_copy(file, path.resolve())  # Preserve symbolic links.
+        return False
+    if model.form is ModelFormat.JSON:
+        raise UsageError(f"cannot save a JSON model as the directory {path}; specify a file name")
+
+    def load(name: str) -> Model | None:
+        index = model_index(wire)
+        version = index.find(MODEL.format(name=name, version=0)) if index else None
+        return open_version(wire, version, timeout_s) if version else None
+
+    files = read_attachments(model.metadata, load, warn)
+    if not {CONFIG, ADAPTER_CONFIG} & files.keys() and not (path / CONFIG).exists():
+        warn(f"the model has no {CONFIG}; copy the original one into {path} for `from_pretrained`")
+    write_directory(file, files, path)
+    return True
