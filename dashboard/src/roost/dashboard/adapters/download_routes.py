@@ -9,10 +9,12 @@ from typing import Annotated, Any, Final, Literal
 from fastapi import APIRouter, HTTPException, Path, Query, Request, Response
 from fastapi.responses import FileResponse
 from pydantic import BaseModel, Field
-from roost.client.rounds import RESPONSE_TIMEOUT_S
 from roost.client.state.read_model import EntityKind
 from roost.dashboard.adapters.entity_responses import WaitSeconds, wait_until_finished
-from roost.dashboard.adapters.error_mapping import limit_concurrency_and_map_errors
+from roost.dashboard.adapters.error_mapping import (
+    RESPONSE_TIMEOUT_S,
+    limit_concurrency_and_map_errors,
+)
 from roost.dashboard.adapters.live_read_model import LiveModelDep, LiveReadModel
 from roost.dashboard.adapters.uploads import OCTET_STREAM
 from roost.protocol.task.outcome import MAX_TEXT_CHARS

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from roost.chassis.storage.file_locks import try_lock
+from roost.chassis.file_locks import try_lock
 from roost.client.checkpoints.attachments import (
     ADAPTER_CONFIG,
     CONFIG,

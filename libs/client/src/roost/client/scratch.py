@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.storage.file_locks import try_lock
+from roost.chassis.file_locks import try_lock
 from roost.client.errors import RoostError
 from roost.client.formatting.quantities import format_size
 
