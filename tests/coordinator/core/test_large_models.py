@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 import pytest
-from roost.coordinator.core.effects import CancelFetches, PublishModel, Tidy
-from roost.coordinator.core.events import UpdateManifestArrived
+from roost.coordinator.core.effects import CancelFetches, FetchUpdate, PublishModel, Tidy
+from roost.coordinator.core.events import UpdateFetchFinished, UpdateManifestArrived
 from roost.coordinator.core.tensor_shapes import BaseModelShapes
 from roost.wire.blob import Manifest
 
@@ -64,3 +64,36 @@ def test_files_of_finished_rounds_fit_the_disk_budget(size: int, kept: int) -> N
     tidy = world.of(Tidy)[-1]
     assert tidy.rounds == ("r3", "r2", "r1")[:kept]
     assert len(tidy.models) == kept
+
+
+def offer(world: World, round_id: str, sender: str, *, on_demand: bool = True) -> None:
+    """Let the manifest of an update of 100 MB arrive."""
+    manifest = Manifest(
+        owner=sender, sha256="ab" * 32, size=10**8, on_demand=on_demand, retained=not on_demand
+    )
+    world.happen(UpdateManifestArrived(world.now, round_id, sender, manifest))
+
+
+def test_on_demand_downloads_have_their_own_limits() -> None:
+    """Eight run per round and sixteen in all, next to two from the broker (ROUND-042)."""
+    world, senders = world_with_model_of(10**8), "abcdefghij"
+    world.open("r1", senders, k=10)
+    for round_id in ("r2", "r3"):
+        world.order(round_id, senders, k=10)
+    for round_id in ("r1", "r2", "r3"):
+        for sender in senders[:9]:
+            offer(world, round_id, sender)
+    offer(world, "r3", "j", on_demand=False)
+    assert [fetch.round_id for fetch in world.of(FetchUpdate)] == [*["r1"] * 8, *["r2"] * 8, "r3"]
+    world.happen(UpdateFetchFinished(world.now, world.of(FetchUpdate)[8]))
+    assert [(fetch.round_id, fetch.sender) for fetch in world.of(FetchUpdate)[17:]] == [("r2", "i")]
+
+
+def test_a_slow_on_demand_download_is_not_started_again() -> None:
+    """100 MB may take more than an hour (ROUND-042)."""
+    world = world_with_model_of(10**8)
+    world.open(timeout_s=7200.0)
+    offer(world, "r", "a")
+    world.pass_time(3600.0)
+    offer(world, "r", "a")
+    assert len(world.of(FetchUpdate)) == 1

@@ -21,7 +21,11 @@ _WAITING: Final = "offer"
 _FETCHING: Final = "fetching"
 _MAX_LOSS_CHECKS: Final = 100
 MAX_CONCURRENT_FETCHES: Final = 2
-"""Concurrent fetches: one downloads while another is verified and stored. Each uses memory."""
+"""Concurrent fetches from the broker: one downloads while another is verified and stored."""
+MAX_ON_DEMAND_PER_ROUND: Final = 8
+"""Concurrent fetches from a round's devices, each of which may be limited by its own uplink."""
+MAX_ON_DEMAND_FETCHES: Final = 16
+_MIN_ON_DEMAND_BYTES_PER_S: Final = 10_000
 _FETCH_TIMEOUT_S: Final = 600.0
 """Seconds after which a fetch is abandoned, since a crashed fetch never reports completion."""
 
@@ -40,7 +44,7 @@ def enqueue(changes: StateChanges, offer: FetchUpdate, at: float) -> bool:
     pending = pending_fetch(changes, key, at)
     if pending is not None:
         return pending == offer
-    if _has_capacity(changes, at):
+    if _has_capacity(changes, offer, at):
         _begin(changes, offer, at)
     else:
         changes.put(_WAITING, key, offer)
@@ -87,9 +91,11 @@ def on_fetch_finished(changes: StateChanges, event: UpdateFetchFinished) -> None
 
 def start_queued_fetches(changes: StateChanges, at: float) -> None:
     """Start fetching queued updates that are still needed, up to the concurrency limit."""
+    full = set[str | None]()
     for key, offer in changes.all(_WAITING).items():
-        if not _has_capacity(changes, at):
-            return
+        if _pool(offer) in full or not _has_capacity(changes, offer, at):
+            full.add(_pool(offer))
+            continue
         changes.put(_WAITING, key, None)
         if _is_needed(changes, offer):
             _begin(changes, offer, at)
@@ -100,16 +106,29 @@ def _begin(changes: StateChanges, offer: FetchUpdate, at: float) -> None:
     changes.emit(offer)
 
 
-def _has_capacity(changes: StateChanges, at: float) -> bool:
-    """Discard timed-out update downloads, and return whether another download may start."""
+def _pool(offer: FetchUpdate) -> str | None:
+    """Return the key of a download's concurrency limit: its round, or None for retained chunks."""
+    return offer.round_id if offer.manifest.on_demand else None
+
+
+def _has_capacity(changes: StateChanges, offer: FetchUpdate, at: float) -> bool:
+    """Discard timed-out update downloads, and return whether this download may start."""
     for key, fetching in changes.all(_FETCHING).items():
         if not _is_active(fetching, at):
             changes.put(_FETCHING, key, None)
-    return len(changes.all(_FETCHING)) < MAX_CONCURRENT_FETCHES
+    pools = [_pool(fetching.offer) for fetching in changes.all(_FETCHING).values()]
+    if not offer.manifest.on_demand:
+        return pools.count(None) < MAX_CONCURRENT_FETCHES
+    return (
+        pools.count(offer.round_id) < MAX_ON_DEMAND_PER_ROUND
+        and len(pools) - pools.count(None) < MAX_ON_DEMAND_FETCHES
+    )
 
 
 def _is_active(fetching: ActiveFetch, at: float) -> bool:
-    return at < fetching.at + _FETCH_TIMEOUT_S
+    manifest = fetching.offer.manifest
+    transfer_s = manifest.size / _MIN_ON_DEMAND_BYTES_PER_S if manifest.on_demand else 0
+    return at < fetching.at + _FETCH_TIMEOUT_S + transfer_s
 
 
 def _is_needed(changes: StateChanges, offer: FetchUpdate) -> bool:
