@@ -109,12 +109,14 @@ def advance_publication(
     sent = replace(publication, version=version, tries=publication.tries + 1)
     wait = backoff(sent.tries, FIRST_RETRY_S, MAX_RETRY_S) + size // STORED_BYTES_PER_S
     return sent, (
-        _publish_effect(sent, version, at),
+        _publish_effect(sent, version, at, on_demand=bool(index and index.on_demand)),
         SetTimer(publication_timer_key(sent.publish_id), at + wait),
     )
 
 
-def _publish_effect(publication: ModelPublication, version: int, at: float) -> PublishModel:
+def _publish_effect(
+    publication: ModelPublication, version: int, at: float, *, on_demand: bool
+) -> PublishModel:
     return PublishModel(
         publication.publish_id,
         publication.name,
@@ -126,6 +128,7 @@ def _publish_effect(publication: ModelPublication, version: int, at: float) -> P
         at,
         publication.parent_evaluation,
         publication.privacy,
+        on_demand,
     )
 
 

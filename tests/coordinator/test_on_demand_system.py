@@ -1,0 +1,59 @@
+"""A round whose update and version travel on demand, over a real broker."""
+
+import threading
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from roost.chassis.transfer.blobs import build_manifest
+from roost.chassis.transfer.server import BlobServer
+from roost.protocol.round.floats import BF16, round_to
+from roost.protocol.round.messages import RoundStatus
+from roost.protocol.round.model import digest, encode_safetensors
+from roost.protocol.round.update import UpdateHeader, update_metadata
+from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
+
+from .system_harness import DEADLINE_S, opened, start
+
+pytestmark = pytest.mark.system
+
+SIZE = 6_000_000
+
+
+def test_a_killed_coordinator_resumes_an_update(broker: Any, tmp_path: Path) -> None:
+    """The device spoils the bytes that have arrived, so a restart from zero would fail.
+
+    The services share no directory (ROUND-042, BLOB-016, UPDATE-025).
+    """
+    tensors = {"w": round_to(np.linspace(-1, 1, SIZE, dtype="<f4"), BF16)}
+    header = UpdateHeader(round_id="r", base_model_uri="fl/models/global_model_v0", num_samples=1)
+    content, file = encode_safetensors(tensors, update_metadata(header, {})), tmp_path / "update"
+    file.write_bytes(content)
+    manifest = build_manifest("a", file, on_demand=True, retained=False, sha256=False)
+    file.write_bytes(content[: len(content) * 3 // 4])  # The download cannot finish yet.
+    is_halfway = threading.Event()
+
+    def on_progress(sent: int, total: int) -> None:
+        if sent > total // 2:  # This exceeds the window, so the first pieces were received.
+            is_halfway.set()
+
+    with opened(broker.url, tmp_path, "model_server", "coordinator") as stage:
+        stage.present("a")
+        stage.offer_model(encode_safetensors({"w": np.zeros(SIZE, BF16)}, {}))
+        stage.index(lambda index: "global_model" in index.models)
+        stage.send("fl/rounds/start", start("r", ["a"], 1))
+        stage.state("r", lambda state: state.state is RoundStatus.OPEN)
+        server = BlobServer(stage.session)
+        server.offer(manifest, file, on_progress)
+        stage.forward("r", "a", manifest.encode(), content_type=MANIFEST_CONTENT_TYPE)
+        assert is_halfway.wait(DEADLINE_S)
+        stage.kill("coordinator")
+        file.write_bytes(bytes(1000) + content[1000:])
+        stage.launch("coordinator")
+        outcome = stage.outcome("r")
+        server.withdraw(manifest)
+        assert (outcome.outcome, outcome.model_digest) == (RoundStatus.COMPLETED, digest(tensors))
+        submitted = Manifest.decode(stage.seen("fl/models/publish")[-1].payload)
+        assert (submitted.on_demand, submitted.retained) == (True, False)
+        assert digest(stage.model("fl/models/global_model_v1").tensors) == digest(tensors)
