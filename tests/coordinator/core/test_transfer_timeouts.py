@@ -295,3 +295,16 @@ def test_an_experiment_passes_its_timeouts_to_training_and_evaluation(
     fleet.happen(ExperimentRequested(fleet.now, start, payload, sha(payload)))
     fleet.train("e:0001")
     assert [(sent.timeout_s, sent.deadline_s) for sent in fleet.starts.values()] == [expected] * 2
+
+
+def test_a_stragglers_update_is_discarded_only_once_it_is_too_stale() -> None:
+    """With asynchronous aggregation, the next round may still fetch it (ROUND-073)."""
+    fleet = fleet_with_model(1000)
+    fleet.begin(
+        participants=("a", "b"), k_of_n=1, at_least=None, rounds=4, max_staleness=1, deadline_s=900
+    )
+    fleet.task("a", TaskStatus.SUCCEEDED, "e:0001")
+    fleet.train("e:0001", "b")
+    assert not fleet.told("tasks/e:0001:a/discard")
+    fleet.train("e:0002", "b")
+    assert fleet.told("tasks/e:0001:a/discard")

@@ -20,7 +20,7 @@ from roost.coordinator.core.participants import (
     participant_key,
 )
 from roost.coordinator.core.round.context import RoundContext
-from roost.coordinator.core.round.task_tracking import cancel_running_tasks
+from roost.coordinator.core.round.task_tracking import cancel_running_tasks, discard_unneeded_update
 from roost.coordinator.core.round.update_validation import reject_held_updates
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import Experiment, Round
@@ -112,6 +112,7 @@ def cancel_stragglers(context: RoundContext, taken: Collection[str] = ()) -> Non
     reject_held_updates(context)
     for proplet_id, _ in context.participants_without_update():
         if proplet_id not in taken:
+            discard_unneeded_update(context, proplet_id)
             context.forget_task(proplet_id)
     context.update_round(max_staleness=0)
     context.changes.put("round", context.round.round_id, context.round)

@@ -135,13 +135,19 @@ def release_updates(context: RoundContext, participants: Iterable[str]) -> None:
         participants: The participants from which nothing more is expected.
     """
     round_ = context.round
-    tasks = (task for proplet_id in participants if (task := context.task(proplet_id)))
     if _discards_at_end(round_):
-        succeeded = (task for task in tasks if task.status is TaskStatus.SUCCEEDED)
-        context.emit(*(_build_discard_request(task.task_id) for task in succeeded))
+        for proplet_id in participants:
+            discard_unneeded_update(context, proplet_id)
     elif not round_.is_evaluation and round_.base is not None and round_.base.size > INLINE_LIMIT:
-        task_ids = tuple(task.task_id for task in tasks)
-        context.changes.put("read", model_name(round_.model_uri), task_ids)
+        tasks = [task.task_id for proplet_id in participants if (task := context.task(proplet_id))]
+        context.changes.put("read", model_name(round_.model_uri), tuple(tasks))
+
+
+def discard_unneeded_update(context: RoundContext, proplet_id: str) -> None:
+    """Ask a device to delete its update for a finished round, unless it will soon expire."""
+    task = context.task(proplet_id)
+    if task is not None and task.status is TaskStatus.SUCCEEDED and _discards_at_end(context.round):
+        context.emit(_build_discard_request(task.task_id))
 
 
 def is_quorum_unreachable(round_: Round) -> bool:
