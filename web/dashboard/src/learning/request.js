@@ -111,15 +111,17 @@ export function buildRequest(values, like) {
   return request;
 }
 
+/** Return a request's timeout, unless it has a hard limit: Roost then derived it from the model's size. @param {Record<string, any>} request */
+const timeoutText = ({ timeout_s: seconds = "", deadline_s: limit }) => (limit === undefined ? String(seconds) : "");
+
 /** Return the form's initial values. @param {Record<string, any> | null} like @returns {FormValues} */
 export function initialValues(like) {
-  const { model_uri: model = "", rounds = 10, hyperparams = {}, timeout_s: seconds = "", deadline_s: limit, until, test_on: testOn, on_worse: worse } = like ?? {};
-  const timeout = limit === undefined ? seconds : ""; // with a hard limit, Roost derived the timeout from the model's size
+  const { model_uri: model = "", rounds = 10, hyperparams = {}, until, test_on: testOn, on_worse: worse } = like ?? {};
   const { dataset: data = DEFAULT_DATASET, dp_sgd: noise } = hyperparams;
   const { epochs = "", lr = "", batch_size: batch = "" } = noise ? {} : hyperparams; // with differential privacy, Roost chooses these
   return {
     isExperiment: true, name: "", model: unquantizedTopic(model), data, rounds: String(rounds), chosen: null, updates: "",
-    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: String(timeout), isNoisy: !!noise, epsilon: String(noise?.epsilon ?? 3),
+    epochs: String(epochs), lr: String(lr), batch: String(batch), timeout: timeoutText(like ?? {}), isNoisy: !!noise, epsilon: String(noise?.epsilon ?? 3),
     strategy: strategyText(like ?? {}), perRound: "", accuracy: String(until?.accuracy ?? ""), patience: String(until?.patience ?? ""),
     testOn: testOn ?? "", rollsBack: worse === "rollback", isSecureAggregation: like?.update_type === "sum",
   };

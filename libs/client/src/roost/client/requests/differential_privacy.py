@@ -13,6 +13,7 @@ from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, get_retained, list_retained
 from roost.client.requests import dp_calibration
 from roost.client.requests.budget_checks import PrivacyBudgetCheck
+from roost.client.requests.model_fit import find_base_version
 from roost.client.requests.preflight import check_coordinator_accepts
 from roost.client.requests.validation import TrainingRequest, dataset_name
 from roost.client.state.participant_failures import describe_failures
@@ -40,6 +41,7 @@ from roost.protocol.round.privacy import (
     explain_epsilon,
     format_epsilon,
 )
+from roost.protocol.round.timeouts import default_timeout_s
 from roost.protocol.round.topics import (
     COORDINATOR_STATE,
     ROUND_COMPLETE,
@@ -269,6 +271,8 @@ def _count_rows(
         RoostError: If too few devices report.
     """
     is_summed, name = order.update_type is UpdateType.SUM, generate_id("rows")
+    base = find_base_version(wire, order.model_uri)  # Devices download it before they count.
+    count_timeout_s = default_timeout_s(base.size if base else 0, _COUNT_TIMEOUT_S)
     start = EvaluationStart(
         round_id=name,
         model_uri=unquantized_topic(order.model_uri),
@@ -276,7 +280,7 @@ def _count_rows(
         participants=order.participants,
         hyperparams={**order.hyperparams, DP_SGD: counting.model_dump()},
         k_of_n=min(order.k_of_n, len(order.participants)),
-        timeout_s=min(order.timeout_s, _COUNT_TIMEOUT_S),
+        timeout_s=min(order.timeout_s, count_timeout_s),
         deadline_s=order.deadline_s,
         on_timeout=OnTimeout.AGGREGATE,
         max_samples=order.max_samples,
