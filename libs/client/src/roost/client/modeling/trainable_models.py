@@ -13,6 +13,7 @@ from roost.client.state.queries import model_index
 from roost.protocol.round.messages import ModelVersion
 from roost.protocol.round.model import Model, ModelFormat
 from roost.protocol.round.tensorfile import Array
+from roost.protocol.round.timeouts import is_large_model
 from roost.wire.blob import INLINE_LIMIT
 
 _GUEST_TENSOR_NAME: Final = re.compile(r"layers\.\d+\.(weight|bias)")
@@ -93,8 +94,10 @@ def check_guest_can_train(wire: BrokerConnection, model_uri: str) -> Mapping[str
     """
     index = model_index(wire)
     version = index.find(model_uri) if index else None
-    if version is None or version.architecture == "mlp" or version.form != ModelFormat.SAFETENSORS:
+    if version is None or version.form != ModelFormat.SAFETENSORS:
         return None
+    if version.architecture == "mlp" and not is_large_model(version.size):
+        return None  # If it has BF16 tensors, the guest reports that within seconds.
     header = fetch_header(wire, version, _FETCH_TIMEOUT_S)
     foreign = next((name for name in header.dtypes if not _GUEST_TENSOR_NAME.fullmatch(name)), None)
     if foreign is not None:
