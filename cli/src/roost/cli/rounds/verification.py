@@ -1,7 +1,7 @@
 """Verification of a round's model by aggregating its stored updates again."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,12 +18,12 @@ from roost.coordinator.adapters.aggregate_verification import (
     load_aggregated_updates,
     recompute_digest,
 )
+from roost.coordinator.adapters.model_cache import model_file_digest
 from roost.coordinator.core.errors import StrategyError
 from roost.coordinator.core.handle import CoordinatorCore
 from roost.coordinator.core.strategies import Strategy
 from roost.coordinator.core.strategy_loader import add_strategy_directory, load
 from roost.protocol.round.messages import DEFAULT_MODEL_NAME, RoundComplete
-from roost.protocol.round.model import digest, parse_model
 from roost.site.backup.file_selection import DATABASE
 from roost.site.backup.snapshot import copy_database
 from roost.site.state_dir import StateDir
@@ -82,20 +82,44 @@ def verify_round(
         CliError: If the models differ, or their inputs are no longer stored.
         WaitTimeoutError: If a model does not arrive in time.
     """
-    assert outcome.base_model is not None
+    with TemporaryDirectory(prefix="roost-") as folder:
+
+        def download(topic: str) -> Path:
+            path = Path(folder, topic.rpartition("/")[2])
+            connection.download(topic, path, timeout_s)
+            return path
+
+        assert outcome.base_model is not None
+        base = find_version(connection, DEFAULT_MODEL_NAME, outcome.base_model)
+        base_file = download(base.topic)
+        _check_aggregate(outcome, updates, state, base_file, base.digest, download)
+        if updates[0].participant != SECURE_TOTAL_ID:
+            return None
+        from roost.cli.rounds.secure_sum_verification import verify_secure_sum  # noqa: PLC0415 - only for secure sums
+
+        return verify_secure_sum(state, outcome.round_id, updates[0].path, base_file.read_bytes())
+
+
+def _check_aggregate(
+    outcome: RoundComplete,
+    updates: list[AggregatedUpdate],
+    state: StateDir,
+    base_file: Path,
+    base_digest: str,
+    download: Callable[[str], Path],
+) -> None:
+    """Raise `CliError` unless the updates' aggregate is the round's published model."""
     assert outcome.model_topic is not None
-    base = find_version(connection, DEFAULT_MODEL_NAME, outcome.base_model)
     models_dir = state.service("coordinator") / "models" if outcome.strategy_resumed else None
     strategy = _load_strategy(outcome) if outcome.strategy is not None else None
     late = {update.late.digest: update.late.model_uri for update in updates if update.late}
     try:
-        older = {digest: connection.fetch(topic, timeout_s) for digest, topic in late.items()}
-        content = connection.fetch(base.topic, timeout_s)
+        older = {digest: download(topic) for digest, topic in late.items()}
         is_legacy = outcome.non_trainable is None  # An earlier release ran this round.
         made = recompute_digest(
-            content, base.digest, updates, strategy, models_dir, older, all_trainable=is_legacy
+            base_file, base_digest, updates, strategy, models_dir, older, all_trainable=is_legacy
         )
-        actual = digest(parse_model(connection.fetch(outcome.model_topic, timeout_s)).tensors)
+        actual = model_file_digest(download(outcome.model_topic))
     except FileNotFoundError:
         raise _updates_deleted_error(outcome.round_id) from None
     except (RejectedError, StrategyError) as error:
@@ -110,11 +134,6 @@ def verify_round(
             expected=made,
             found=actual,
         )
-    if updates[0].participant != SECURE_TOTAL_ID:
-        return None
-    from roost.cli.rounds.secure_sum_verification import verify_secure_sum  # noqa: PLC0415 - only for secure sums
-
-    return verify_secure_sum(state, outcome.round_id, updates[0].path, content)
 
 
 def _load_strategy(outcome: RoundComplete) -> Strategy:

@@ -14,6 +14,7 @@ from typing import Final
 
 from roost.chassis.files import map_readonly
 from roost.chassis.storage.store import Store
+from roost.chassis.transfer.blobs import hard_link
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.adapters.strategy_states import StrategyStateStore
 from roost.coordinator.adapters.tensor_files import file_layout
@@ -102,8 +103,7 @@ def recompute_digest(
     """Aggregate updates exactly as the coordinator does, and return the result's digest.
 
     Args:
-        base: The round's base model, as published on its topic, or a temporary file that holds
-            it. The file is consumed, as are those in `older`.
+        base: The round's base model, as published on its topic, or a file that holds it.
         base_digest: The expected digest of its tensors.
         updates: All accepted updates, in order.
         strategy: The round's strategy, or None for FedAvg.
@@ -119,10 +119,10 @@ def recompute_digest(
         models = ModelCache(Path(folder), sync_later=lambda _path: None)
         for digest, content in {**(older or {}), base_digest: base}.items():
             incoming = models.incoming_path("base")
-            if isinstance(content, Path):
-                shutil.move(content, incoming)
-            else:
+            if not isinstance(content, Path):
                 incoming.write_bytes(content)
+            elif not hard_link(content, incoming):
+                shutil.copyfile(content, incoming)
             models.add_fetched_file(incoming, digest)
         if strategy is not None and resumed is not None:
             stored = StrategyStateStore(resumed / "states", time.time)
