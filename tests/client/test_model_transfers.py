@@ -3,10 +3,12 @@
 import stat
 from collections.abc import Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import httpx
 import numpy as np
 import pytest
+from roost.chassis.received_message import ReceivedMessage
 from roost.client import UsageError, connect, model_download, model_submission
 from roost.client.checkpoints.model_file import map_model
 from roost.client.formatting.transfers import format_transfer
@@ -15,8 +17,10 @@ from roost.client.mqtt import connection
 from roost.client.mqtt.retained_cleanup import retained_sizes
 from roost.client.mqtt.transfer_status import TransferMeter
 from roost.client.mqtt.upload import Upload
-from roost.protocol.round.messages import ModelIndex, ModelVersion
+from roost.protocol.round.messages import ModelIndex, ModelVersion, RefusedPublish
 from roost.protocol.round.model import digest
+from roost.protocol.round.model_label import ModelLabel
+from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.protocol.task.transfers import TransferDirection
 
 from tests.support.checkpoints import language_model_tensors, write_checkpoint
@@ -51,6 +55,23 @@ def test_meter_reports_rate_without_the_resumed_part() -> None:
     for done in (18_000_000, 18_200_000, 20_000_000):
         meter.update(done, 80_000_000)
     assert reports == ["downloading 20 MB of 80 MB, 2.0 MB/s, 30 seconds left"]
+
+
+@pytest.mark.parametrize(("positions", "announcements"), [((0, 0), 2), ((5, 9, 9), 3)])
+def test_upload_is_announced_again_while_it_advances(
+    positions: tuple[int, ...], announcements: int
+) -> None:
+    """MODEL-075: the model server abandons a download after ten seconds without its owner."""
+    refusal = RefusedPublish(code=BLOB_UNAVAILABLE.code, reason="stalled", sha256="a" * 64)
+    upload, steps = Mock(sent=0, manifest=Mock(size=10)), enumerate(positions, 1)
+
+    def next_index(_timeout_s: float) -> ReceivedMessage:
+        count, upload.sent = next(steps)
+        return ReceivedMessage("fl/models/index", ModelIndex(refusals=(refusal,) * count).encode())
+
+    watch = model_submission._VerdictWatch(ModelLabel(), lambda _index: None, refusal.sha256)
+    assert model_submission._follow(Mock(next=next_index), upload, watch, 60) == refusal
+    assert upload.announce.call_count == announcements
 
 
 @pytest.mark.system

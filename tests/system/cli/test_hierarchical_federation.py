@@ -7,7 +7,9 @@ import os
 import socket
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -19,14 +21,16 @@ from roost.cli.background import running_roost
 from roost.cli.simulation.digits_data import partition_digits
 from roost.cli.upstream.settings import UpstreamLink
 from roost.cli.upstream.site_round import SiteRound
-from roost.cli.upstream.update_encoding import encode_update
+from roost.cli.upstream.update_encoding import write_site_update
 from roost.cli.upstream.update_tracking import UpstreamUpdateTracker
 from roost.client import connect
 from roost.client.deployment import Roost
+from roost.protocol.round.floats import BF16, round_to, to_floats
 from roost.protocol.round.messages import RoundComplete
-from roost.protocol.round.model import Model, ModelFormat, parse_model
+from roost.protocol.round.model import Model, ModelFormat, encode_model, parse_model
 from roost.protocol.round.non_trainable import declared_non_trainable
 from roost.protocol.round.tensorfile import widen_to_f32
+from roost.protocol.round.update import parse_update
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.topics import PRESENCE
 from roost.site.state_dir import StateDir
@@ -45,6 +49,17 @@ NUMBERS = st.lists(st.floats(-1e3, 1e3, width=32), min_size=3, max_size=3)
 def model(*numbers: float) -> Model:
     """Return a model with these numbers."""
     return Model(ModelFormat.SAFETENSORS, {"w": np.array(numbers, np.float32)})
+
+
+def encode_update(base: Model, trained: Model, update_type: str) -> SimpleNamespace:
+    """Return the tensor file of a site's update, and the parameters that it accounts for."""
+    env = {"ROUND_ID": "r", "MODEL_URI": "fl/models/m_v1", "UPDATE_TYPE": update_type}
+    with tempfile.TemporaryDirectory() as folder:
+        file = Path(folder, "update")
+        known = write_site_update(
+            file, base, trained, env, samples=1, metrics={}, scratch=file.parent
+        )
+        return SimpleNamespace(file=bytes(parse_update(file.read_bytes()).file), tensors=known)
 
 
 @examples(25)
@@ -276,6 +291,30 @@ def closed_without_the_site(above: Roost, here: Roost) -> str:
     *_, ended = here.rounds.watch("above:e:0001:1")
     assert isinstance(ended, RoundComplete)
     return ended.verdicts["proplet-1"]
+
+
+@pytest.mark.system
+def test_site_trains_a_large_bf16_model(
+    running: RunningRoost, roost: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The model enters and leaves the site as a blob, and is never widened."""
+    monkeypatch.setenv("HOME", str(tmp_path))
+    script = (
+        "import numpy as np, roost.train as fl\n"
+        "model = {'w': np.zeros(1_000_000, np.float32)}\n"
+        "with fl.round(model, samples=7): model['w'] += 2"
+    )
+    at = ("--proplet", "proplet-1", "--user", getpass.getuser(), *running.at)
+    assert not roost("program", "allow", "adder", *at, "--", sys.executable, "-c", script).code
+    base = Model(ModelFormat.SAFETENSORS, {"w": round_to(np.ones(1_000_000), BF16)})
+    (tmp_path / "model").write_bytes(encode_model(base))
+    env = {"MODEL_URI": "fl/models/large_v3", "ROUND_ID": "r-large"}
+    task = ProgramTask("r-large:north", (), env, tmp_path, tmp_path)
+    SiteRound(connect(state=running.state.root), task, program="adder").run()
+    update = parse_update((tmp_path / "update").read_bytes())
+    trained = parse_model(update.file).tensors["w"]
+    assert (update.num_samples, trained.dtype.str) == (7, BF16)
+    assert (to_floats(trained) == 3).all()
 
 
 def test_what_was_handed_in_is_kept_apart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,11 +2,12 @@
 
 import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from roost.client.formatting.quantities import format_count, format_size
-from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.site.state_dir import StateDir
+from roost.wire.blob import INLINE_LIMIT
 
 MAX_HISTORY_BYTES: Final = 100 * 10**6
 """A run whose versions fit in this size keeps them all, with its updates and strategy states."""
@@ -21,7 +22,10 @@ _SERVER_COPIES: Final = 7
 """Version 0, the best, the newest three, and two that are being aggregated or published."""
 _COPIES_PER_DEVICE: Final = 2
 """The updates of the current round and of the previous one."""
-_CACHES: Final = ("blobs", "*/partial-downloads", "proplets/*/state/partial-downloads")
+_MODEL_COPIES: Final = (
+    *("blobs/*", "model-server/models/*", "model-server/incoming/*"),
+    *("coordinator/models/**/*", "coordinator/spool/**/*", "proplets/*/state/tasks/**/*"),
+)
 
 
 def disk_space_warning(site: StateDir, model_bytes: int, devices: int) -> str | None:
@@ -45,10 +49,12 @@ def disk_space_warning(site: StateDir, model_bytes: int, devices: int) -> str | 
 
 
 def remove_model_copies(site: StateDir) -> None:
-    """Delete the cached models and updates of a simulation whose services have stopped.
+    """Delete the large versions, updates and caches of a simulation whose model was deleted.
 
-    Logs, curves, stored versions and the files that the script wrote stay.
+    Its services must have stopped. Logs, curves and the files that the script wrote stay.
     """
-    for pattern in _CACHES:
-        for folder in site.root.glob(pattern):
-            remove_tree(folder)
+    for pattern in _MODEL_COPIES:
+        for file in site.root.glob(pattern):
+            with suppress(OSError):
+                if file.is_file() and file.stat().st_size > INLINE_LIMIT:
+                    file.unlink()

@@ -33,6 +33,7 @@ from roost.cli.transfer_display import TransferDisplay
 from roost.cli.wait_with_progress import ExperimentReporter
 from roost.client.checkpoints.attachments import has_attachments
 from roost.client.checkpoints.model_file import map_file, map_model
+from roost.client.errors import RoostError
 from roost.client.model_download import save_model, temporary_download
 from roost.client.model_storage import delete_model
 from roost.client.models import find_version
@@ -258,16 +259,19 @@ def _run_steps(
         tell=warned.report,
     )
     is_large = first.size * (simulation.rounds + 1) > MAX_HISTORY_BYTES
-    if is_large:
-        after_shutdown.callback(remove_model_copies, site)
-    else:  # The stored version stays, so the saved model must not be a link to it.
+    if not is_large:  # The stored version stays, so the saved model must not be a link to it.
         connection.blobs = BlobFolder()
     if warning := disk_space_warning(site, first.size, simulation.devices_per_round):
         out.note(warning)
     topic = _train(out, connection, simulation, first, warned)
     _save_model(out, connection, site, simulation, find_version(connection, simulation.name, topic))
     if is_large:
-        delete_model(connection, simulation.name, None, _FETCH_S)
+        try:
+            delete_model(connection, simulation.name, None, _FETCH_S)
+        except RoostError as error:
+            out.note(f"warning: earlier versions remain in {site.root}: {error}")
+        else:
+            after_shutdown.callback(remove_model_copies, site)
 
 
 def _train(

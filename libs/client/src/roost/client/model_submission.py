@@ -119,7 +119,7 @@ def _follow(
     """Announce an upload and wait for its verdict, for as long as the transfer advances."""
     allowed_s = timeout_s + upload.manifest.size / _MIN_VERIFIED_BYTES_PER_S
     upload.announce(MODEL_PUBLISH.template)
-    sent = sent_when_announced = upload.sent
+    sent, failed_at = upload.sent, None
     active_at = time.monotonic()
     while True:
         received = wire.next(_POLL_S)
@@ -127,11 +127,12 @@ def _follow(
             verdict = watch.verdict
             assert verdict is not None
             is_cut = isinstance(verdict, RefusedPublish) and verdict.code == BLOB_UNAVAILABLE.code
-            if not is_cut or upload.sent == sent_when_announced:
+            if not is_cut or upload.sent == failed_at:
                 return verdict
-            # The server gave up during an outage. It resumes from the part that it has.
+            # The server gave up during an outage, or on an earlier run of this command. It resumes
+            # from the part that it has.
+            failed_at, active_at = upload.sent, time.monotonic()
             upload.announce(MODEL_PUBLISH.template)
-            sent_when_announced, active_at = upload.sent, time.monotonic()
         if upload.sent != sent or not wire.session.connected:
             sent, active_at = upload.sent, time.monotonic()
         upload.report_progress()

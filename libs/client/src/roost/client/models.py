@@ -16,6 +16,7 @@ from roost.client.mqtt.connection import (
     get_retained,
 )
 from roost.client.state.queries import model_index
+from roost.protocol.round.floats import BF16
 from roost.protocol.round.messages import (
     Adopt,
     CoordinatorState,
@@ -74,6 +75,12 @@ def publish_initial_version(
         raise RoostError(
             f"{first.topic} already exists with different weights, and versions are never "
             "overwritten: choose another --name, or a new --state"
+        )
+    has_bf16 = any(array.dtype == BF16 for array in model.tensors.values())
+    if has_bf16 and index is not None and not index.on_demand:
+        raise RoostError(
+            f"cannot publish {name}: it has BF16 tensors, and the model server runs an earlier "
+            "release that cannot store them; upgrade Roost on the server, or use float32"
         )
     # With a fixed id, a repeated command sends the same file, so that its upload resumes.
     is_large = tensor_bytes(model) > INLINE_LIMIT
