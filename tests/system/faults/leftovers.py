@@ -146,7 +146,7 @@ def _coordinator(state: Path) -> Iterator[str]:
     kept = {each for each in accepted if each.startswith(last)}
     yield from (f"lacks spool file {each}" for each in sorted(kept - files))
     published = {each["publication"]["digest"] for each in latest if each["publication"]}
-    models = {path.name for path in (state / "models").iterdir() if path.is_file()}
+    models = {path.stem for path in (state / "models").iterdir() if path.is_file()}
     yield from (f"model file {each}" for each in sorted(models - published))
     states = {path.name.partition(".")[0] for path in (state / "models" / "states").iterdir()}
     yield from (f"strategy's state of {each}" for each in sorted(states - published))
