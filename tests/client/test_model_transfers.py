@@ -21,7 +21,7 @@ from roost.protocol.round.messages import ModelIndex, ModelVersion, RefusedPubli
 from roost.protocol.round.model import digest
 from roost.protocol.round.model_label import ModelLabel
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
-from roost.protocol.task.transfers import TransferDirection
+from roost.wire.transfers import TransferDirection
 
 from tests.support.checkpoints import language_model_tensors, write_checkpoint
 from tests.support.cli import CommandResult, RunningRoost

@@ -5,7 +5,7 @@ from roost.cli.rounds.progress import format_round_state
 from roost.cli.table_rows import round_rows, task_rows
 from roost.client.state.read_model import EntityChange, EntityKind, ReadModel
 from roost.protocol.round.messages import RoundState
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 from .conftest import DashboardHarness
 from .messages import launched, presence, running, telemetry

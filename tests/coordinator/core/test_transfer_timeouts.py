@@ -19,8 +19,8 @@ from roost.protocol.round.messages import ExperimentStart, RoundStart, RoundStat
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.protocol.round.timeouts import default_timeout_fields
 from roost.protocol.task.state import TaskStatus
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
 from roost.wire.blob import Manifest
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import BASE, IMAGE, sha, version

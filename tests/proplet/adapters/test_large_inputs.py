@@ -14,7 +14,7 @@ from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.errors import InputUnavailableError
 from roost.protocol.task.request import TaskInput
-from roost.protocol.task.transfers import TransferDirection
+from roost.wire.transfers import TransferDirection
 
 LARGE = 100_000_000
 DOWNLOAD = TransferDirection.DOWNLOAD

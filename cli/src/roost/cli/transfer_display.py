@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.cli.output import CommandOutput
 from roost.client.formatting.transfers import format_transfer
-from roost.protocol.task.transfers import TransferProgress
+from roost.wire.transfers import TransferProgress
 
 _LOG_INTERVAL_S: Final = 10.0
 

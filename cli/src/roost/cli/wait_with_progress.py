@@ -35,7 +35,7 @@ from roost.protocol.round.messages import (
 from roost.protocol.round.privacy import format_epsilon
 from roost.protocol.round.topics import EXPERIMENT_START
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.transfers import TransferProgress
+from roost.wire.transfers import TransferProgress
 
 _RESPONSE_TIMEOUT_S = 30.0
 _WAITING_TEXT = {

@@ -95,8 +95,8 @@ with gc_paused_for_imports():
     from roost.protocol.task.presence import Presence, PresenceStatus
     from roost.protocol.task.runtimes import HEALTH, LOGS, PROGRAM, SERVICES, SHARES, STREAMS, SUMS
     from roost.protocol.task.sums import DeviceKeys
-    from roost.protocol.task.transfers import TRANSFER_REPORT_INTERVAL_S
     from roost.updater import SETTINGS_FILE_NAME
+    from roost.wire.transfers import TRANSFER_REPORT_INTERVAL_S
 from roost.updater.launch import find_release_store
 
 _SPARE_WORKERS = 4

@@ -62,8 +62,8 @@ from roost.protocol.round.messages import (
 )
 from roost.protocol.round.topics import EXPERIMENT_START, EXPERIMENT_STATE, MODEL
 from roost.protocol.task.cron import find_misleading_steps
-from roost.protocol.task.transfers import TransferProgress
 from roost.site.output_file import open_output_file
+from roost.wire.transfers import TransferProgress
 
 
 @click.group(name="experiment")

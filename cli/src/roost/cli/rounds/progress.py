@@ -33,7 +33,7 @@ from roost.protocol.round.privacy import Spent, format_epsilon
 from roost.protocol.round.refusals import NO_SUM
 from roost.protocol.round.update import NUM_SAMPLES
 from roost.protocol.task.state import TaskState
-from roost.protocol.task.transfers import TransferProgress
+from roost.wire.transfers import TransferProgress
 
 _MAX_NAMES_SHOWN: Final = 3
 _DEVICES_SHOWN: Final = 10

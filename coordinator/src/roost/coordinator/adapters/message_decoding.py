@@ -65,13 +65,13 @@ from roost.protocol.task.stderr_summary import find_error_line
 from roost.protocol.task.sums import SumState, SumStatus
 from roost.protocol.task.topics import PRESENCE, SUM_STATE, TELEMETRY, WORKLOADS_STATE
 from roost.protocol.task.topics import STATE as TASK_STATE
-from roost.protocol.task.transfers import TransferProgress, largest_by_task
 from roost.protocol.task.workloads import MAX_REFUSED_LAUNCHES, WorkloadsState
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.json import read_object
 from roost.wire.refusal import MALFORMED, RETAINED_REQUEST, RejectedError
 from roost.wire.topic import matches
+from roost.wire.transfers import TransferProgress, largest_by_task
 
 # Subscribe to the index first, so that it is known when a request arrives after a connect.
 SUBSCRIPTIONS: Final = (

@@ -19,9 +19,9 @@ from roost.protocol.round.messages import (
     RoundStart,
 )
 from roost.protocol.task.request import Limits
-from roost.protocol.task.transfers import TransferProgress
 from roost.wire.blob import Manifest
 from roost.wire.refusal import Refusal
+from roost.wire.transfers import TransferProgress
 
 
 @dataclass(frozen=True, slots=True)

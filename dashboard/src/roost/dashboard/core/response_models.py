@@ -10,7 +10,7 @@ from roost.protocol.task.report import Usage
 from roost.protocol.task.request import TaskOutput
 from roost.protocol.task.schedule import ScheduledRun, SkippedRun
 from roost.protocol.task.state import Durations
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 Timestamp = Annotated[
     float | None,

@@ -19,9 +19,9 @@ from roost.dashboard.core.response_models import DeviceProgress, ResponseModel, 
 from roost.protocol.round.messages import RoundComplete
 from roost.protocol.round.topics import ROUND_COMPLETE
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.transfers import TransferDirection
 from roost.wire.ids import DERIVED_SEPARATOR
 from roost.wire.name_lists import abbreviate_names
+from roost.wire.transfers import TransferDirection
 
 MAX_SHOWN: Final = 24
 _MAX_NAMES_SHOWN: Final = 3

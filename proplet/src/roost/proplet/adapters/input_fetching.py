@@ -14,8 +14,8 @@ from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.errors import InputUnavailableError, TaskStoppedError
 from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.protocol.task.request import TaskInput
-from roost.protocol.task.transfers import TransferDirection
 from roost.wire.refusal import RejectedError
+from roost.wire.transfers import TransferDirection
 
 _CANCEL_POLL_S: Final = 0.2
 _MIN_RETRY_TIMEOUT_S: Final = 1.0

@@ -8,7 +8,7 @@ from typing import Any, Final
 from roost.proplet.adapters.task_folders import AttemptFolder
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.events import UnreadOutputsChanged
-from roost.protocol.task.transfers import TransferDirection
+from roost.wire.transfers import TransferDirection
 
 READ_GRACE_S: Final = 10.0
 """How long a file counts as unread after its last byte was sent, since that may have been lost."""

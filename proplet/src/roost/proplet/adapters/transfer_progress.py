@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from roost.protocol.task.transfers import (
+from roost.wire.transfers import (
     MAX_REPORTED_TRANSFERS,
     TRANSFER_REPORT_INTERVAL_S,
     TransferDirection,

@@ -36,8 +36,8 @@ from roost.coordinator.core.states import Round, UsedRoundIdRecord
 from roost.coordinator.core.status import publish_running_rounds
 from roost.protocol.round.messages import ModelIndex, RoundStatus
 from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
-from roost.protocol.task.transfers import TransferProgress
 from roost.wire.ids import DERIVED_SEPARATOR
+from roost.wire.transfers import TransferProgress
 
 PUBLISH_EVERY_S: Final = 0.2
 PUBLISH_TIMER: Final = "state"

@@ -13,7 +13,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.protocol.round.messages import RoundStart
 from roost.protocol.round.timeouts import default_timeout_s, is_large_model, transfer_time_s
 from roost.protocol.task.state import TaskStatus
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 KIND: Final = "transfer"
 OUTAGE_TOLERANCE_S: Final = 300.0

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 
 from roost.client.formatting.quantities import format_rough_duration, format_size
-from roost.protocol.task.transfers import TransferProgress
+from roost.wire.transfers import TransferProgress
 
 
 def format_transfer(transfer: TransferProgress) -> str:

@@ -45,11 +45,11 @@ from roost.client.errors import NoBroker, RoostError, UsageError, WaitTimeoutErr
 from roost.client.mqtt.reachability import is_port_open, make_no_broker_error
 from roost.client.mqtt.transfer_status import TransferListener, TransferMeter
 from roost.protocol.task.topics import LAUNCH_REPLY
-from roost.protocol.task.transfers import TransferDirection
 from roost.wire.blob import INLINE_LIMIT, MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.message import Message, summarize_validation_error
 from roost.wire.refusal import RejectedError
 from roost.wire.topic import Topic
+from roost.wire.transfers import TransferDirection
 
 OPERATOR = "operator"
 """The publisher name under which the client stores blobs."""

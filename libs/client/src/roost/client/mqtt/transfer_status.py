@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 _REPORT_INTERVAL_S: Final = 0.5
 _SMOOTHING: Final = 0.3

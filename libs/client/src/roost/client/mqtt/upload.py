@@ -9,8 +9,8 @@ from roost.client.errors import RoostError
 from roost.client.mqtt.connection import OPERATOR, BrokerConnection
 from roost.client.mqtt.retained_cleanup import clear_retained
 from roost.client.mqtt.transfer_status import TransferMeter
-from roost.protocol.task.transfers import TransferDirection
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
+from roost.wire.transfers import TransferDirection
 
 
 class Upload:

@@ -9,7 +9,7 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.protocol_versions import version_of
-from roost.protocol.task.transfers import TransferProgress
+from roost.wire.transfers import TransferProgress
 
 _TELEMETRY_FIELDS: Final = (
     "load", "memory_free_mb", "trouble", "battery", "on_power", "thermal", "readiness",

@@ -45,12 +45,12 @@ from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.schedule import ScheduleState
 from roost.protocol.task.state import TaskState, TaskStatus
-from roost.protocol.task.transfers import TransferDirection, TransferProgress, largest_by_task
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
 from roost.wire.json import BYTE_ORDER_MARK
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
 from roost.wire.topic import Topic
+from roost.wire.transfers import TransferDirection, TransferProgress, largest_by_task
 
 RETENTION_S: Final = 7 * 86_400.0
 """How long the broker retains a finished task's state and, by default, a finished round's."""

@@ -25,9 +25,9 @@ from roost.protocol.round.messages import (
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.presence import Telemetry
 from roost.protocol.task.state import TaskState
-from roost.protocol.task.transfers import TransferProgress, largest_by_task
 from roost.protocol.task.workloads import WorkloadsState
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.transfers import TransferProgress, largest_by_task
 
 _FOLLOW_EVERY_S = 30.0
 _POLL_INTERVAL_S = 0.2

@@ -10,9 +10,9 @@ from roost.protocol.task.field_types import Attempt, ShortText
 from roost.protocol.task.privacy_budgets import Budget
 from roost.protocol.task.protocol_versions import TRANSFER
 from roost.protocol.task.runtimes import HEALTH, PROGRAM_SCHEME, SERVICES, SHARES, STREAMS, SUMS
-from roost.protocol.task.transfers import MAX_REPORTED_TRANSFERS, TransferProgress
 from roost.wire.ids import DerivedId, Id
 from roost.wire.message import MAX_SAFE_INT, Count, Message, MessagePart
+from roost.wire.transfers import MAX_REPORTED_TRANSFERS, TransferProgress
 
 
 class PresenceStatus(StrEnum):

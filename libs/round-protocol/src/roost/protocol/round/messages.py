@@ -9,10 +9,10 @@ from typing import Annotated, Final, Self, TypeAlias
 from pydantic import Field, StringConstraints
 from roost.protocol.round.privacy import Mechanisms, Spent
 from roost.protocol.round.timeouts import BASE_TIMEOUT_S
-from roost.protocol.task.transfers import TransferProgress
 from roost.wire.ids import ID_PATTERN, DerivedId, Id, Sha256
 from roost.wire.json import RawJsonNumber, dump_compact, read_object
 from roost.wire.message import MAX_SAFE_INT, AnyJson, Count, Message, MessagePart, Seconds
+from roost.wire.transfers import TransferProgress
 
 MODEL_NAME_PATTERN: Final = r"[A-Za-z0-9][A-Za-z0-9-]{0,31}(?:_[A-Za-z0-9-]{1,32}){0,3}"
 DEFAULT_MODEL_NAME: Final = "global_model"

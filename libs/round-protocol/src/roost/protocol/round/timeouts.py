@@ -3,7 +3,7 @@
 import math
 from typing import Final
 
-from roost.protocol.task.request import MAX_DEADLINE_S
+from roost.wire.message import MAX_SECONDS
 
 BASE_TIMEOUT_S: Final = 300.0
 """The default timeout of a round with a small model."""
@@ -42,7 +42,7 @@ def default_timeout_s(
         return base_s
     upload = size * (_MASKED_SIZE_FACTOR if is_summed else 1)
     extra_s = transfer_time_s(size + upload) + size / _WORK_BYTES_PER_S
-    return min(MAX_DEADLINE_S, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
+    return min(MAX_SECONDS, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
 
 
 def default_timeout_fields(
@@ -62,5 +62,5 @@ def default_timeout_fields(
         return {"timeout_s": min(timeout_s, deadline_s)}
     if is_summed or not is_large_model(size):
         return {"timeout_s": timeout_s}
-    deadline_s = min(MAX_DEADLINE_S, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
+    deadline_s = min(MAX_SECONDS, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
     return {"timeout_s": timeout_s, "deadline_s": deadline_s}
