@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from roost.cli.simulation.digits_data import partition_digits
+from roost.client import NotFound, connect
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -112,7 +113,12 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
 
         assert "confirm with --yes" in roost("model", "delete", "global_model", *at).err
         assert "latest version" in roost("model", "delete", "global_model", 2, "--yes", *at).err
-        assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
+        models = connect(url).models
+        assert models.retain(0, seconds=0).version == 0
+        assert models.delete("global_model", [1]) == 1
+        with pytest.raises(NotFound, match="has no version 1"):
+            models.delete("global_model", [1])
+        assert "deleted 2 versions" in run("model", "delete", "global_model", "--yes")
         await_cleared(connection, url)
         run("model", "init", "--arch", "mlp", "--layers", "64,16,10")
         run("round", "start", "--participants", "proplet-1", "-k", 1)
