@@ -4,7 +4,6 @@ import contextlib
 import os
 import shutil
 import tempfile
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -17,7 +16,6 @@ _PREFIX: Final = "roost-transfer-"
 _LOCK: Final = ".lock"
 _ON_DISK: Final = "/var/tmp"  # noqa: S108 - only `mkdtemp` creates files there
 _MAX_IN_MEMORY_BYTES: Final = 16 * 2**20
-_MIN_STALE_AGE_S: Final = 10.0
 
 
 def require_free_space(folder: Path, size: int, fix: str) -> None:
@@ -55,8 +53,9 @@ def scratch_directory(size: int, parent: Path | None = None) -> Iterator[Path]:
         require_free_space(parent, size, "set TMPDIR to a directory on another disk")
     folder = Path(tempfile.mkdtemp(prefix=_PREFIX, dir=parent))
     try:
-        with (folder / _LOCK).open("wb") as lock:
+        with (folder / _LOCK).open("wb", buffering=0) as lock:
             try_lock(lock.fileno())
+            lock.write(b"locked")
             yield folder
     finally:
         shutil.rmtree(folder, ignore_errors=True)
@@ -66,7 +65,7 @@ def _remove_stale(parent: Path) -> None:
     """Delete the scratch directories of processes that were killed."""
     for folder in parent.glob(f"{_PREFIX}*"):
         with contextlib.suppress(OSError):
-            if time.time() - folder.lstat().st_mtime < _MIN_STALE_AGE_S:
+            if not (folder / _LOCK).stat().st_size:
                 continue  # Its process may not have taken the lock yet.
             with (folder / _LOCK).open("r+b") as lock:
                 is_stale = try_lock(lock.fileno())
