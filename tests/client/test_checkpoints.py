@@ -1,4 +1,4 @@
-"""Reading and writing Hugging Face checkpoint directories (MODEL-070 to MODEL-074)."""
+"""Reading and writing Hugging Face checkpoint directories (MODEL-080 to MODEL-084)."""
 
 import base64
 import io
@@ -50,7 +50,7 @@ def write(checkpoint: Checkpoint, target: Path) -> set[str]:
 
 
 def test_round_trip_keeps_weights_and_data_files_only(folder: Path, tmp_path: Path) -> None:
-    """MODEL-070, MODEL-072: code, pickles and other stray files stay behind."""
+    """MODEL-080, MODEL-082: code, pickles and other stray files stay behind."""
     for stray in ("modeling.py", "training_args.bin", ".env", "README.md", "old.safetensors"):
         (folder / stray).write_text("stray")
     (folder / "tokenizer.model").write_bytes(bytes(range(256)))
@@ -81,7 +81,7 @@ def test_hub_cache_is_read_through_its_links(folder: Path, tmp_path: Path) -> No
 
 
 def test_integer_buffers_are_restored_and_masks_dropped(tmp_path: Path) -> None:
-    """MODEL-073: neither can be trained, but only a mask is recomputed on loading."""
+    """MODEL-083: neither can be trained, but only a mask is recomputed on loading."""
     buffers = {"bn.num_batches_tracked": np.array(7), "keep": np.array([True, False])}
     mask = {"h.0.attn.bias": np.ones((1, 1, 4, 4), bool)}
     weights = {"w": np.ones((2, 2), np.float16), "h.0.attn.c_attn.bias": np.ones(2, np.float32)}
@@ -112,7 +112,7 @@ def test_integer_buffers_are_restored_and_masks_dropped(tmp_path: Path) -> None:
     ],
 )
 def test_adapter_has_module_names_inside_roost(tmp_path: Path, stored: str, in_module: str) -> None:
-    """MODEL-074: devices train the names of the module, and PEFT loads those of the file."""
+    """MODEL-084: devices train the names of the module, and PEFT loads those of the file."""
     assert (to_module_name(stored, ["score"]), to_file_name(in_module)) == (in_module, stored)
     save_file({stored: np.ones(2, np.float32)}, tmp_path / "adapter_model.safetensors")
     config = {"peft_type": "LORA", "modules_to_save": ["score"]}
@@ -168,7 +168,7 @@ def write_weights(array: np.ndarray) -> Callable[[Path], object]:
 def test_damaged_checkpoint_is_explained(
     folder: Path, damage: Callable[[Path], object], message: str
 ) -> None:
-    """MODEL-072: each error names the file and the fix."""
+    """MODEL-082: each error names the file and the fix."""
     damage(folder)
     with pytest.raises(UsageError, match=message):
         read(folder)
@@ -181,7 +181,7 @@ def test_single_shard_is_rejected(folder: Path) -> None:
 
 
 def test_large_tokenizer_is_stored_once_outside_the_model(folder: Path, tmp_path: Path) -> None:
-    """MODEL-071: devices do not download it in every round."""
+    """MODEL-081: devices do not download it in every round."""
     tokenizer = np.random.default_rng(0).bytes(200_000)
     (folder / "tokenizer.model").write_bytes(tokenizer)
     checkpoint = read(folder)
@@ -206,7 +206,7 @@ def archive_metadata(files: dict[str, bytes]) -> dict[str, str]:
     "name", ["../config.json", "/a.model", "a/b.model", "a\\b.model", "evil.py", "nul.model", ""]
 )
 def test_untrusted_names_are_never_written(name: str) -> None:
-    """MODEL-070: a device may have created the metadata."""
+    """MODEL-080: a device may have created the metadata."""
     for metadata in ({f"roost.file.{name}": "x"}, archive_metadata({name or ".model": b"x"})):
         warnings: list[str] = []
         assert read_attachments(metadata, {}.get, warnings.append) == {}
@@ -214,7 +214,7 @@ def test_untrusted_names_are_never_written(name: str) -> None:
 
 
 def test_oversized_attachments_are_rejected(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """MODEL-071: in both directions."""
+    """MODEL-081: in both directions."""
     monkeypatch.setattr(attachments, "MAX_BYTES", 1000)
     (folder / "vocab.txt").write_bytes(bytes(1001))
     with pytest.raises(UsageError, match=r"the limit is 1\.0 KB"):
@@ -247,9 +247,8 @@ def test_scratch_directories_of_killed_processes_are_removed(tmp_path: Path) -> 
     stale, size = tmp_path / "roost-transfer-killed", 20 * 2**20
     stale.mkdir()
     (stale / ".lock").write_text("locked")
-    with scratch_directory(size, tmp_path) as used:
-        with scratch_directory(size, tmp_path):
-            assert (stale.exists(), used.exists()) == (False, True)
+    with scratch_directory(size, tmp_path) as used, scratch_directory(size, tmp_path):
+        assert (stale.exists(), used.exists()) == (False, True)
     assert not list(tmp_path.iterdir())
     with (
         pytest.raises(RoostError, match="not enough disk space"),

@@ -1,4 +1,4 @@
-"""Pushing and pulling large models through a running Roost (MODEL-075 to MODEL-077)."""
+"""Pushing and pulling large models through a running Roost (MODEL-085 to MODEL-087)."""
 
 import stat
 from collections.abc import Callable
@@ -61,7 +61,7 @@ def test_meter_reports_rate_without_the_resumed_part() -> None:
 def test_upload_is_announced_again_while_it_advances(
     positions: tuple[int, ...], announcements: int
 ) -> None:
-    """MODEL-075: the model server abandons a download after ten seconds without its owner."""
+    """MODEL-085: the model server abandons a download after ten seconds without its owner."""
     refusal = RefusedPublish(code=BLOB_UNAVAILABLE.code, reason="stalled", sha256="a" * 64)
     upload, steps = Mock(sent=0, manifest=Mock(size=10)), enumerate(positions, 1)
 
@@ -103,7 +103,7 @@ def test_pull_writes_a_directory_or_a_file(
 def test_interrupted_download_resumes(
     running: RunningRoost, pushed: ModelVersion, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MODEL-076: the second call does not download the first half again."""
+    """MODEL-086: the second call does not download the first half again."""
     models, positions = connect(state=running.state.root).models, list[int]()
 
     def interrupt(_meter: TransferMeter, done: int, total: int) -> None:
@@ -127,7 +127,7 @@ def test_interrupted_download_resumes(
 def test_repeated_push_offers_the_same_file(
     running: RunningRoost, checkpoint: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MODEL-075: the model server resumes a download only if the digest is the same."""
+    """MODEL-085: the model server resumes a download only if the digest is the same."""
     digests = set()
 
     def interrupt(upload: Upload, _topic: str) -> None:
@@ -146,7 +146,7 @@ def test_repeated_push_offers_the_same_file(
 def test_push_leaves_no_copy_in_the_broker(
     running: RunningRoost, checkpoint: Path, monkeypatch: pytest.MonkeyPatch, *, on_demand: bool
 ) -> None:
-    """MODEL-075: a server whose index lacks `on_demand` gets retained chunks, then cleared."""
+    """MODEL-085: a server whose index lacks `on_demand` gets retained chunks, then cleared."""
     client, announced, announce = connect(state=running.state.root), [], Upload.announce
     if not on_demand:
         monkeypatch.setattr(model_submission, "model_index", lambda _connection: ModelIndex())
@@ -167,7 +167,7 @@ def test_push_leaves_no_copy_in_the_broker(
 def test_preflight_check_reads_only_the_header(
     running: RunningRoost, pushed: ModelVersion, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MODEL-077, with a header that is longer than the first request."""
+    """MODEL-087, with a header that is longer than the first request."""
     monkeypatch.setattr(model_download, "_MAX_VERIFIED_FOR_HEADER", 0)
     monkeypatch.setattr(model_download, "_USUAL_HEADER_BYTES", 16)
     monkeypatch.delattr(connection.BrokerConnection, "resolve_payload")

@@ -49,7 +49,7 @@ def run_try(folder: Path, *options: str) -> tuple[subprocess.CompletedProcess[st
 
 @pytest.mark.system
 def test_large_run_leaves_the_final_model_and_its_curve(tmp_path: Path) -> None:
-    """MODEL-078: version 0 also goes through an on-demand output here."""
+    """MODEL-088: version 0 also goes through an on-demand output here."""
     result, files = run_try(tmp_path)
     assert result.returncode == 0, result.stderr
     assert files == ["big.safetensors"]

@@ -65,7 +65,7 @@ from roost.site.state_dir import StateDir
     "--round-time",
     "round_s",
     type=click.FloatRange(min=0, min_open=True),
-    show_default="3600, plus the time for transfers",
+    show_default="3600, or more for a large model",
     metavar="S",
     help="Round timeout in seconds.",
 )

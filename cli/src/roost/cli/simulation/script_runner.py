@@ -51,6 +51,7 @@ from roost.proplet.guest.untrusted_dirs import remove_tree
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.run_as_user import login_name
 from roost.protocol.round.messages import Evaluation, ExperimentStart, ModelVersion, RoundComplete
+from roost.protocol.round.timeouts import default_timeout_s
 from roost.protocol.task.state import TaskState, TaskStatus
 from roost.site.output_file import is_stream, open_output_file
 from roost.site.state_dir import StateDir
@@ -75,7 +76,7 @@ class SimulationConfig:
         devices: The number of simulated devices.
         rounds: The number of rounds.
         hyperparams: The hyperparameters, available to the script as `fl.settings`.
-        round_s: The timeout of a round in seconds, or None for an hour plus the time for transfers.
+        round_s: The timeout of a round in seconds, or None for at least an hour.
         model: The file or directory for the final model, or None to save it in the state folder.
         broker: `auto`, `embedded` or `mosquitto`.
         strategy: The request fields that select the aggregation strategy.
@@ -217,7 +218,6 @@ def _request_fields(simulation: SimulationConfig, model: str) -> RequestFields:
         "hyperparams": dict(simulation.hyperparams),
         "k_of_n": simulation.devices_per_round,
         "on_timeout": "aggregate",  # A failed device only loses its own update.
-        "timeout_s": simulation.timeout_s,
     }
     if simulation.round_s is None and simulation.update_type != "sum":
         fields["deadline_s"] = _DEADLINE_S
@@ -283,7 +283,9 @@ def _train(
 ) -> str:
     """Run the rounds, and return the topic of the final version."""
     out.step("training …")
-    fields = apply_time_budget(connection, _request_fields(simulation, first.topic))
+    fields = _request_fields(simulation, first.topic)
+    timeout_s = simulation.round_s or max(_ROUND_S, default_timeout_s(first.size))
+    fields = apply_time_budget(connection, {**fields, "timeout_s": timeout_s})
     request = build_request(ExperimentStart, apply_epsilon(connection, fields, out.note))
     reporter = _RoundReporter(
         ExperimentReporter(out, simulation.rounds, simulation.devices_per_round),
@@ -292,7 +294,7 @@ def _train(
         warned,
     )
     for complete in reporter.experiment.follow(
-        connection, request.experiment_id, request, simulation.timeout_s
+        connection, request.experiment_id, request, timeout_s
     ):
         reporter.on_round(complete)
     reporter.finish()
@@ -400,13 +402,14 @@ class _RoundReporter:
             # Prefer a failed task; the others were cancelled when the round failed.
             proplet, state = min(with_stderr.items(), key=_failed_first)
             return f"{self.simulation.script} failed on {proplet}: {describe_task_failure(state)}"
+        timeout_s = self.simulation.round_s or round(complete.duration_s)
         for proplet, state in tasks.items():
             if complete.duration_s >= self.simulation.timeout_s and (
                 detail := describe_hang(state)
             ):
                 return (
                     f"{self.simulation.script} was still running on {proplet} when the round "
-                    f"timed out after {self.simulation.timeout_s:g} s (--round-time). "
+                    f"timed out after {timeout_s:g} s (--round-time). "
                     f"{detail}"
                 )
         return format_round_outcome(complete)

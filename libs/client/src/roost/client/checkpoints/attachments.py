@@ -1,4 +1,4 @@
-"""Attachments: the configuration and tokenizer files that travel with a model (MODEL-070 ff.).
+"""Attachments: the configuration and tokenizer files that travel with a model (MODEL-080 ff.).
 
 They are stored in the model's metadata, which every later version inherits. A script attaches text
 files as `roost.file.NAME`, and `roost model push` attaches a ZIP archive. An archive that would
