@@ -402,11 +402,11 @@ class _RoundReporter:
             # Prefer a failed task; the others were cancelled when the round failed.
             proplet, state = min(with_stderr.items(), key=_failed_first)
             return f"{self.simulation.script} failed on {proplet}: {describe_task_failure(state)}"
-        timeout_s = self.simulation.round_s or round(complete.duration_s)
         for proplet, state in tasks.items():
             if complete.duration_s >= self.simulation.timeout_s and (
                 detail := describe_hang(state)
             ):
+                timeout_s = self.simulation.round_s or round(complete.duration_s)
                 return (
                     f"{self.simulation.script} was still running on {proplet} when the round "
                     f"timed out after {timeout_s:g} s (--round-time). "
