@@ -48,8 +48,7 @@ from benchmarks.rounds.floor import run_floor
 METHOD = (
     "Round latency, from publishing the request to receiving `complete`, with every service in "
     "its own process. The transfer floor moves the same bytes with bare paho clients, averages "
-    "them and calls fsync once; it validates nothing and stores no recovery state. Roost also "
-    "computes the SHA-256 of a model 3n + 4 times in a round of n devices."
+    "them and calls fsync once; it validates nothing and stores no recovery state."
 )
 BIN = Path(sys.executable).parent
 DEADLINE_S = 120.0
