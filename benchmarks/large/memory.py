@@ -148,8 +148,9 @@ def _size_rejection(error: CommandError) -> str | None:
     """Return the reason if the request was rejected for its size before any device trained."""
     if any(event.get("verdicts") for event in error.events):
         return None
-    reason = str(error.events[-1].get("error", "")) if error.events else ""
-    return reason if re.search(r"\d ?([MG]i?B|M? ?parameters)", reason) else None
+    reasons = (str(event.get(key)) for event in error.events for key in ("error", "reason"))
+    size = re.compile(r"\d ?([MG]i?B|(M|million)? ?parameters)")
+    return next(filter(size.search, reasons), None)
 
 
 def _check(scenario: Scenario, model: Path) -> None:
