@@ -113,3 +113,20 @@ def test_a_blob_is_linked_only_if_it_is_whole(folder: BlobFolder, tmp_path: Path
     folder.remove(manifest)
     source.unlink()
     assert into.read_bytes() == content
+
+
+@pytest.mark.parametrize("trusted", [False, True])
+def test_a_file_that_a_program_may_still_write_is_copied(
+    folder: BlobFolder, tmp_path: Path, *, trusted: bool
+) -> None:
+    """A write after the verification cannot reach the reader's file (BLOB-015)."""
+    source, manifest = blob(tmp_path, 1000)
+    content, into = source.read_bytes(), tmp_path / "spooled"
+    folder.put(manifest, source, trusted=trusted)
+    RetainedFetcher(MemoryBroker().session(), folder).fetch_blob(manifest, 0.05, into, link=True)
+    if trusted:
+        assert into.samefile(source)
+        return
+    with source.open("r+b") as kept_open:
+        kept_open.write(b"altered")
+    assert into.read_bytes() == content

@@ -129,11 +129,17 @@ class BlobFolder:
             if entry.name != _name(manifest):
                 entry.unlink(missing_ok=True)
 
-    def link(self, manifest: Manifest, into: Path) -> bool:
-        """Hard-link a blob from the shared folder to ``into``, if intact. Do not write to it."""
+    def link(self, manifest: Manifest, into: Path, *, trusted_only: bool = False) -> bool:
+        """Hard-link a blob from the shared folder to ``into``, if intact. Do not write to it.
+
+        Pass ``trusted_only`` unless a Roost service wrote the file. A program that still has the
+        file open could otherwise change it after the verification.
+        """
         entry = self._find(manifest)
+        if entry is None or (trusted_only and entry.name != _name(manifest, trusted=True)):
+            return False
         staged = into.with_name(f".blob-{secrets.token_hex(8)}")
-        if entry is None or not hard_link(entry, staged):
+        if not hard_link(entry, staged):
             return False
         try:
             with staged.open("rb", buffering=0) as file:

@@ -227,7 +227,7 @@ class RetainedFetcher:
             into: The destination file. A caller that needs it to survive a power loss must sync it.
             late_s: The total time to wait for chunks that are published live, not retained.
             progress: Called on this thread with the bytes so far and the total.
-            link: Whether ``into`` may be a hard link to a local service's file. Nothing may write
+            link: Whether ``into`` may be a hard link to a service's trusted file. Nothing may write
                 to it then, so do not give a task write access to it.
             offline_s: How long to wait for a lost connection, or None for ``timeout_s``.
 
@@ -238,7 +238,9 @@ class RetainedFetcher:
             roost.chassis.errors.InsufficientSpaceError: If the disk cannot hold the blob.
             roost.chassis.errors.UnsupportedDigestError: If the blob cannot be verified here.
         """
-        if link and (self._folder.link(manifest, into) or self.last.link(manifest, into)):
+        if link and (
+            self._folder.link(manifest, into, trusted_only=True) or self.last.link(manifest, into)
+        ):
             return
         with self.partials.open(manifest, into) as file:
             self._copy(manifest, file, timeout_s, late_s, offline_s, progress)
