@@ -36,7 +36,7 @@ def test_it_is_the_usual_update() -> None:
     base = told["metrics"]["base"]
     assert found.base_share == np.float32(base["num_samples"] / 100)
     assert found.evaluation == pytest.approx({k: base[k] for k in ("loss", "accuracy")})
-    update = total_to_deltas(content, found.share, read_layout(model).entries)
+    update = b"".join(total_to_deltas(content, found.share, read_layout(model).entries))
     before, after = safetensors.numpy.load(model), safetensors.numpy.load(told["update"])
     changes = safetensors.numpy.load(update)
     for name, change in changes.items():

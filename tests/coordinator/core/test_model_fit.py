@@ -87,6 +87,31 @@ def test_compression_and_evaluation_need_less(
     assert ModelNeeds.of(start, model.model_copy(update={"form": "json"}), limits) is None
 
 
+@pytest.mark.parametrize(
+    ("size_mb", "image", "device", "disk_mb", "expected"),
+    [
+        (2000, SCRIPT, CURRENT, 16_000, None),
+        (2000, SCRIPT, CURRENT, 15_000, "needs 16,000 MiB of free disk space"),
+        (300, SCRIPT, RELEASED, None, None),
+        (400, SCRIPT, RELEASED, None, "at least 400 MiB, but with the device's earlier release"),
+        (100, IMAGE, RELEASED, None, "with secure aggregation, an update has at least 400 MiB"),
+        (1100, IMAGE, CURRENT, None, "guest's output is limited to 4,096 MiB"),
+        (20, IMAGE, replace(CURRENT, output_mb=64), None, "64 MiB; raise ROOST_OUTPUT_MAX_MB"),
+    ],
+)
+def test_secure_aggregation_needs_room_for_the_masked_input(
+    size_mb: int, image: str, device: DeviceLimits, disk_mb: int | None, expected: str | None
+) -> None:
+    """It is four times as large as a plain update (ROUND-125)."""
+    usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": image, "k_of_n": 3}
+    start = RoundStart.model_validate({**usual, "participants": tuple("abc"), "update_type": "sum"})
+    model = version(0).model_copy(update={"size": size_mb * MIB})
+    needs = ModelNeeds.of(start, model, {"fl/rounds/start": SHIPPED})
+    assert needs is not None
+    problem = find_fit_problem(needs, [image], device, disk_mb)
+    assert problem is None if expected is None else expected in str(problem)
+
+
 def fleet_with_limited(*names: str) -> Fleet:
     """Return a fleet of a, b, c and d, in which the named devices have too little memory."""
     fleet = Fleet(versions=[version(0).model_copy(update={"size": 2000 * MIB})])

@@ -38,7 +38,7 @@ def test_means_are_of_those_who_told() -> None:
 def test_a_total_becomes_differences_from_the_base() -> None:
     """In the order of the tensors' names, divided by the sum of shares (UPDATE-015)."""
     content = total([0.5] + [0.0] * 9, [0.0, 0.5, 1.0, 1.5, 2.0, 2.5, 3.0])
-    update = total_to_deltas(content, 0.5, ENTRIES)
+    update = b"".join(total_to_deltas(content, 0.5, ENTRIES))
     layout = read_layout(update)
     assert layout.metadata == {"differences": "true"}
     first, second = (view(update, each).tolist() for each in layout.entries)
@@ -77,8 +77,10 @@ def test_the_mean_is_as_exact_as_without_a_sum(
     files = [f"f32:1.0:{fine!r}:/in/{number}" for number in range(devices)]
     summed = run(HEADER_VALUES + base.size, *files, f"/{fine!r}", files=parts).out
     assert summed is not None
-    update = total_to_deltas(
-        summed, read_total(summed).share, [TensorEntry("w", "<f4", base.shape, 0, 0)]
+    update = b"".join(
+        total_to_deltas(
+            summed, read_total(summed).share, [TensorEntry("w", "<f4", base.shape, 0, 0)]
+        )
     )
     mean = base + view(update, read_layout(update).entries[0])
     wanted = np.average(news, axis=0, weights=samples)

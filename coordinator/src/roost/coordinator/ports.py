@@ -29,6 +29,3 @@ class RetainedContentFetcher(Protocol):
         self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float, link: bool
     ) -> None:
         """Write a blob's verified bytes to a file."""
-
-    def fetch_bytes(self, manifest: Manifest, timeout_s: float, *, late_s: float) -> memoryview:
-        """Return a blob's verified bytes."""

@@ -2,27 +2,32 @@
 
 import itertools
 import sys
-from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
 from roost.chassis.import_gc import gc_paused_for_imports
 
 with gc_paused_for_imports():
-    from roost.chassis.errors import ChassisError
-    from roost.chassis.logs import get_logger
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.transport import MqttTransport
+    from roost.sum_server.adapters.masked_input_downloader import MaskedInputDownloader
     from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
     from roost.sum_server.adapters.message_decoding import SUBSCRIPTIONS, Decoder
     from roost.sum_server.adapters.totals import BLOB_LIST, OWNER, TotalStore
-    from roost.sum_server.core.effects import Add, DropFiles, DropTotal, FetchPart, SendTotal, Tidy
-    from roost.sum_server.core.events import MaskedInputSaved
+    from roost.sum_server.core.effects import (
+        Add,
+        CancelFetches,
+        DropFiles,
+        DropTotal,
+        FetchPart,
+        SendTotal,
+        Tidy,
+    )
     from roost.sum_server.core.handle import SumServerCore
     from roost.sum_server.settings import SumServerSettings
-    from roost.wire.refusal import RejectedError
 
-_FETCH_TIMEOUT_S: Final = 30.0
+_WORKERS: Final = 12
+"""Concurrent effects: the downloads of eight devices leave enough for adding and cancelling."""
 
 
 def build(settings: SumServerSettings, context: ServiceContext) -> ServiceComponents:
@@ -31,23 +36,11 @@ def build(settings: SumServerSettings, context: ServiceContext) -> ServiceCompon
     files = MaskedInputFiles(settings.state_dir / "parts", lambda: f"{process}-{next(count)}")
     transport = MqttTransport(context.session, context.fetcher)
     folder, begun_at = settings.state_dir / "totals", context.clock()
-    offers = FilePublisher(transport, lambda: folder.glob(f"*/{BLOB_LIST}"), context.blobs)
+    offers = FilePublisher(
+        transport, lambda: folder.glob(f"*/{BLOB_LIST}"), context.blobs, context.blob_server
+    )
+    downloader = MaskedInputDownloader(context.fetcher, context.blobs, files, context.clock)
     adding = TotalStore(files.folder, folder, offers, context.clock)
-
-    def fetch(effect: FetchPart) -> Iterable[Any]:
-        path = files.temporary()
-        try:
-            if not context.blobs.link(effect.manifest, path):
-                context.fetcher.fetch_blob(effect.manifest, _FETCH_TIMEOUT_S, path)
-            part = files.read(path)
-        except (
-            ChassisError,
-            OSError,
-            RejectedError,
-        ) as error:  # The part is requested again later.
-            get_logger().warning("part.unavailable", device=effect.device, why=str(error))
-            return ()
-        return (MaskedInputSaved(context.clock(), effect.sum_id, effect.device, *part),)
 
     def tidy(effect: Tidy) -> None:
         if effect.at >= begun_at:  # An earlier process's list would miss newer parts.
@@ -60,13 +53,15 @@ def build(settings: SumServerSettings, context: ServiceContext) -> ServiceCompon
         subscriptions=[row.filter for row in SUBSCRIPTIONS],
         request_filters=[row.filter for row in SUBSCRIPTIONS if not row.retained],
         performers={
-            FetchPart: fetch,
+            FetchPart: downloader.fetch,
+            CancelFetches: downloader.cancel,
             Add: adding.add,
             DropFiles: lambda effect: files.drop(effect.files),
             SendTotal: adding.send,
             DropTotal: lambda effect: adding.drop(effect.sum_id),
             Tidy: tidy,
         },
+        workers=_WORKERS,
         before_commit=files.unsynced.sync_all,
     )
 

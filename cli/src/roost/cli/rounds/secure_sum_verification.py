@@ -1,10 +1,12 @@
 """Verification of a secure aggregation round by recomputing the sum of its masked inputs."""
 
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from roost.chassis.core import migrations_of
+from roost.chassis.files import map_readonly
 from roost.chassis.storage.store import Store
 from roost.cli.errors import CliError
 from roost.protocol.round.model import encode_safetensors, is_json, parse_model
@@ -52,16 +54,18 @@ def verify_secure_sum(
             f"only {agreed} committee members signed the set of devices in the sum of round "
             f"{round_id}; {plan.content.need} are required"
         )
+    content = encode_safetensors(parse_model(base).tensors, {}) if is_json(base) else base
+    entries = read_layout(content).entries
     with TemporaryDirectory(prefix="roost-") as name:
         total_file = Path(name, "total")
         try:
             compute_total(build_add_effect(stored_sum, parts), folder / "parts", total_file)
         except (masks.UnmaskError, AdditionError) as error:
             raise CliError(f"cannot recompute the sum of round {round_id}: {error}") from error
-        total = total_file.read_bytes()
-    content = encode_safetensors(parse_model(base).tensors, {}) if is_json(base) else base
-    recomputed = total_to_deltas(total, read_total(total).share, read_layout(content).entries)
-    if recomputed != update_file.read_bytes():
+        with map_readonly(total_file) as total:
+            share = read_total(total).share
+            is_same = _has_content(update_file, total_to_deltas(total, share, entries))
+    if not is_same:
         raise CliError(
             f"the update that the coordinator used in round {round_id} is not the sum of the "
             "masked inputs that devices submitted"
@@ -69,10 +73,16 @@ def verify_secure_sum(
     return len(stored_sum.present), agreed
 
 
+def _has_content(path: Path, blocks: Iterable[bytes]) -> bool:
+    with path.open("rb") as file:
+        return all(file.read(len(block)) == block for block in blocks) and not file.read(1)
+
+
 def _load_stored_sum(folder: Path, round_id: str) -> tuple[Sum, dict[int, Part]]:
     gone = CliError(
         f"the masked inputs of round {round_id} are no longer stored: the sum server keeps only "
-        "the last five sums. Run this on its machine, and specify its state folder with --state"
+        "the last five sums, or fewer above 2 GB. Run this on its machine, and specify its state "
+        "folder with --state"
     )
     if not (folder / DATABASE).exists():
         raise gone

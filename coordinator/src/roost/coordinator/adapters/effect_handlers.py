@@ -33,9 +33,6 @@ from roost.coordinator.core.events import (
     AggregationSucceeded,
     BaseModelRead,
     BaseModelUnavailable,
-    RequestRejected,
-    SecureTotalArrived,
-    SecureTotalManifestArrived,
 )
 from roost.coordinator.core.external_state import RetentionLimits
 from roost.coordinator.core.strategy_loader import load
@@ -73,7 +70,7 @@ class EffectHandlers:
             FetchModel: self.fetch_model,
             FetchUpdate: self._downloader.fetch_update,
             CancelFetches: self._downloader.cancel_fetches,
-            FetchTotal: self.fetch_total,
+            FetchTotal: self._downloader.fetch_total,
             FindLost: self._downloader.find_lost,
             Average: self.average,
             PublishModel: self._publisher.publish_model,
@@ -98,22 +95,6 @@ class EffectHandlers:
             into = self._models.incoming_path(for_id)
             self._fetcher.fetch_payload(model_uri, FETCH_TIMEOUT_S, into, link=True)
             self._models.add_fetched_file(into, digest)
-
-    def fetch_total(self, effect: FetchTotal) -> Iterable[Any]:
-        """Fetch and spool a round's secure aggregation total."""
-        round_id = effect.round_id
-        try:
-            content = self._fetcher.fetch_bytes(
-                effect.manifest, FETCH_TIMEOUT_S, late_s=FETCH_TIMEOUT_S
-            )
-            total = self._spool.store_total(round_id, content)
-        except ChassisError:
-            return [
-                SecureTotalManifestArrived(self._clock(), round_id, effect.manifest)
-            ]  # Retry until timeout.
-        except RejectedError as error:
-            return [RequestRejected(self._clock(), error.refusal, error.detail)]
-        return [SecureTotalArrived(self._clock(), round_id, total)]
 
     def average(self, effect: Average) -> Iterable[Any]:
         """Aggregate spooled updates in the given order."""

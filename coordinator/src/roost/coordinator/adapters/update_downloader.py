@@ -1,14 +1,19 @@
-"""Downloading large updates into the spool, with resumption and cancellation."""
+"""Downloading large updates and totals into the spool, with resumption and cancellation."""
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
+from pathlib import Path
 from typing import Any, Final
 
-from roost.chassis.errors import ChassisError
+from roost.chassis.errors import ChassisError, FetchTimeoutError
+from roost.chassis.logs import get_logger
 from roost.coordinator.adapters.update_spool import UpdateSpool
-from roost.coordinator.core.effects import CancelFetches, FetchUpdate, FindLost
+from roost.coordinator.core.effects import CancelFetches, FetchTotal, FetchUpdate, FindLost
 from roost.coordinator.core.events import (
     LostUpdatesFound,
+    RequestRejected,
+    SecureTotalArrived,
+    SecureTotalManifestArrived,
     UpdateArrived,
     UpdateFetchFinished,
     UpdateUnreadable,
@@ -41,8 +46,8 @@ class UpdateDownloader:
         self._timeout_s = timeout_s
         self._fetcher, self._spool, self._clock = fetcher, spool, clock
         self._closed_rounds: deque[str] = deque(maxlen=_HISTORY)
-        self._spooled: deque[tuple[FetchUpdate, str]] = deque(maxlen=_HISTORY)
-        self._interrupted: deque[FetchUpdate] = deque(maxlen=_HISTORY)
+        self._spooled: deque[tuple[FetchUpdate | FetchTotal, str]] = deque(maxlen=_HISTORY)
+        self._interrupted: deque[FetchUpdate | FetchTotal] = deque(maxlen=_HISTORY)
 
     def fetch_update(self, effect: FetchUpdate) -> Iterable[Any]:
         """Fetch a large update and spool it as if it had arrived inline.
@@ -50,22 +55,48 @@ class UpdateDownloader:
         After a restart, the core may request an update again while its download is resuming. It is
         not downloaded twice.
         """
-        is_spooled = effect.manifest.on_demand and any(
+        events = [] if self._is_spooled(effect) else [self._fetch(effect)]
+        return [*events, UpdateFetchFinished(self._clock(), effect)]
+
+    def fetch_total(self, effect: FetchTotal) -> Iterable[Any]:
+        """Fetch and spool a round's secure aggregation total, once however often it is offered."""
+        if self._is_spooled(effect):
+            return []
+        round_id, into = effect.round_id, self._spool.temporary_path()
+        try:
+            self._fetch_blob(effect, into)
+            total = self._spool.store_total_file(round_id, into)
+        except FetchTimeoutError:  # Retry until the round ends.
+            self._record_interruption(effect)
+            return [SecureTotalManifestArrived(self._clock(), round_id, effect.manifest)]
+        except ChassisError as error:  # The core requests the total again after a delay.
+            get_logger().warning("total.unavailable", round_id=round_id, why=str(error))
+            return []
+        except RejectedError as error:
+            return [RequestRejected(self._clock(), error.refusal, error.detail)]
+        finally:
+            into.unlink(missing_ok=True)
+        self._spooled.append((effect, total.spool))
+        return [SecureTotalArrived(self._clock(), round_id, total)]
+
+    def _is_spooled(self, effect: FetchUpdate | FetchTotal) -> bool:
+        return effect.manifest.on_demand and any(
             fetched == effect and self._spool.path(name).exists()
             for fetched, name in self._spooled.copy()
         )
-        events = [] if is_spooled else [self._fetch(effect)]
-        return [*events, UpdateFetchFinished(self._clock(), effect)]
+
+    def _record_interruption(self, effect: FetchUpdate | FetchTotal) -> None:
+        if effect.round_id in self._closed_rounds:
+            self._fetcher.partials.discard(effect.manifest)
+        else:
+            self._interrupted.append(effect)
 
     def _fetch(self, effect: FetchUpdate) -> UpdateArrived | UpdateUnreadable:
         round_id, sender = effect.round_id, effect.sender
         try:
             arrival = self._download(effect)
         except ChassisError as error:
-            if round_id in self._closed_rounds:
-                self._fetcher.partials.discard(effect.manifest)
-            else:
-                self._interrupted.append(effect)
+            self._record_interruption(effect)
             return UpdateUnreadable(self._clock(), round_id, sender, BLOB_UNAVAILABLE, str(error))
         except RejectedError as error:
             return UpdateUnreadable(self._clock(), round_id, sender, error.refusal, error.detail)
@@ -73,14 +104,17 @@ class UpdateDownloader:
         return UpdateArrived(self._clock(), round_id, arrival)
 
     def _download(self, effect: FetchUpdate) -> ReceivedUpdate:
-        manifest, into = effect.manifest, self._spool.temporary_path()
-        fetcher = self._fetcher.until(lambda: effect.round_id in self._closed_rounds)
-        timeout_s = self._timeout_s * (_STALL_FACTOR if manifest.on_demand else 1)
+        into = self._spool.temporary_path()
         try:
-            fetcher.fetch_blob(manifest, timeout_s, into, late_s=self._timeout_s, link=True)
+            self._fetch_blob(effect, into)
             return self._spool.store_update_file(effect.round_id, effect.sender, into)
         finally:
             into.unlink(missing_ok=True)
+
+    def _fetch_blob(self, effect: FetchUpdate | FetchTotal, into: Path) -> None:
+        fetcher = self._fetcher.until(lambda: effect.round_id in self._closed_rounds)
+        timeout_s = self._timeout_s * (_STALL_FACTOR if effect.manifest.on_demand else 1)
+        fetcher.fetch_blob(effect.manifest, timeout_s, into, late_s=self._timeout_s, link=True)
 
     def cancel_fetches(self, effect: CancelFetches) -> Iterable[Any]:
         """Make the downloads of a round's updates end as unavailable."""

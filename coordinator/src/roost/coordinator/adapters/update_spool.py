@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from roost.chassis.files import PendingSyncs, map_readonly, write_atomic
+from roost.chassis.files import PendingSyncs, map_readonly, open_atomic
 from roost.coordinator.adapters.tensor_files import file_layout
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.secure_aggregation import SecureSum
@@ -60,6 +60,20 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         size=size,
         not_finite=update.not_finite,
         is_private=update.is_private,
+    )
+
+
+def _summarize_total(name: str, payload: bytes | memoryview) -> SecureSum:
+    total = read_total(payload)
+    return SecureSum(
+        name,
+        total.share,
+        total.base_share,
+        total.parameters,
+        total.metrics,
+        total.evaluation,
+        len(payload),
+        extension=total.extension,
     )
 
 
@@ -120,19 +134,16 @@ class UpdateSpool:
         Raises:
             roost.wire.refusal.RejectedError: If it is malformed.
         """
-        total = read_total(payload)
-        name = f"{round_id}/{_TOTAL}.{self._nonce()}"
-        self._write(self._folder / name, payload)
-        return SecureSum(
-            name,
-            total.share,
-            total.base_share,
-            total.parameters,
-            total.metrics,
-            total.evaluation,
-            len(payload),
-            extension=total.extension,
-        )
+        total = _summarize_total(f"{round_id}/{_TOTAL}.{self._nonce()}", payload)
+        self._write(self._folder / total.spool, payload)
+        return total
+
+    def store_total_file(self, round_id: str, path: Path) -> SecureSum:
+        """Move a downloaded total into the spool. See `store_total`."""
+        with map_readonly(path) as content:
+            total = _summarize_total(f"{round_id}/{_TOTAL}.{self._nonce()}", content)
+        self._move(path, self._folder / total.spool)
+        return total
 
     def convert_total_to_update(self, name: str, share: float, base: SafetensorsLayout) -> None:
         """Convert a spooled secure aggregation total into a regular delta update, in place.
@@ -140,12 +151,12 @@ class UpdateSpool:
         This is idempotent.
         """
         path = self._folder / name
-        with map_readonly(path) as content:
-            header = deltas_header(base.entries)
-            if content[: len(header)] == header:
+        header = deltas_header(base.entries)
+        with path.open("rb") as file:
+            if file.read(len(header)) == header:
                 return
-            update = total_to_deltas(content, share, base.entries)
-        write_atomic(path, update, at=self._clock())
+        with open_atomic(path, at=self._clock()) as update, map_readonly(path) as content:
+            update.writelines(total_to_deltas(content, share, base.entries))
 
     def _write(self, path: Path, content: Buffer) -> None:
         """Write a spool file directly to its final path, without a temporary file.
@@ -183,12 +194,15 @@ class UpdateSpool:
                 self._write(spooled, update.file)
                 return summary
             del update  # Its view would keep the mapping open.
+        self._move(path, spooled)
+        return summary
+
+    def _move(self, path: Path, spooled: Path) -> None:
         at = self._clock()
         os.utime(path, (at, at))
         self._create(spooled)
         path.replace(spooled)
         self.unsynced.add(spooled)
-        return summary
 
     def path(self, name: str) -> Path:
         """Return the path of a spooled update."""

@@ -26,8 +26,11 @@ from roost.wire.topic import matches
 
 _MIB: Final = 1024 * 1024
 _QUANTIZATION_RATIO: Final = 4
+_MASKED_RATIO: Final = 4
+"""A masked input has at least 16 bytes per parameter, which is four times a float32 model."""
 _UPGRADE: Final = "upgrade Roost there with `roost proplet update`"
 _AUTO: Final = "add `auto = true` to `limits` in your copy of federated-learning.toml"
+_USE_SCRIPT: Final = "train it with a script (--program)"
 _COMPRESS: Final = "compress updates with --update-type"
 
 
@@ -70,12 +73,14 @@ class ModelNeeds:
         download_mb: The size of the file that a device downloads, which may be quantized.
         update_mb: The size of an update, or 0 if it is compressed or the round only evaluates.
         task_limits: The limits that the workload binding gives a task, or None if unknown.
+        is_summed: Whether the round uses secure aggregation, whose updates are larger.
     """
 
     model_mb: int
     download_mb: int
     update_mb: int
     task_limits: Limits | None
+    is_summed: bool = False
 
     @classmethod
     def of(
@@ -97,6 +102,7 @@ class ModelNeeds:
             size_mb // _QUANTIZATION_RATIO if is_quantized else size_mb,
             size_mb if is_full and not is_evaluation else 0,
             limits_by_topic.get((ROUND_EVALUATE if is_evaluation else ROUND_START).template),
+            request.update_type == UpdateType.SUM,
         )
 
 
@@ -149,10 +155,17 @@ def _check_image(
     needs: ModelNeeds, image: str, device: DeviceLimits, disk_free_mb: int | None
 ) -> FitProblem | None:
     disk = _Limit(disk_free_mb, "the device has only", "free some disk space there")
+    update, update_mb, disk_mb = "an update has {:,} MiB", needs.update_mb, needs.download_mb
+    if needs.is_summed:
+        # A script of an earlier release writes only the compact encoding.
+        is_compact = image.startswith(PROGRAM_SCHEME) and not device.scales_limits
+        update = "with secure aggregation, an update has at least {:,} MiB"
+        update_mb *= 1 if is_compact else _MASKED_RATIO
+        disk_mb = max(disk_mb, 2 * update_mb)  # The device masks one file into another.
     checks = (
         ("the model needs at least {:,} MiB of memory", needs.model_mb, _memory_limits),
-        ("an update has {:,} MiB", needs.update_mb, _output_limits),
-        ("the model needs {:,} MiB of free disk space", needs.download_mb, lambda *_: [disk]),
+        (update, update_mb, _output_limits),
+        ("the model needs {:,} MiB of free disk space", disk_mb, lambda *_: [disk]),
     )
     for template, needed_mb, find_limits in checks:
         for limit in find_limits(needs, image, device):
@@ -165,8 +178,7 @@ def _check_image(
 def _memory_limits(needs: ModelNeeds, image: str, device: DeviceLimits) -> list[_Limit]:
     hardware = _Limit(device.memory_mb, "the device has only", "train a smaller model")
     if not image.startswith(PROGRAM_SCHEME):
-        script = "train it with a script (--program)"
-        wasm = _Limit(MAX_GUEST_MB, "a WebAssembly guest can address only", script)
+        wasm = _Limit(MAX_GUEST_MB, "a WebAssembly guest can address only", _USE_SCRIPT)
         return [wasm, hardware, *_task_limit(needs, device, "memory_mb", "a guest is limited to")]
     if device.has_gpu or image == SITE_IMAGE:
         return []  # The model need not be in main memory.
@@ -176,10 +188,13 @@ def _memory_limits(needs: ModelNeeds, image: str, device: DeviceLimits) -> list[
     return [hardware, _Limit(device.program_memory_mb.get(name), source, fix)]
 
 
-def _output_limits(needs: ModelNeeds, _image: str, device: DeviceLimits) -> list[_Limit]:
-    fix = f"raise ROOST_OUTPUT_MAX_MB of the phone bridge, or {_COMPRESS}"
+def _output_limits(needs: ModelNeeds, image: str, device: DeviceLimits) -> list[_Limit]:
+    shrink = "train a smaller model" if needs.is_summed else _COMPRESS
+    fix = f"raise ROOST_OUTPUT_MAX_MB of the phone bridge, or {shrink}"
     bridge = _Limit(device.output_mb, "a phone's output is limited to", fix)
-    return [bridge, *_task_limit(needs, device, "out_mb", "a task's output is limited to")]
+    limits = [bridge, *_task_limit(needs, device, "out_mb", "a task's output is limited to")]
+    guest = _Limit(MAX_GUEST_MB, "a WebAssembly guest's output is limited to", _USE_SCRIPT)
+    return limits if image.startswith(PROGRAM_SCHEME) else [*limits, guest]
 
 
 def _task_limit(needs: ModelNeeds, device: DeviceLimits, name: str, source: str) -> list[_Limit]:

@@ -123,7 +123,12 @@ class PublishedSumPlan:
 
 
 def make_plan(
-    sum_id: str, devices: Sequence[SummingDevice], at_least: int, limit: float | None
+    sum_id: str,
+    devices: Sequence[SummingDevice],
+    at_least: int,
+    limit: float | None,
+    *,
+    on_demand: bool | None = None,
 ) -> SumPlan:
     """Plan a secure sum deterministically, so a device can verify an untrusted server's plan."""
     size, members = len(devices), choose_committee(sum_id, devices)
@@ -137,6 +142,7 @@ def make_plan(
         limit=limit,
         pair_chance=min(1.0, degree / (size - 1)),
         least_pairs=least_pairs,
+        on_demand=on_demand,
     )
 
 
@@ -160,7 +166,9 @@ def find_plan_error(
     entry = None if index is None else content.devices[index]
     if entry is None or (entry.sign, entry.agree) != (own.sign, own.agree):
         return "it does not list this device with the correct keys"
-    if content != make_plan(sum_id, content.devices, content.at_least, content.limit):
+    if content != make_plan(
+        sum_id, content.devices, content.at_least, content.limit, on_demand=content.on_demand
+    ):
         return "its committee or masking graph was tampered with"
     for peer in content.devices:
         agree, signature = bytes.fromhex(peer.agree), bytes.fromhex(peer.signature)

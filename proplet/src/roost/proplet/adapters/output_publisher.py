@@ -135,7 +135,8 @@ class OutputPublisher:
             size = source.stat().st_size
             on_demand = self._is_on_demand(output, size)
             if on_demand:
-                if guard.mounts and self.stays_loaded(_access(effect).image):
+                is_writable = output.sum is None and self.stays_loaded(_access(effect).image)
+                if guard.mounts and is_writable:
                     source = _seal_output(folder, output, source)
                 check = partial(self._begin_serving, effect, output)
             before_send = partial(self._check_and_record, source, sent, check)
@@ -160,14 +161,17 @@ class OutputPublisher:
 
     def _is_on_demand(self, output: TaskOutput, size: int) -> bool:
         is_large = size > max(INLINE_LIMIT, self.offers.on_demand_above)
-        can_serve = self.offers.server is not None and output.sum is None
-        return bool(output.on_demand) and is_large and can_serve
+        if not is_large or self.offers.server is None:
+            return False
+        if output.sum is not None:
+            return self.sums.accepts_on_demand(output.sum)
+        return bool(output.on_demand)
 
     def _begin_serving(
         self, effect: SendOutputs, output: TaskOutput, topics: Iterable[str]
     ) -> None:
         """Check that an output may be served on ``topics``, now and for as long as it is."""
-        blob_topics = tuple(topics)
+        blob_topics = tuple(topics) if output.sum is None else ()  # Masked inputs reveal nothing.
 
         def authorize() -> None:
             _admit(self._current_guard(effect), effect).check(blob_topics)

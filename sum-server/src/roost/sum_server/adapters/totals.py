@@ -60,7 +60,7 @@ class TotalStore:
                     if effect.scale is None:
                         total.write_text(decode_total(total.read_bytes()), encoding="ascii")
                     total.replace(folder / _NAME)
-            self.send(SendTotal(effect.sum_id, effect.topic, effect.keep_s))
+            self.send(SendTotal(effect.sum_id, effect.topic, effect.keep_s, effect.on_demand))
         except (BrokerRejectedError, AdditionError) as error:
             self.drop(effect.sum_id)
             return (TotalComputed(self.clock(), effect.sum_id, str(error)),)
@@ -84,6 +84,7 @@ class TotalStore:
                 folder / BLOB_LIST,
                 _OFFERED_S,
                 keep_s=effect.keep_s,
+                on_demand=effect.on_demand,
             )
         except FetchTimeoutError as error:  # A connection lost mid-transfer is retried too.
             raise BrokerUnavailableError(str(error)) from None
@@ -93,8 +94,12 @@ class TotalStore:
         self._drop([self._folder_for(sum_id)])
 
     def prune(self, kept: Iterable[str]) -> None:
-        """Delete the secure sum totals left by an earlier process, except those in ``kept``."""
+        """Delete the secure sum totals left by an earlier process, except those in ``kept``.
+
+        The remaining totals are served again.
+        """
         self._drop(self._left.difference(map(self._folder_for, kept)))
+        self.offers.resume()
 
     def _drop(self, folders: Iterable[Path]) -> None:
         obsolete = list(folders)

@@ -21,6 +21,14 @@ class FetchPart:
 
 
 @dataclass(frozen=True, slots=True)
+class CancelFetches:
+    """An effect that ends the downloads of a closed sum, and deletes their partial files."""
+
+    sum_id: str
+    lane = "cancel"
+
+
+@dataclass(frozen=True, slots=True)
 class Add:
     """An effect that adds up a secure sum's masked inputs, then unmasks and publishes the total.
 
@@ -33,6 +41,7 @@ class Add:
         count: The number of values in the total.
         steps: The part files and masks, as instructions for the adding program.
         scale: The fixed-point scale, or None if the values encode text.
+        on_demand: Whether a large total is served on demand.
     """
 
     sum_id: str
@@ -41,6 +50,7 @@ class Add:
     count: int
     steps: tuple[str, ...]
     scale: float | None
+    on_demand: bool = False
 
     @property
     def lane(self) -> str:
@@ -63,6 +73,7 @@ class SendTotal:
     sum_id: str
     topic: str
     keep_s: float | None
+    on_demand: bool = False
 
     @property
     def lane(self) -> str:
@@ -100,6 +111,7 @@ class Tidy:
 
 SERVICE_EFFECTS: Final[tuple[type[Any], ...]] = (
     FetchPart,
+    CancelFetches,
     Add,
     DropFiles,
     SendTotal,

@@ -24,6 +24,7 @@ from roost.protocol.task.sums import SummingDevice
 from roost.sum_server.core.effects import (
     SERVICE_EFFECTS,
     Add,
+    CancelFetches,
     DropFiles,
     DropTotal,
     FetchPart,
@@ -68,6 +69,9 @@ TOTAL_RETENTION_S: Final = 3_600.0
 """How long a total is kept for resending to consumers that missed it."""
 TOO_FEW: Final = "too_few_devices"
 _MAX_VERIFIABLE_SUMS: Final = 5
+_MAX_VERIFIABLE_BYTES: Final = 2 * 10**9
+"""The disk space for the parts of finished sums. Those of the latest sum are kept regardless."""
+_WORD_BYTES: Final = 4
 _AGAIN: Final = "again"
 _TOTAL: Final = "total"
 _KEYS_DUE: Final = "keys"
@@ -127,7 +131,9 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
     state = Sum(
         event.sum_id, "", request.topic, request.keep_s, at + request.within_s, request.enough
     )
-    state = replace(state, extension_factor=request.extension_factor)
+    state = replace(
+        state, extension_factor=request.extension_factor, on_demand=bool(request.on_demand)
+    )
     if len(known) < request.at_least:
         keyless = format_device_names([device for device in request.devices if device not in known])
         reason = f"{len(known)} devices have secure sum keys, {request.at_least} are required"
@@ -137,7 +143,9 @@ def _begin(changes: PendingChanges, event: SumRequested) -> None:
     devices = [
         SummingDevice(id=device, **keys.model_dump(exclude={"v"})) for device, keys in known.items()
     ]
-    plan = make_plan(event.sum_id, devices, request.at_least, request.limit)
+    plan = make_plan(
+        event.sum_id, devices, request.at_least, request.limit, on_demand=request.on_demand
+    )
     state = replace(state, plan=plan.encode().decode())
     changes.put(SUM, state.id, state)
     changes.emit(
@@ -192,6 +200,7 @@ def _on_task_finished(changes: PendingChanges, event: TaskFinished) -> None:
     parent: Sum | None = changes.get(SUM, event.task_id)
     if parent is not None:
         if event.cancelled and parent.phase not in (Phase.ADDING, Phase.ENDED):
+            _cancel_fetches(changes, parent)
             _end(changes, parent, event.at, ("cancelled", event.why or "its task was cancelled"))
         return
     sum_id, _, device = event.task_id.rpartition(DERIVED_SEPARATOR)
@@ -217,6 +226,12 @@ def _close_if_complete(changes: PendingChanges, state: Sum, at: float) -> bool:
     return is_complete
 
 
+def _cancel_fetches(changes: PendingChanges, state: Sum) -> None:
+    """Stop requesting the masked inputs that a sum no longer waits for."""
+    if state.on_demand:
+        changes.emit(CancelFetches(state.id))
+
+
 def _parts(changes: PendingChanges, state: Sum) -> dict[int, Part]:
     return {
         index: changes.get(PART, masked_input_id(state.id, index)) for index in sorted(state.here)
@@ -228,6 +243,7 @@ def _close(changes: PendingChanges, state: Sum, at: float) -> None:
 
     The sum fails if the list is too short.
     """
+    _cancel_fetches(changes, state)
     plan, parts = get_sum_plan(state), _parts(changes, state)
     counts = Counter(part.count for part in parts.values())
     addable = {count: _addable(state, parts, count) for count in counts}
@@ -379,9 +395,8 @@ def build_add_effect(state: Sum, parts: Mapping[int, Part]) -> Add:
     limit = plan.content.limit
     scale = None if limit is None else fixed_point_scale(limit, len(plan.content.devices))
     operations = (*files, *(mask.instruction for mask in remaining_masks))
-    return Add(
-        state.id, state.topic, state.keep_s, min(part.count for part in chosen), operations, scale
-    )
+    count = min(part.count for part in chosen)
+    return Add(state.id, state.topic, state.keep_s, count, operations, scale, state.on_demand)
 
 
 def _added(changes: PendingChanges, event: TotalComputed) -> None:
@@ -408,15 +423,21 @@ def _end(changes: PendingChanges, state: Sum, at: float, problem: tuple[str, str
             note("sum.added", sum=state.id, devices=len(state.present)),
             SetTimer(_total_timer(state), at + TOTAL_RETENTION_S),
         )
-        finished = [other for other in changes.all(SUM).values() if other.phase is Phase.ENDED]
-        with_data = sorted(
-            (other for other in finished if other.plan), key=lambda other: other.until
-        )
-        for other in with_data[:-_MAX_VERIFIABLE_SUMS]:
-            _forget_parts(changes, other)
+        _forget_older_parts(changes)
     else:
         changes.emit(note("sum.failed", "warning", problem[0], sum=state.id, why=problem[1]))
         _forget_parts(changes, ended)
+
+
+def _forget_older_parts(changes: PendingChanges) -> None:
+    """Delete the masked inputs of the finished sums that exceed the limits on number and size."""
+    finished = [state for state in changes.all(SUM).values() if state.phase is Phase.ENDED]
+    with_data = sorted((state for state in finished if state.plan), key=lambda state: state.until)
+    stored_bytes = 0
+    for age, state in enumerate(reversed(with_data)):
+        stored_bytes += sum(_WORD_BYTES * part.count for part in _parts(changes, state).values())
+        if age >= _MAX_VERIFIABLE_SUMS or (age and stored_bytes > _MAX_VERIFIABLE_BYTES):
+            _forget_parts(changes, state)
 
 
 def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
@@ -426,13 +447,13 @@ def _forget_parts(changes: PendingChanges, ended: Sum) -> None:
     for index in ended.here:
         changes.put(PART, masked_input_id(ended.id, index), None)
     bare = Sum(ended.id, "", ended.topic, ended.keep_s, ended.until, phase=Phase.ENDED)
-    changes.put(SUM, ended.id, replace(bare, kept=ended.kept))
+    changes.put(SUM, ended.id, replace(bare, kept=ended.kept, on_demand=ended.on_demand))
 
 
 def _total_missed(changes: PendingChanges, event: TotalResendRequested) -> None:
     state: Sum | None = changes.get(SUM, event.sum_id)
     if state is not None and state.kept:
-        changes.emit(SendTotal(state.id, state.topic, state.keep_s))
+        changes.emit(SendTotal(state.id, state.topic, state.keep_s, state.on_demand))
 
 
 def _total_discarded(changes: PendingChanges, event: TotalDiscarded) -> None:

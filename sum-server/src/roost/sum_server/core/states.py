@@ -45,6 +45,7 @@ class Sum:
         kept: Whether its total is stored and can be resent.
         extension_factor: How many times as long a part must be to extend another; None: none does.
         unextended: The indexes of the devices whose shorter parts truncate the total.
+        on_demand: Whether large parts and a large total are sent on demand.
     """
 
     id: str
@@ -67,6 +68,7 @@ class Sum:
     kept: bool = False
     extension_factor: int | None = None
     unextended: tuple[int, ...] = ()
+    on_demand: bool = False
 
 
 @dataclass(frozen=True, slots=True)

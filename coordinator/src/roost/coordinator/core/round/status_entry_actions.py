@@ -142,7 +142,8 @@ def _close(context: RoundContext) -> None:
         cancel_running_tasks(context)
         reject_held_updates(context)
         missing = context.participants_without_update()
-        if any(context.is_fetch_pending(proplet_id) for proplet_id, _ in missing):
+        awaits_total = context.secure_sum is not None and context.secure_sum.is_lost
+        if awaits_total or any(context.is_fetch_pending(proplet_id) for proplet_id, _ in missing):
             context.emit(CancelFetches(context.round.round_id))
 
 

@@ -66,6 +66,9 @@ class OrderSum(Message):
     topic: TopicName = Field(description="topic to publish the total to")
     keep_s: float | None = Field(default=None, gt=0, le=604_800)
     within_s: Seconds = Field(description="seconds until the tasks' deadline")
+    on_demand: bool | None = Field(
+        default=None, description="true if the receiver of the total can request a large blob"
+    )
 
 
 class Card(MessagePart):
@@ -137,6 +140,9 @@ class SumPlan(Message):
     )
     least_pairs: Count = Field(
         default=1, description="minimum number of present devices with which each must share a mask"
+    )
+    on_demand: bool | None = Field(
+        default=None, description="true if the sum server can request a large masked input"
     )
 
     @model_validator(mode="after")

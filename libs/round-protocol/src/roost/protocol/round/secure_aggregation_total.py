@@ -12,7 +12,7 @@ precedence.
 """
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -110,8 +110,10 @@ def _means(header: npt.NDArray[np.float64]) -> Iterable[tuple[str, float]]:
 
 def total_to_deltas(
     payload: bytes | memoryview, share: float, base: Sequence[TensorEntry]
-) -> bytes:
+) -> Iterator[bytes]:
     """Convert a secure aggregation total into an update of mean deltas from the base model.
+
+    The update's file is yielded in blocks. Deltas are float32, whatever the base model's types.
 
     Args:
         payload: The total.
@@ -122,12 +124,11 @@ def total_to_deltas(
     extension = read_total(payload).extension
     width = 1 if extension is None else extension.limbs
     first = HEADER_VALUES if extension is None else len(words) - FIXED_WORDS - width * count
-    means = np.empty(count, "<f4")
+    yield deltas_header(base)
     for start, stop in block_ranges(count, _BLOCK):
         block = words[first + width * start : first + width * stop]
         sums = block.astype(np.float64) if extension is None else extension.join(block)
-        means[start:stop] = sums / share
-    return b"".join((deltas_header(base), means.data))
+        yield (sums / share).astype("<f4").tobytes()
 
 
 def deltas_header(base: Iterable[TensorEntry]) -> bytes:

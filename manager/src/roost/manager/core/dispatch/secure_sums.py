@@ -141,6 +141,7 @@ def request_sum(
         topic=output.topic,
         keep_s=output.keep_s,
         within_s=max(0.0, left_s),
+        on_demand=output.on_demand,
     )
     # Retain the request, so that it is delivered again if the broker or sum server loses it.
     topic, expiry_s = (

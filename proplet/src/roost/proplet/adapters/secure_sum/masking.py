@@ -53,6 +53,10 @@ class OutputMasker:
         """Return the number of devices that a secure sum's plan lists as contributors."""
         return len(self._plan(wanted).content.devices)
 
+    def accepts_on_demand(self, wanted: PrivateSum) -> bool:
+        """Return whether the sum server can request a large masked input for a secure sum."""
+        return bool(self._plan(wanted).content.on_demand)
+
     @staticmethod
     def has_masked_input(folder: Path) -> bool:
         """Return whether an attempt's masked input exists, so its raw output is not needed."""

@@ -1,0 +1,62 @@
+"""Downloading large masked inputs, with resumption and cancellation (SUM-055)."""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+from roost.chassis.errors import ChassisError
+from roost.chassis.logs import get_logger
+from roost.chassis.transfer.blobs import BlobFolder
+from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.protocol.task.sums import MAX_SUM_DEVICES
+from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
+from roost.sum_server.core.effects import CancelFetches, FetchPart
+from roost.sum_server.core.events import MaskedInputSaved
+from roost.wire.refusal import RejectedError
+
+_STALL_TIMEOUT_S: Final = 30.0
+
+
+class MaskedInputDownloader:
+    """The handlers that download the masked inputs that arrive as manifests."""
+
+    def __init__(
+        self,
+        fetcher: RetainedFetcher,
+        blobs: BlobFolder,
+        files: MaskedInputFiles,
+        clock: Callable[[], float],
+    ) -> None:
+        """Create the handlers. They may run concurrently for different devices."""
+        self._fetcher, self._blobs, self._files, self._clock = fetcher, blobs, files, clock
+        self._closed_sums: deque[str] = deque(maxlen=MAX_SUM_DEVICES)
+        self._saved: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
+        self._interrupted: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
+
+    def fetch(self, effect: FetchPart) -> Iterable[Any]:
+        """Download a masked input once, although a device offers it until the download ends."""
+        if effect in self._saved.copy():
+            return ()
+        path = self._files.temporary()
+        fetcher = self._fetcher.until(lambda: effect.sum_id in self._closed_sums)
+        try:
+            # A proplet writes the masked input itself, so no program can change a linked file.
+            if not self._blobs.link(effect.manifest, path):
+                fetcher.fetch_blob(effect.manifest, _STALL_TIMEOUT_S, path)
+            part = self._files.read(path)
+        except (ChassisError, OSError, RejectedError) as error:
+            self._interrupted.append(effect)
+            if effect.sum_id in self._closed_sums:
+                fetcher.partials.discard(effect.manifest)
+            else:  # The core requests the part again.
+                get_logger().warning("part.unavailable", device=effect.device, why=str(error))
+            return ()
+        self._saved.append(effect)
+        return (MaskedInputSaved(self._clock(), effect.sum_id, effect.device, *part),)
+
+    def cancel(self, effect: CancelFetches) -> None:
+        """End a sum's downloads, and delete their partial files."""
+        self._closed_sums.append(effect.sum_id)
+        for fetch in self._interrupted.copy():
+            if fetch.sum_id == effect.sum_id:
+                self._fetcher.partials.discard(fetch.manifest)
