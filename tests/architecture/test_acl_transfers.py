@@ -78,6 +78,7 @@ def transfer(
     [
         ("p1", "coordinator"),
         ("p1", "sum-server"),
+        ("sum-server", "coordinator"),
         ("p1", "operator"),
         ("phone-1", "coordinator"),
         ("coordinator", "model-server"),

@@ -25,7 +25,7 @@ from roost.sums.masked_addition import AdditionError
 
 
 def verify_secure_sum(
-    state: StateDir, round_id: str, update_file: Path, base: bytes
+    state: StateDir, round_id: str, update_file: Path, base_file: Path
 ) -> tuple[int, int]:
     """Recompute a round's sum and check it against the update that the coordinator used.
 
@@ -33,7 +33,7 @@ def verify_secure_sum(
         state: The state folder on the sum server's machine.
         round_id: The round to verify.
         update_file: The file with the update that the coordinator aggregated.
-        base: The round's base model.
+        base_file: The file with the round's base model.
 
     Returns:
         The number of devices in the sum, and of committee members who signed that set.
@@ -54,8 +54,10 @@ def verify_secure_sum(
             f"only {agreed} committee members signed the set of devices in the sum of round "
             f"{round_id}; {plan.content.need} are required"
         )
-    content = encode_safetensors(parse_model(base).tensors, {}) if is_json(base) else base
-    entries = read_layout(content).entries
+    with map_readonly(base_file) as base:
+        entries = read_layout(
+            encode_safetensors(parse_model(bytes(base)).tensors, {}) if is_json(base) else base
+        ).entries
     with TemporaryDirectory(prefix="roost-") as name:
         total_file = Path(name, "total")
         try:

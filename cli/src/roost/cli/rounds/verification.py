@@ -97,7 +97,7 @@ def verify_round(
             return None
         from roost.cli.rounds.secure_sum_verification import verify_secure_sum  # noqa: PLC0415 - only for secure sums
 
-        return verify_secure_sum(state, outcome.round_id, updates[0].path, base_file.read_bytes())
+        return verify_secure_sum(state, outcome.round_id, updates[0].path, base_file)
 
 
 def _check_aggregate(
