@@ -9,6 +9,7 @@ gets SIGKILL. So the next life of the process runs unharmed until it gets an ord
 
 import json
 import os
+import pkgutil
 import runpy
 import signal
 import sys
@@ -25,12 +26,18 @@ from roost.chassis.runner import Runner
 from roost.chassis.runner.effect_execution import EffectPerformer
 from roost.chassis.runner.event_intake import EventIntake
 from roost.chassis.runner.queue import InternalEvent, QueuedMessage
+from roost.chassis.transfer import fetcher
+from roost.chassis.transfer.file_publisher import FilePublisher
+from roost.chassis.transfer.pacing import Window
 from roost.manager.adapters.forwarder import Forwarder
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.proplet.guest.process import _Supervision
+from roost.wire.blob import BLOB_PIECE, PIECE_HEADER
 from roost.wire.topic import matches
 
 SELF: Final = "self"
+WINDOW_BYTES: Final = 131_072
+"""The fixed window of a service that runs with ``FAULT_ON_DEMAND``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,6 +221,8 @@ def watch_session(points: Failpoints) -> None:
 
     def publish(original: Any, self: Any, message: Any, done: Any = None) -> None:
         things = [thing_of(message)]
+        if message.retain and not message.payload:
+            things.append(Thing("clear", message.topic))
         points.reach("publish", things, undone=[message.topic])
 
         def answered(problem: str | None) -> None:
@@ -226,6 +235,44 @@ def watch_session(points: Failpoints) -> None:
 
     wrap(Session, "dispatch_message", came)
     wrap(Session, "publish", publish)
+
+
+def watch_transfers(points: Failpoints, log: Path) -> None:
+    """Add the instants of a download, and log each piece as a line: owner, digest and size."""
+
+    def came(original: Any, self: Any, message: Any) -> None:
+        if (ids := BLOB_PIECE.match(message.topic)) is not None:
+            points.reach("piece", [Thing("blob", ids["owner"])], unacknowledged=1)
+            with log.open("a") as file:
+                size = len(message.payload) - PIECE_HEADER.size
+                file.write(f"{ids['owner']} {ids['sha256']} {size}\n")
+        original(self, message)
+
+    def write_verified(original: Any, manifest: Any, *rest: Any) -> None:
+        original(manifest, *rest)
+        points.reach("downloaded", [Thing("blob", manifest.owner)], undone=[manifest.name])
+
+    wrap(Session, "dispatch_message", came)
+    wrap(fetcher, "write_verified", write_verified)
+
+
+def lower_limits() -> None:
+    """Apply the limits in the environment, so that small blobs and short waits act as large ones.
+
+    ``FAULT_ON_DEMAND`` sends every blob on demand if its receiver can request it, in small pieces.
+    ``FAULT_CONSTANTS`` is a JSON object of values by qualified name.
+    """
+
+    def init(original: Any, self: Any, *args: Any) -> None:
+        original(self, *args, on_demand_above=0)
+
+    if os.environ.get("FAULT_ON_DEMAND"):
+        wrap(FilePublisher, "__init__", init)
+        wrap(Window, "size", lambda *_: WINDOW_BYTES)
+    for path, value in json.loads(os.environ.get("FAULT_CONSTANTS", "{}")).items():
+        module, _, name = path.rpartition(".")
+        assert hasattr(pkgutil.resolve_name(module), name), path
+        setattr(pkgutil.resolve_name(module), name, value)
 
 
 def watch_manager(points: Failpoints) -> None:
@@ -278,6 +325,8 @@ def serve(module: str, folder: Path, name: str) -> None:
     watch_runner(points)
     watch_effects(points)
     watch_session(points)
+    watch_transfers(points, folder / f"{name}.pieces")
+    lower_limits()
     if module in WATCHES:
         WATCHES[module](points)
     sys.argv[:] = [module]

@@ -133,10 +133,12 @@ class Operator:
 class Fleet:
     """Mosquitto, manager, model server, coordinator, three proplets, and an operator."""
 
-    def __init__(self, folder: Path, *, persistence: bool = False) -> None:
+    def __init__(self, folder: Path, *, persistence: bool = False, **settings: Any) -> None:
         self.folder = folder
         self.broker = Broker(folder, persistence=persistence)
-        self.services = {name: service(name, self.broker.url, folder) for name in SERVICES}
+        self.services = {
+            name: service(name, self.broker.url, folder, **settings) for name in SERVICES
+        }
         for number, name in enumerate(PROPLETS):
             write_samples(folder / name / "data", number)
         self.operator = Operator(self.broker.url, folder)

@@ -13,11 +13,13 @@ from roost.chassis.effects import Publish
 from roost.chassis.mqtt.session import Session
 from roost.chassis.ports import AckToken
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.service import PARTIALS_NAME
 from roost.chassis.settings import BrokerSettings
+from roost.chassis.transfer.blobs import blob_topics
 from roost.protocol.round import topics
 from roost.protocol.task import topics as task_topics
 from roost.protocol.task.state import TaskState
-from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, INLINE_LIMIT
+from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
 
 from tests.support.child_processes import children
 
@@ -76,6 +78,7 @@ def leftovers(fleet: Fleet, *, deadlines_passed: bool = False) -> list[str]:
     left: list[str] = []
     for name in fleet.services:
         left += [f"{name}: {each}" for each in _in_store(fleet.state(name), name)]
+        left += [f"{name}: {path}" for path in (fleet.state(name) / PARTIALS_NAME).glob("*")]
     left += [f"coordinator: {each}" for each in _coordinator(fleet.state("coordinator"))]
     left += [f"model-server: {each}" for each in _model_server(fleet.state("model-server"))]
     for name in PROPLETS:
@@ -234,19 +237,29 @@ def _copies(fleet: Fleet, found: dict[str, ReceivedMessage]) -> Iterator[str]:
         yield f"the broker has {topic}, which nobody owns"
 
 
+def _retained_versions(found: dict[str, ReceivedMessage]) -> list[Manifest]:
+    """Return the manifests of the model versions that announce retained chunks."""
+    manifests = (
+        Manifest.decode(received.payload)
+        for topic, received in found.items()
+        if topics.MODEL.match(topic) and received.content_type == MANIFEST_CONTENT_TYPE
+    )
+    return [manifest for manifest in manifests if manifest.retained]
+
+
 def _blobs(
     fleet: Fleet, found: dict[str, ReceivedMessage], *, deadlines_passed: bool
 ) -> Iterator[str]:
     wanted = {(OPERATOR, fleet.operator.image.sha256)}
-    for each in entities(fleet.state("model-server"), "version").values():
-        if each["size"] > INLINE_LIMIT:
-            wanted.add(("model-server", each["sha256"]))
+    for manifest in _retained_versions(found):
+        wanted.add((manifest.owner, manifest.digest))
+        yield from (f"the broker lacks {t}" for t in blob_topics(manifest) if t not in found)
     # A proplet offers again only when it is asked to: a broker that forgot need not have these.
     allowed: set[tuple[str, str]] = set()
     for name in () if deadlines_passed else PROPLETS:
         for offered in (fleet.state(name) / "tasks").glob("*/*/offered"):
             for line in offered.read_text().splitlines():
-                allowed.add((name, json.loads(line)["sha256"]))
+                allowed.add((name, Manifest.decode(line.encode()).digest))
     have: dict[tuple[str, str], set[str]] = {}
     for topic, received in found.items():
         ids = BLOB_MANIFEST.match(topic) or BLOB_CHUNK.match(topic)

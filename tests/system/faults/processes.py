@@ -143,7 +143,7 @@ def ticks(deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = ()) -> Ite
 def service(name: str, url: str, folder: Path, **settings: Any) -> Life:
     """Return a service that is not started yet, below a launcher that can kill it at an instant."""
     home = folder / name
-    (home / "state").mkdir(parents=True)
+    (home / "state").mkdir(parents=True, exist_ok=True)
     is_proplet = name.startswith("proplet-")
     module = f"roost.{'proplet' if is_proplet else name.replace('-', '_')}"
     env = {

@@ -1,17 +1,21 @@
 """``kill -9`` of real processes while the updates of a round come as one private sum."""
 
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
 from roost.chassis.effects import Publish
+from roost.chassis.service import PARTIALS_NAME
 from roost.protocol.round import topics
 from roost.protocol.round.messages import RoundComplete, RoundStart, RoundStatus, UpdateType
 from roost.site.mosquitto import find_mosquitto
+from roost.wire.blob import BLOB_CHUNK
 
-from .cases import Case, kill
-from .failpoint import Order
-from .fleet import OPERATOR, Fleet
+from .cases import Case, kill, meanwhile
+from .failpoint import WINDOW_BYTES, Order
+from .fleet import OPERATOR, Fleet, base_model
+from .leftovers import retained
 from .processes import PROPLETS, service
 from .rounds import await_outcome, publish_base
 from .secure_sums import SERVER, broker
@@ -33,17 +37,33 @@ CASES = (
     kill("coordinator", "total-uncommitted", "before commit", "took", "fml/updates"),
     broker(kill(SERVER, "added", "puback", "publish", TOTAL)),
 )
+LATE_PIECE = 200
+"""A piece in the second half of a large masked input or total."""
+PART_PIECE = kill(SERVER, "part-piece", "piece", "blob", "proplet-1", nth=LATE_PIECE)
+TOTAL_PIECE = kill("coordinator", "total-piece", "piece", "blob", SERVER, nth=LATE_PIECE)
+DURING_TRANSFER = (
+    meanwhile(TOTAL_PIECE, SERVER),
+    *(
+        pytest.param(case, marks=pytest.mark.thorough)
+        for case in (
+            PART_PIECE,
+            meanwhile(PART_PIECE, "proplet-1"),
+            broker(PART_PIECE),
+            TOTAL_PIECE,
+        )
+    ),
+)
 
 
-def start(fleet: Fleet, name: str) -> None:
+def start(fleet: Fleet, name: str, size: str = "small") -> None:
     """Let three devices learn from a new model that is always the same."""
-    publish_base(fleet, name, "small")
+    publish_base(fleet, name, size)
     order = RoundStart(
         round_id=name,
         model_uri=topics.MODEL.format(name=name, version=0),
         task_wasm_image=f"blob:{OPERATOR}/{fleet.operator.image.sha256}",
         participants=PROPLETS,
-        hyperparams={"epochs": 1, "lr": 0.1, "batch_size": 2, "seed": 7, "dataset": "small"},
+        hyperparams={"epochs": 1, "lr": 0.1, "batch_size": 2, "seed": 7, "dataset": size},
         k_of_n=len(PROPLETS),
         timeout_s=60.0,
         update_type=UpdateType.SUM,
@@ -55,8 +75,8 @@ def start(fleet: Fleet, name: str) -> None:
 def fleet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
     """A whole Roost with a sum server."""
     folder = tmp_path_factory.mktemp("summed")
-    found = Fleet(folder)
-    found.services[SERVER] = service(SERVER, found.broker.url, folder)
+    found = Fleet(folder, FAULT_ON_DEMAND=1)
+    found.services[SERVER] = service(SERVER, found.broker.url, folder, FAULT_ON_DEMAND=1)
     try:
         found.start()
         yield found
@@ -83,6 +103,36 @@ def test_a_round_with_a_kill(fleet: Fleet, undisturbed: RoundComplete, case: Cas
     done = await_outcome(fleet, case.name, WITHIN_S)
     assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
     assert done.model_digest == undisturbed.model_digest
+
+
+@pytest.fixture(scope="module")
+def undisturbed_large(fleet: Fleet) -> RoundComplete:
+    """Return the outcome of an undisturbed round whose blobs are sent on demand."""
+    start(fleet, "undisturbed-large", "large")
+    return await_outcome(fleet, "undisturbed-large")
+
+
+@pytest.mark.parametrize("case", DURING_TRANSFER, ids=lambda case: case.name)
+def test_a_large_transfer_resumes(
+    fleet: Fleet, undisturbed_large: RoundComplete, case: Case
+) -> None:
+    """Masked inputs and the total are sent once, and never retained (SUM-055)."""
+    log = fleet.folder / f"{case.at}.pieces"
+    log.unlink()  # Every round's total has the same digest.
+    fleet.arm(case.at, case.order)
+    start(fleet, case.name, "large")
+    fleet.await_kills({case.at: case.victim})
+    fleet.life(case.victim).start()
+    done = await_outcome(fleet, case.name)
+    assert (done.outcome, done.updates) == (RoundStatus.COMPLETED, len(PROPLETS)), done
+    assert done.model_digest == undisturbed_large.model_digest
+    received = Counter[str]()
+    for _, digest, size in map(str.split, log.read_text().splitlines()):
+        received[digest] += int(size)
+    assert max(received.values()) <= 4 * len(base_model("m", "large")) + 3 * WINDOW_BYTES, received
+    chunks = filter(None, map(BLOB_CHUNK.match, retained(fleet.broker.url)))
+    assert {ids["owner"] for ids in chunks} <= {OPERATOR, "model-server"}
+    assert not list(fleet.folder.glob(f"*/state/{PARTIALS_NAME}/*"))
 
 
 def test_a_total_is_lost(fleet: Fleet, undisturbed: RoundComplete) -> None:
