@@ -58,9 +58,10 @@ IN_CI: Final = {
 
 def kill(name: str, at: str, order: Order, victim: str) -> Any:
     """Return the parameter that kills a process at an instant of the service `at`."""
-    case = Case(f"{name}-{victim}", at, replace(order, victim=SELF if victim == at else victim))
-    marks = () if case.name in IN_CI else pytest.mark.thorough
-    return pytest.param(case, id=case.name, marks=marks)
+    # The case also names a model, which has at most 32 characters between underscores.
+    case = Case(f"{name}_{victim}", at, replace(order, victim=SELF if victim == at else victim))
+    test_id = f"{name}-{victim}"
+    return pytest.param(case, id=test_id, marks=() if test_id in IN_CI else pytest.mark.thorough)
 
 
 DURING_TRANSFER: Final = [
