@@ -91,12 +91,13 @@ class Rounds:
         self.undisturbed = await_outcome(fleet, "undisturbed")
         await_rest(fleet)
 
-    def begin(self, name: str, case: Case | None = None) -> None:
+    def begin(self, name: str, case: Case | None = None, timeout_s: float | None = None) -> None:
         """Start a round on a new model."""
         publish_base(self.fleet, name, "large")
         if case is not None:
             self.fleet.arm(case.at, case.order)
-        start(self.fleet, name, topics.MODEL.format(name=name, version=0), "large")
+        model = topics.MODEL.format(name=name, version=0)
+        start(self.fleet, name, model, "large", timeout_s=timeout_s)
 
     def restart_victim(self, case: Case) -> None:
         """Wait for a case's kill, and start the process again."""
@@ -169,7 +170,8 @@ def test_an_uncommitted_download_is_repeated_at_most_once(on_demand: Rounds, cas
 def test_no_chunk_remains_after_a_kill_while_clearing(retaining: Rounds, case: Case) -> None:
     """The next round clears a version's chunks and those of its updates (MODEL-061, ROUND-073)."""
     fleet, first = retaining.fleet, f"{case.name}-1"
-    retaining.begin(first)
+    # Devices do not clear the chunks that a broker restores. Those expire with the task (BLOB-007).
+    retaining.begin(first, timeout_s=15 if case.victim == BROKER else None)
     retaining.finish(first)
     cleared = retaining.chunks(SERVER)
     fleet.broker.save()  # A killed broker comes back with all the chunks.
