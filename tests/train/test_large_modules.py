@@ -158,6 +158,23 @@ def test_a_module_loads_entries_that_it_computes(torch: Any) -> None:
     assert module.bias.tolist() == [3]
 
 
+@pytest.mark.filterwarnings("ignore:Sparse")
+def test_a_module_may_have_a_sparse_buffer(torch: Any, tmp_path: Path) -> None:
+    """A graph network stores its adjacency matrix like this."""
+    module = linear(torch, "float32")
+    module.register_buffer("adjacency", torch.eye(3).to_sparse(), persistent=False)
+    sent = add_in_round(ScriptTask(tmp_path / "t", {"weight": VALUES}), module, 1)
+    assert sent["weight"].to_array().tolist() == (VALUES + 1).tolist()
+
+
+def test_local_bf16_tensors_are_stored_as_float32(torch: Any, tmp_path: Path) -> None:
+    """An earlier release, to which a device may roll back, cannot read BF16."""
+    module = torch.nn.Linear(3, 1).bfloat16()
+    add_in_round(ScriptTask(tmp_path / "t", {"weight": VALUES}), module, 1, keep="bias")
+    stored = open_model(tmp_path / "device-1/m.safetensors")["bias"]
+    assert (stored.dtype, stored.to_array().tolist()) == (np.float32, module.bias.tolist())
+
+
 def test_a_checkpoint_restores_large_optimizer_state(torch: Any, tmp_path: Path) -> None:
     state = torch.randn(40, 50).bfloat16()
     checkpoint_file.write(tmp_path / "loop-1", b"run", [state, state, state.T, state.float()])

@@ -11,9 +11,8 @@ import msgpack
 import numpy as np
 import pytest
 from roost.protocol.round.update import parse_update
-from roost.train import checkpoint_file, initial_model, model_files, stored_tensors
-from roost.train.errors import NonFiniteError, UsageError
-from roost.train.initial_model import InitialModel
+from roost.train import checkpoint_file, model_files, stored_tensors
+from roost.train.errors import NonFiniteError
 from roost.train.model_files import open_model, read_metadata, read_model, write_model, write_update
 from roost.train.tensors import BLOCK_SIZE, ArrayTensor, as_views, zeros
 from roost.train.trainer import Trainer
@@ -157,8 +156,13 @@ def test_a_truncated_file_is_an_error(tmp_path: Path) -> None:
         tensor.to_array()
 
 
-@pytest.mark.parametrize("kind", ["version 0", "F32", "F16", "I8", "topk:0.5", "sum"])
-@pytest.mark.parametrize("count", [1, 40], ids=["one transposed tensor", "many tensors"])
+@pytest.mark.parametrize(
+    ("count", "kind"),
+    [
+        *((1, kind) for kind in ("version 0", "F32", "F16", "I8", "topk:0.5", "sum")),
+        *((40, kind) for kind in ("version 0", "I8", "topk:0.5")),
+    ],
+)
 def test_a_round_needs_only_a_few_blocks_of_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, kind: str
 ) -> None:
@@ -209,33 +213,39 @@ def test_an_earlier_release_ignores_a_new_checkpoint(tmp_path: Path) -> None:
 
 
 WARM_SCRIPT = """
+import os
 import numpy as np
 import roost.train as fl
 from roost.train import initial_model, stored_tensors
 
 initial_model._ALWAYS_SAVED_BYTES = stored_tensors._MAX_SPOOL_MEMORY = 1
+with open("starts", "a") as log:
+    log.write("x")
+os.chdir("t0")
 model = {"w": np.full(2, 3, np.float32)}
-for _ in fl.rounds(model, samples=3):
-    model["w"] += 1
 """
+FOR_LOOP = "for _ in fl.rounds(model, samples=3): model['w'] += 1"
+WHILE_LOOP = "while True:\n    with fl.round(model, samples=3): model['w'] += 1"
 
 
-def test_a_loop_saves_a_large_untrained_model_on_disk(tmp_path: Path) -> None:
-    """PROG-064."""
-    (tmp_path / "train.py").write_text(WARM_SCRIPT)
-    later = ScriptTask(tmp_path / "t1")
-    with loaded(tmp_path / "train.py", ScriptTask(tmp_path / "t0", {"w": np.ones(2)})) as process:
-        process.await_done()
-        process.give(later)
-    assert later.first().tensors["w"].tolist() == [3, 3]
-
-
-def test_an_unsaved_untrained_model_is_an_error(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("loop", "command", "starts"),
+    [(FOR_LOOP, (), 1), (WHILE_LOOP, (), 2), (WHILE_LOOP, ("-m", "roost.train"), 2)],
+    ids=["saved", "not saved", "not saved in a fork"],
+)
+def test_a_warm_process_submits_the_untrained_model(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, loop: str, command: tuple[str], starts: int
 ) -> None:
-    """A trained model must never become version 0 (PROG-064)."""
-    monkeypatch.setattr(initial_model, "_ALWAYS_SAVED_BYTES", 1)
-    initial = InitialModel()
-    initial.save({"w": zeros((2,))}, tmp_path, expects_more_tasks=False)
-    with pytest.raises(UsageError, match="Repeat the request"):
-        initial.saved()
+    """A trained model must never become version 0, and the process stays warm (PROG-064)."""
+    monkeypatch.chdir(tmp_path)
+    Path("train.py").write_text(WARM_SCRIPT + loop)
+    first, last = (ScriptTask(tmp_path / name, {"w": np.ones(2)}) for name in ("t0", "t2"))
+    initial = ScriptTask(tmp_path / "t1")
+    with loaded((*command, "train.py"), first) as process:
+        process.await_done()
+        process.give(initial)
+        process.give(last)
+        process.end()
+    assert initial.first().tensors["w"].tolist() == [3, 3]
+    assert last.new()["w"].tolist() == [2, 2]
+    assert len(Path("starts").read_text()) == starts

@@ -2,10 +2,8 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from pathlib import Path
 
 from roost.train.model import Model
-from roost.train.model_files import open_model
 from roost.train.tensors import Tensor, Views
 
 
@@ -24,9 +22,8 @@ class BaseModel:
     stored_names: dict[str, str] = field(default_factory=dict)
 
     @classmethod
-    def open(cls, file: Path, model: Model) -> "BaseModel":
-        """Open a model file and match its names to those of the script's model."""
-        stored = open_model(file)
+    def match(cls, stored: Views, model: Model) -> "BaseModel":
+        """Match the names of stored tensors to those of the script's model."""
         matches = model.match_names(stored)
         names = {own: name for name in stored if (own := matches.get(name, name)) is not None}
         return cls({own: stored[name] for own, name in names.items()}, stored, names)

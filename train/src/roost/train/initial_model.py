@@ -3,7 +3,6 @@
 from contextlib import suppress
 from pathlib import Path
 
-from roost.train.errors import UsageError
 from roost.train.stored_tensors import TensorSpool
 from roost.train.tensors import Views
 
@@ -15,11 +14,12 @@ class InitialModel:
 
     Attributes:
         is_overwritten: Whether a round has replaced them in the script's model.
+        saved: A copy of them, or None if there is none.
     """
 
     def __init__(self) -> None:
         self.is_overwritten = False
-        self._saved: Views | None = None
+        self.saved: Views | None = None
 
     def save(self, tensors: Views, folder: Path, *, expects_more_tasks: bool) -> None:
         """Copy the parameters to a temporary file before the first round overwrites them.
@@ -36,18 +36,4 @@ class InitialModel:
         if expects_more_tasks or size <= _ALWAYS_SAVED_BYTES:
             with suppress(OSError):  # a full disk must not fail a round that does not need this
                 spool = TensorSpool(folder)
-                self._saved = {name: spool.add(tensor) for name, tensor in tensors.items()}
-
-    def saved(self) -> Views:
-        """Return the saved parameters.
-
-        Raises:
-            UsageError: If they were not saved.
-        """
-        if self._saved is None:
-            raise UsageError(
-                "cannot create version 0: this process has already trained its model and has no "
-                "copy of the untrained one. Repeat the request, which starts a new process. To "
-                "prevent this, loop with `for _ in fl.rounds(…)` and leave disk space for one copy"
-            )
-        return self._saved
+                self.saved = {name: spool.add(tensor) for name, tensor in tensors.items()}

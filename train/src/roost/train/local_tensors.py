@@ -6,10 +6,10 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 import numpy as np
-from roost.train.dtypes import widen
+from roost.train.dtypes import BF16, widen
 from roost.train.errors import NonFiniteError
 from roost.train.model_files import open_model, write_model
-from roost.train.tensors import AnyTensors, Array, Tensor, as_tensor, to_arrays
+from roost.train.tensors import AnyTensors, Array, Tensor, as_tensor, as_views, to_arrays
 
 _DEFAULT = "~/.local/state/roost/kept"
 
@@ -64,8 +64,15 @@ class LocalTensors:
                 )
 
     def write(self, own: AnyTensors) -> None:
-        """Store the local tensors for the next round."""
-        local = {name: array for name, array in own.items() if self.has(name)}
+        """Store the local tensors for the next round.
+
+        BF16 is stored as float32, so that an earlier release can read the file after a rollback.
+        """
+        local = {
+            name: tensor.astype(np.dtype(np.float32)) if tensor.dtype == BF16 else tensor
+            for name, tensor in as_views(own).items()
+            if self.has(name)
+        }
         if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
             write_model(self._file, local)

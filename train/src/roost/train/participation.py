@@ -15,7 +15,7 @@ from roost.train.errors import UsageError
 from roost.train.hugging_face import ADAPTER_CONFIG
 from roost.train.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.model import Model
-from roost.train.model_files import read_metadata, write_model, write_update
+from roost.train.model_files import open_model, read_metadata, write_model, write_update
 from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
 from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
@@ -133,7 +133,7 @@ class Participation:
             raise UsageError(f"this device has no training data: samples={self._samples}")
         file = self._task.base
         assert file is not None
-        self._base = BaseModel.open(file, self._model)
+        self._base = BaseModel.match(open_model(file), self._model)
         base = self._base.tensors
         own = self._script_tensors()
         sent = shared_tensors(own, self._local_tensors)

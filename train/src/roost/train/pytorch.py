@@ -50,10 +50,10 @@ class TorchModel(StreamingModel):
         module = self._module
         state = module.state_dict()
         names = {_strip_compile_prefix(name): name for name in state}
-        addresses = {value.data_ptr() for value in (*module.parameters(), *module.buffers())}
+        addresses = set(map(_address, (*module.parameters(), *module.buffers()))) - {0}
         for name, tensor in tensors.items():
             value = state[names[name]]
-            if value.data_ptr() in addresses and tuple(value.shape) == tensor.shape:
+            if _address(value) in addresses and tuple(value.shape) == tensor.shape:
                 TorchTensor(value).assign(tensor)
             else:  # the module computes this entry, so only its own code can load it
                 state[names[name]] = to_torch(tensor.to_array())
@@ -179,6 +179,14 @@ class TorchModel(StreamingModel):
                 "real and imaginary parts in two tensors"
             )
         return TorchTensor(value)
+
+
+def _address(value: Any) -> int:
+    """Return the address of a tensor's values; 0 if it has no plain storage, as when sparse."""
+    try:
+        return int(value.data_ptr())
+    except RuntimeError:
+        return 0
 
 
 def _strip_compile_prefix(name: str) -> str:

@@ -9,13 +9,15 @@ from __future__ import annotations
 import json
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from roost.train.errors import UsageError
+from roost.train.errors import TrainError, UsageError
 from roost.train.privacy import DP_SGD, DpSgdSettings
 from roost.train.steps import StepBudget
 
@@ -129,6 +131,12 @@ class TaskSource:
     environ: Mapping[str, str]
     _first: Task | None = field(default=None, init=False)
     _control: NextTaskSocket | None = field(default=None, init=False)
+    _paths: Mapping[str, str] = field(default_factory=dict, init=False)
+    _start_folder: Path | None = field(default=None, init=False)
+
+    def __post_init__(self) -> None:
+        """Record the working directory before the script can change it."""
+        self._start_folder = Path.cwd() if self.stays_loaded else None
 
     @property
     def has_tasks(self) -> bool:
@@ -166,9 +174,26 @@ class TaskSource:
         paths = self._control.next()
         if paths is None:
             return None
+        self._paths = paths
         return Task.read(
             paths["task"], paths["in"], paths["out"], paths.get("data"), paths.get("checkpoint")
         )
+
+    def run_in_new_process(self) -> None:
+        """Run this program from its start for the task that `next` returned, and wait for it.
+
+        Raises:
+            TrainError: If it fails.
+        """
+        stale = ("ROOST_CONTROL", "ROOST_DATA", "ROOST_CHECKPOINT")
+        env = {name: value for name, value in self.environ.items() if name not in stale}
+        env |= {f"ROOST_{name.upper()}": path for name, path in self._paths.items()}
+        command = [sys.executable, *sys.orig_argv[1:]]
+        if code := subprocess.call(command, cwd=self._start_folder, env=env):  # noqa: S603 - itself
+            raise TrainError(
+                f"a second process of this script exited with code {code}; repeat the request, "
+                "which then runs in a single new process"
+            )
 
 
 class NextTaskSocket:

@@ -126,7 +126,7 @@ def stream_top_k(
         new: The trained tensors, all finite.
         share: The fraction of deltas to send, from 0 to 1.
         residuals: The residuals of earlier updates, which are added to the deltas.
-        non_trainable: AnyTensors to send in full, such as variances, which a residual could make
+        non_trainable: Tensors to send in full, such as variances, which a residual could make
             negative.
         folder: The folder for the temporary file that holds the encoded tensors.
 

@@ -433,8 +433,11 @@ class Trainer:
         """
         initial = self._initial_model
         if task.base is None:
-            fresh = initial.saved() if initial.is_overwritten else participation.shared_views()
-            participation.submit_initial_model(fresh)
+            fresh = initial.saved if initial.is_overwritten else participation.shared_views()
+            if fresh is None:
+                self._tasks.run_in_new_process()
+            else:
+                participation.submit_initial_model(fresh)
             return None
         if not initial.is_overwritten and self._tasks.stays_loaded:
             initial.save(
