@@ -8,7 +8,9 @@ import shutil
 import tracemalloc
 import zipfile
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -19,8 +21,10 @@ from roost.client.checkpoints.model_file import map_model, write_model
 from roost.client.checkpoints.reading import Checkpoint, read_checkpoint
 from roost.client.checkpoints.writing import write_directory
 from roost.client.errors import RoostError, UsageError
+from roost.client.model_download import resumable_download, save_model
 from roost.client.scratch import scratch_directory
-from roost.protocol.round.model import digest, encode_model
+from roost.protocol.round.model import Model, ModelFormat, digest, encode_model
+from roost.train import load
 from safetensors.numpy import load_file, save_file
 
 from tests.support.checkpoints import INDEX, SHARDS, language_model_tensors, write_checkpoint
@@ -211,6 +215,65 @@ def test_untrusted_names_are_never_written(name: str) -> None:
         warnings: list[str] = []
         assert read_attachments(metadata, {}.get, warnings.append) == {}
         assert warnings
+
+
+@pytest.mark.parametrize(
+    ("config", "key"),
+    [
+        ('{"auto_map": {"AutoModel": "user/repository--module.Class"}}', "auto_map"),
+        ('{"\\u0061uto_map": {"AutoModel": "module.Class"}}', "auto_map"),
+        ('{"text_config": {"_attn_implementation_internal": "user/kernel"}}', "_attn_impl"),
+        ('{"attn_implementation": "sdpa", "auto_map": null}', None),
+    ],
+)
+def test_configuration_that_refers_to_code_causes_a_warning(config: str, key: str | None) -> None:
+    """MODEL-080."""
+    warnings: list[str] = []
+    assert read_attachments({"roost.file.config.json": config}, {}.get, warnings.append)
+    assert [f"refers to code ({key}" in text for text in warnings] == ([True] if key else [])
+
+
+def test_number_of_text_attachments_is_limited() -> None:
+    """Each would become a file."""
+    metadata = {f"roost.file.{n}.model": "" for n in range(attachments.MAX_FILES + 1)}
+    with pytest.raises(RoostError, match="limit of 64 files"):
+        read_attachments(metadata, {}.get, pytest.fail)
+
+
+def test_partial_model_does_not_become_a_checkpoint(folder: Path, tmp_path: Path) -> None:
+    """MODEL-086: `from_pretrained` would initialize the other weights randomly."""
+
+    def save(model: Model, target: Path) -> None:
+        file = tmp_path / digest(model.tensors)
+        file.write_bytes(encode_model(model))
+        save_model(Mock(), file, f"{target}/", 1, lambda _warning: None)
+
+    head = Model(ModelFormat.SAFETENSORS, {"norm.bias": TENSORS["norm.bias"]}, {})
+    with pytest.raises(UsageError, match="lacks its frozen parameters"):
+        save(replace(head, metadata={"frozen": "0"}), tmp_path / "new")
+    for _sharded_then_single in range(2):
+        with pytest.raises(UsageError, match=r"lacks 'embed_tokens\.weight'"):
+            save(head, folder)
+        assert digest(read(folder).model.tensors) == digest(TENSORS)
+        save(replace(head, tensors=TENSORS), folder)
+
+
+def test_script_loads_a_directory(folder: Path, tmp_path: Path) -> None:
+    """`-o tuned` used to write a file, which scripts pass to `fl.load`."""
+    write(read(folder), tmp_path / "tuned")
+    for directory in (folder, tmp_path / "tuned"):
+        model = {name: np.zeros(array.shape) for name, array in TENSORS.items()}
+        load(model, directory)
+        assert model["norm.weight"].all()
+        assert model["embed_tokens.weight"].all()
+
+
+def test_download_leaves_other_hidden_directories_alone(tmp_path: Path) -> None:
+    """The output may be a directory with other content, such as the user's home."""
+    (tmp_path / ".download/photos").mkdir(parents=True)
+    with resumable_download(Mock(), Mock(size=1, sha256="0" * 64), tmp_path, 1):
+        pass
+    assert [path.name for path in tmp_path.rglob("*")] == [".download", "photos"]
 
 
 def test_oversized_attachments_are_rejected(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -164,6 +164,26 @@ def test_push_leaves_no_copy_in_the_broker(
 
 
 @pytest.mark.system
+def test_archive_is_deleted_with_the_last_model_that_uses_it(
+    running: RunningRoost, pushed: ModelVersion, tmp_path: Path
+) -> None:
+    """MODEL-081: the archive of another model stays."""
+    folder = write_checkpoint(tmp_path / "small", language_model_tensors())
+    (folder / "tokenizer.model").write_bytes(np.random.default_rng(1).bytes(100_000))
+    models = connect(state=running.state.root).models
+    before = set(models())
+    for name in ("first", "second"):
+        models.push(folder, name)
+    (archive,) = set(models()) - before - {"first", "second"}
+    models.delete("first")
+    assert set(models()) == before | {"second", archive}
+    models.delete("second")
+    assert set(models()) == before
+    assert pushed.topic == models.download(tmp_path / "lm", name="lm").topic
+    assert (tmp_path / "lm/tokenizer.model").exists()
+
+
+@pytest.mark.system
 def test_preflight_check_reads_only_the_header(
     running: RunningRoost, pushed: ModelVersion, monkeypatch: pytest.MonkeyPatch
 ) -> None:

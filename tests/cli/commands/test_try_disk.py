@@ -1,5 +1,6 @@
 """The disk space that `roost try` needs and leaves behind."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -61,11 +62,28 @@ def test_large_run_leaves_the_final_model_and_its_curve(tmp_path: Path) -> None:
 
 @pytest.mark.system
 @pytest.mark.slow
-def test_failed_run_keeps_its_versions(tmp_path: Path) -> None:
-    """The rounds before the failure are not lost."""
-    result, files = run_try(tmp_path, "--hyperparams", '{"fail_at": 1}')
-    assert result.returncode == 1
-    assert "model-server/models/big_v1.safetensors" in files
+@pytest.mark.parametrize(
+    ("options", "code", "version"),
+    [(("--hyperparams", '{"fail_at": 1}'), 1, 1), (("-o", os.devnull), 0, 2)],
+    ids=["failure", "stream"],
+)
+def test_run_that_saves_no_file_keeps_its_versions(
+    tmp_path: Path, options: tuple[str, ...], code: int, version: int
+) -> None:
+    """The only copy of the model is never deleted."""
+    result, files = run_try(tmp_path, *options)
+    assert result.returncode == code
+    assert f"model-server/models/big_v{version}.safetensors" in files
+
+
+def test_previous_model_is_not_deleted_if_it_is_the_input(tmp_path: Path) -> None:
+    """A user who continues from the last result would lose it."""
+    weights = tmp_path / ".roost/try/model/model.safetensors"
+    weights.parent.mkdir(parents=True)
+    weights.touch()
+    result, _ = run_try(tmp_path, ".roost/try/model")
+    assert "move the model elsewhere first" in result.stderr
+    assert weights.exists()
 
 
 def test_warning_names_the_space_needed(tmp_path: Path) -> None:

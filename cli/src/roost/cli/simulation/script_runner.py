@@ -149,6 +149,7 @@ def run_simulation(out: CommandOutput, site: StateDir, simulation: SimulationCon
             f"another `roost try` is running in {site.root} (pid {pid}): wait for it to finish, or "
             "choose another folder with --state"
         )
+    _check_inputs_survive(site, simulation)
     remove_tree(site.root)
     _allow_script(site, simulation)
     options = ["--proplets", str(simulation.devices), "--broker", simulation.broker]
@@ -173,6 +174,23 @@ def run_simulation(out: CommandOutput, site: StateDir, simulation: SimulationCon
         finally:
             report_written_files(out, site, simulation.name, simulation.proplets, started_at)
     return 0
+
+
+def _check_inputs_survive(site: StateDir, simulation: SimulationConfig) -> None:
+    """Check that no argument of the script names the previous run's model, which gets deleted.
+
+    Raises:
+        UsageError: If one does.
+    """
+    root = site.root.resolve()
+    saved = [path for path in (root / _MODEL_FOLDER, *root.glob("*.safetensors")) if path.exists()]
+    for argument in simulation.args:
+        path = Path(os.path.realpath(argument.rpartition("=")[2]))
+        if any(map(path.is_relative_to, saved)):
+            raise UsageError(
+                f"{argument} is the previous run's model, but each run starts by emptying "
+                f"{site.root}; move the model elsewhere first, or choose another --state"
+            )
 
 
 def _allow_script(site: StateDir, simulation: SimulationConfig) -> None:
@@ -265,7 +283,8 @@ def _run_steps(
         out.note(warning)
     topic = _train(out, connection, simulation, first, warned)
     _save_model(out, connection, site, simulation, find_version(connection, simulation.name, topic))
-    if is_large:
+    # Nothing confirms that the reader of a pipe has stored the model.
+    if is_large and not (simulation.model and is_stream(Path(simulation.model))):
         try:
             delete_model(connection, simulation.name, None, _FETCH_S)
         except RoostError as error:

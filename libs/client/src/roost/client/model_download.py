@@ -15,7 +15,7 @@ from roost.client.checkpoints.attachments import (
     read_attachments,
 )
 from roost.client.checkpoints.model_file import map_model
-from roost.client.checkpoints.writing import link_or_copy, write_directory
+from roost.client.checkpoints.writing import check_complete, link_or_copy, write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.scratch import require_free_space, scratch_directory
@@ -108,7 +108,7 @@ def resumable_download(
     """
     resolved = target.resolve()
     folder = (
-        resolved / ".download"
+        resolved / ".roost-download"
         if resolved.is_dir()
         else resolved.with_name(f".{resolved.name}.download")
     )
@@ -168,7 +168,7 @@ def save_model(
         Whether a directory was written.
 
     Raises:
-        UsageError: If a JSON model is to be saved as a directory.
+        UsageError: If a JSON model or a partial one is to be saved as a directory.
         RoostError: If the attachments are damaged.
         OSError: If `target` cannot be written.
     """
@@ -186,7 +186,12 @@ def save_model(
         return open_version(wire, version, timeout_s) if version else None
 
     files = read_attachments(model.metadata, load, warn)
-    if not {CONFIG, ADAPTER_CONFIG} & files.keys() and not (path / CONFIG).exists():
-        warn(f"the model has no {CONFIG}; copy the original one into {path} for `from_pretrained`")
+    if not {CONFIG, ADAPTER_CONFIG} & files.keys():
+        check_complete(model, path)
+        if not (path / CONFIG).exists():
+            warn(
+                f"the model has no {CONFIG}; if it includes all weights, copy the original one "
+                f"into {path} for `from_pretrained`"
+            )
     write_directory(file, files, path)
     return True

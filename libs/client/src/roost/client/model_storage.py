@@ -1,10 +1,13 @@
 """Deleting models, and retaining a version in the broker for clients that cannot request it."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from pydantic import ValidationError
+from roost.client.checkpoints.attachments import archive_model_of, is_archive_model
 from roost.client.errors import NotFound, RoostError, UsageError
 from roost.client.ids import generate_id
+from roost.client.model_download import fetch_header
 from roost.client.mqtt.connection import BrokerConnection, await_state
 from roost.client.state.queries import model_index
 from roost.protocol.round.messages import (
@@ -24,6 +27,8 @@ def delete_model(
 ) -> ModelRequestOutcome:
     """Delete the given versions of a model, or with None the whole model.
 
+    The separate model that holds a whole model's attachments is deleted too, unless it is shared.
+
     Raises:
         UsageError: If the name or a version number is invalid.
         NotFound: If there is no such model or version.
@@ -31,7 +36,31 @@ def delete_model(
         WaitTimeoutError: If no model server responds.
     """
     numbers = None if versions is None else tuple(versions)
-    return _request(connection, timeout_s, action=ModelAction.DELETE, name=name, versions=numbers)
+    archive = None
+    if versions is None:
+        with suppress(RoostError):  # A model that cannot be read can still be deleted.
+            archive = next(_archives_in_use(connection, timeout_s, name), None)
+    outcome = _request(
+        connection, timeout_s, action=ModelAction.DELETE, name=name, versions=numbers
+    )
+    with suppress(RoostError):  # If in doubt, keep the archive.
+        if archive is not None and archive not in _archives_in_use(connection, timeout_s):
+            _request(connection, timeout_s, action=ModelAction.DELETE, name=archive)
+    return outcome
+
+
+def _archives_in_use(
+    connection: BrokerConnection, timeout_s: float, only: str | None = None
+) -> Iterator[str]:
+    """Yield the archive models that hold the attachments of all models, or of `only` one."""
+    models = (model_index(connection) or ModelIndex()).models
+    if not any(map(is_archive_model, models)):
+        return
+    for name, line in models.items():
+        if only in (None, name) and not is_archive_model(name) and line.versions:
+            metadata = fetch_header(connection, line.versions[0], timeout_s).metadata
+            if archive := archive_model_of(metadata):
+                yield archive
 
 
 def retain_version(

@@ -6,9 +6,11 @@ noticeably enlarge each round's download is stored once, as a model of its own.
 """
 
 import base64
+import contextlib
 import fnmatch
 import hashlib
 import io
+import json
 import re
 import zipfile
 import zlib
@@ -36,6 +38,8 @@ _ARCHIVE_TENSOR: Final = "archive"
 _ALWAYS_INLINE_BYTES: Final = 64 * 1024
 _MAX_INLINE_BYTES: Final = 2 * 2**20
 _MAX_INLINE_SHARE: Final = 0.01
+_CODE_KEYS: Final = ("auto_map", "custom_pipelines")
+_IMPLEMENTATION_KEY: Final = re.compile(r"\w{1,40}_implementation(_internal)?")
 _PLAIN_NAME: Final = re.compile(
     r"(?!(?i:con|prn|aux|nul|com\d|lpt\d)\.)[A-Za-z0-9][\w.-]{0,99}", re.ASCII
 )
@@ -57,6 +61,17 @@ def is_attachable(name: str) -> bool:
 def has_archive(metadata: Mapping[str, Any]) -> bool:
     """Return whether a model was pushed as a directory."""
     return _ARCHIVE in metadata or _ARCHIVE_MODEL in metadata
+
+
+def archive_model_of(metadata: Mapping[str, Any]) -> str | None:
+    """Return the name of the separate model that holds a model's attachments, or None."""
+    name = str(metadata.get(_ARCHIVE_MODEL))
+    return name if is_archive_model(name) else None
+
+
+def is_archive_model(name: str) -> bool:
+    """Return whether a name is that of a model that holds attachments."""
+    return _ARCHIVE_MODEL_NAME.fullmatch(name) is not None
 
 
 def has_attachments(metadata: Mapping[str, Any]) -> bool:
@@ -110,17 +125,19 @@ def read_attachments(
     Args:
         metadata: The model's metadata, which may come from a device and is not trusted.
         load: Returns version 0 of the model with the given name, or None if it does not exist.
-        warn: Receives a message for each file that is skipped or missing.
+        warn: Receives a message for each file that is skipped or missing, or refers to code.
 
     Raises:
         RoostError: If the archive is damaged or too large.
     """
-    files = {
-        key.removeprefix(_TEXT_PREFIX): str(text).encode()
-        for key, text in metadata.items()
-        if key.startswith(_TEXT_PREFIX)
-    }
     try:
+        files = {
+            key.removeprefix(_TEXT_PREFIX): str(text).encode()
+            for key, text in metadata.items()
+            if key.startswith(_TEXT_PREFIX)
+        }
+        if len(files) > MAX_FILES:
+            raise ValueError(f"they exceed the limit of {MAX_FILES} files")  # noqa: TRY301
         if _ARCHIVE in metadata:
             files |= _unpack(base64.b64decode(str(metadata[_ARCHIVE]), validate=True))
         elif _ARCHIVE_MODEL in metadata:
@@ -133,13 +150,37 @@ def read_attachments(
     if skipped := sorted(name for name in files if not is_attachable(name)):
         shown = ", ".join(f"{name!r:.60}" for name in skipped[:5])
         warn(f"skipped attachments that are not configuration or tokenizer files: {shown}")
-    return {name: content for name, content in files.items() if is_attachable(name)}
+    files = {name: content for name, content in files.items() if is_attachable(name)}
+    for name, content in files.items():
+        if name.endswith("config.json") and (key := _find_code_reference(content)):
+            warn(
+                f"{name} refers to code ({key}) that loading the model may download and run; "
+                "read the file first, unless you trust whoever created version 0"
+            )
+    return files
+
+
+def _find_code_reference(config: bytes) -> str | None:
+    """Return a key with which a JSON configuration selects custom code, at any depth, or None."""
+    found: list[str] = []
+
+    def check(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        for key, value in pairs:
+            # An implementation such as `user/repository` is a kernel on the Hub.
+            is_kernel = _IMPLEMENTATION_KEY.fullmatch(key) and "/" in str(value)
+            if is_kernel or (key in _CODE_KEYS and value):
+                found.append(key)
+        return dict(pairs)
+
+    with contextlib.suppress(ValueError, RecursionError):
+        json.loads(config, object_pairs_hook=check)
+    return next(iter(found), None)
 
 
 def _load_archive(
     name: str, load: Callable[[str], Model | None], warn: Callable[[str], None]
 ) -> dict[str, bytes]:
-    if not _ARCHIVE_MODEL_NAME.fullmatch(name):
+    if not is_archive_model(name):
         raise ValueError(f"{name!r:.60} is not the name of an archive")
     holder = load(name)
     if holder is None:

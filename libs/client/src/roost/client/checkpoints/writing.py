@@ -4,6 +4,7 @@ import json
 import shutil
 import stat
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -11,9 +12,11 @@ from typing import Final
 from roost.chassis.files import open_atomic, sync, write_atomic
 from roost.client.checkpoints.adapter_names import to_file_name
 from roost.client.checkpoints.attachments import ADAPTER_CONFIG, BUFFERS
-from roost.client.checkpoints.model_file import map_model, write_model
+from roost.client.checkpoints.model_file import map_file, map_model, write_model
 from roost.client.checkpoints.reading import ADAPTER_WEIGHTS, INDEX, WEIGHTS
-from roost.client.errors import RoostError
+from roost.client.errors import RoostError, UsageError
+from roost.protocol.round.model import Model
+from roost.protocol.round.tensorfile import MAX_HEADER_BYTES
 from safetensors import SafetensorError, deserialize
 
 _WEIGHTS_SHARD: Final = "model-00001-of-00002.safetensors"
@@ -34,6 +37,7 @@ def link_or_copy(source: Path, target: Path) -> None:
         sync(link)
         link.replace(target)
         link.unlink(missing_ok=True)  # Renaming does nothing if both names are the same file.
+        sync(target.parent)
 
 
 def _default_mode(near: Path) -> int:
@@ -44,6 +48,37 @@ def _default_mode(near: Path) -> int:
         return stat.S_IMODE(probe.stat().st_mode)
     finally:
         probe.unlink()
+
+
+def check_complete(model: Model, folder: Path) -> None:
+    """Check that a model without a configuration is not known to be part of a larger one.
+
+    `from_pretrained` would initialize the missing weights randomly.
+
+    Raises:
+        UsageError: If it lacks its frozen parameters, or tensors of the checkpoint in `folder`.
+    """
+    if "frozen" in model.metadata:
+        problem = "its frozen parameters (keep_frozen=True)"
+    elif missing := _stored_names(folder) - model.tensors.keys():
+        problem = f"{min(missing)!r}, which the checkpoint there has"
+    else:
+        return
+    raise UsageError(
+        f"cannot save the model in the directory {folder}: it lacks {problem}. Save it with "
+        "`-o FILE.safetensors`, and load that into the complete model with `fl.load`"
+    )
+
+
+def _stored_names(folder: Path) -> set[str]:
+    """Return the names of the tensors in a checkpoint directory; empty if it has no valid one."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        if not (folder / WEIGHTS).exists():
+            return set(json.loads((folder / INDEX).read_bytes())["weight_map"])
+        content = map_file(folder / WEIGHTS)
+        length = min(int.from_bytes(content[:8], "little"), MAX_HEADER_BYTES)
+        return set(json.loads(bytes(content[8 : 8 + length]))) - {"__metadata__"}
+    return set()
 
 
 def write_directory(weights: Path, files: Mapping[str, bytes], folder: Path) -> None:
