@@ -6,6 +6,7 @@ called any more. So the version is bounded, and a new bound has to pass here.
 
 import inspect
 import threading
+from collections import deque
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ import paho.mqtt.client as paho
 import pytest
 from paho.mqtt.enums import CallbackAPIVersion
 from roost.chassis.mqtt.client import Client, DiscoveringClient
+from roost.chassis.mqtt.socket_io import BufferedClient
 
 METHODS: Final = {
     "_create_socket_connection": [],
@@ -21,8 +23,13 @@ METHODS: Final = {
     "_handle_on_message": ["message"],
     "_handle_publish": [],
     "_handle_pubackcomp": ["cmd"],
+    "_handle_suback": [],
+    "_handle_unsuback": [],
+    "_loop": ["timeout"],
+    "_loop_rc_handle": ["rc"],
     "_packet_queue": ["command", "packet", "mid", "qos", "info"],
     "_packet_read": [],
+    "_packet_write": [],
     "_reset_sockets": ["sockpair_only"],
     "_send_publish": [
         "mid", "topic", "payload", "qos", "retain", "dup", "info", "properties",
@@ -31,6 +38,7 @@ METHODS: Final = {
     "_sock_recv": ["bufsize"],
     "_ssl_wrap_socket": ["tcp_sock"],
     "_update_inflight": [],
+    "loop_read": ["max_packets"],
 }  # fmt: skip
 ATTRIBUTES: Final = {
     "_connect_timeout": float,
@@ -41,7 +49,10 @@ ATTRIBUTES: Final = {
     "_max_inflight_messages": int,
     "_out_message_mutex": type(threading.RLock()),
     "_out_messages": dict,
+    "_out_packet": deque,
     "_ping_t": float,
+    "_sockpairW": type(None),
+    "_thread": type(None),
 }
 
 
@@ -72,7 +83,7 @@ def test_an_arriving_packet_has_its_parts(client: paho.Client) -> None:
     assert parts <= client._in_packet.keys()
 
 
-@pytest.mark.parametrize("kind", [Client, DiscoveringClient])
+@pytest.mark.parametrize("kind", [BufferedClient, Client, DiscoveringClient])
 def test_each_override_is_in_the_list(kind: type[Any]) -> None:
     """So that the tests above look at it: one that paho does not have is never called."""
     own = {name for name, value in vars(kind).items() if inspect.isfunction(value)}

@@ -2,9 +2,8 @@
 
 import socket
 import ssl
-import time
 from collections.abc import Callable
-from functools import cached_property
+from functools import cache
 from typing import Any, Final, Literal
 
 import paho.mqtt.client as paho
@@ -14,13 +13,8 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.broker_locator import BrokerLocator
-from roost.chassis.mqtt.large_packets import (
-    LARGE_PACKET_BYTES,
-    MAX_BUFFER_BYTES,
-    PacketBuffer,
-    keep_freed_buffers,
-)
 from roost.chassis.mqtt.packets import ExpiringProperties, publish_properties, read_publish
+from roost.chassis.mqtt.socket_io import BufferedClient
 from roost.chassis.mqtt.tls import tls_context
 from roost.chassis.settings import BrokerSettings
 
@@ -30,15 +24,20 @@ SEND_MAXIMUM: Final = 20
 """The maximum number of outgoing messages in flight, unless the broker's limit is lower."""
 
 _MID_BYTES: Final = 2
-_PACKET_TYPE: Final = 0xF0
 _FAILURE: Final = b"\x80"
 _SUCCESS: Final = ReasonCode(PacketTypes.PUBACK)
 _NO_PROPERTIES: Final = Properties(PacketTypes.PUBACK)  # type: ignore[no-untyped-call]
+_SUCCESS_CODES: Final = {PacketTypes.SUBACK: {0, 1, 2}, PacketTypes.UNSUBACK: {0, 0x11}}
 _OLD_CONNACK_BYTES: Final = 2
 _UNSUPPORTED_VERSION: Final = b"\0\1"
 
 
-class Client(paho.Client):
+@cache
+def _reason_code(packet_type: int, code: int) -> ReasonCode:
+    return ReasonCode(packet_type, identifier=code)
+
+
+class Client(BufferedClient):
     """A paho client with workarounds for paho's bugs and inefficiencies.
 
     Attributes:
@@ -48,53 +47,6 @@ class Client(paho.Client):
 
     on_expired: Callable[[int], None] = staticmethod(lambda _mid: None)
     resends = True
-
-    @cached_property
-    def _buffer(self) -> PacketBuffer:
-        return PacketBuffer()
-
-    def _sock_recv(self, bufsize: int) -> bytes:
-        """Read for paho, except the body of a large PUBLISH, which ``_packet_read`` reads."""
-        if bufsize > 1 and self._is_reading_large_body():
-            raise BlockingIOError
-        data = super()._sock_recv(bufsize)
-        if data:
-            self._ping_t = 0.0  # See ``_packet_read``.
-        return data
-
-    def _is_reading_large_body(self) -> bool:
-        packet = self._in_packet
-        return (
-            LARGE_PACKET_BYTES <= packet["remaining_length"] <= MAX_BUFFER_BYTES
-            and bool(packet["have_remaining"])
-            and packet["command"] & _PACKET_TYPE == paho.PUBLISH
-            and isinstance(self._sock, socket.socket)
-        )
-
-    def _packet_read(self) -> MQTTErrorCode:
-        """Read a packet, using a reusable buffer if it is a large PUBLISH.
-
-        Any received byte counts as the response to a ping. On a slow link, the real response can
-        wait behind a large packet for longer than the keep-alive interval.
-        """
-        if not self._is_reading_large_body():
-            error_code = super()._packet_read()
-            if error_code != MQTTErrorCode.MQTT_ERR_AGAIN or not self._is_reading_large_body():
-                return error_code
-        packet = self._in_packet
-        size = packet["remaining_length"]
-        before = size - packet["to_process"]
-        try:
-            filled = self._buffer.receive(self._sock, before, size)  # type: ignore[arg-type]
-        except (OSError, AttributeError):  # Another thread may have closed the socket.
-            return MQTTErrorCode.MQTT_ERR_CONN_LOST
-        if filled > before:
-            self._ping_t, self._last_bytes_received = 0.0, time.monotonic()
-        packet["to_process"] = size - filled
-        if filled < size:
-            return MQTTErrorCode.MQTT_ERR_AGAIN
-        packet["packet"] = self._buffer.view(size)  # type: ignore[typeddict-item]
-        return super()._packet_read()
 
     def _handle_publish(self) -> MQTTErrorCode:
         """Parse an incoming PUBLISH without using paho's parser.
@@ -137,11 +89,29 @@ class Client(paho.Client):
                 return self._do_on_publish(mid, _SUCCESS, _NO_PROPERTIES)
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
-    def _packet_queue(self, command: int, packet: Any, *more: Any) -> MQTTErrorCode:
-        """Queue a packet as a memoryview, or paho would copy the rest after each partial write."""
-        if len(packet) >= LARGE_PACKET_BYTES:
-            keep_freed_buffers()
-        return super()._packet_queue(command, memoryview(packet), *more)  # type: ignore[arg-type]
+    def _handle_suback(self) -> None:
+        """Handle a SUBACK, without paho's slow parser if possible."""
+        if not self._report_plain_ack(PacketTypes.SUBACK, self.on_subscribe):
+            super()._handle_suback()
+
+    def _handle_unsuback(self) -> MQTTErrorCode:
+        """Handle an UNSUBACK, without paho's slow parser if possible."""
+        if not self._report_plain_ack(PacketTypes.UNSUBACK, self.on_unsubscribe):
+            return super()._handle_unsuback()
+        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    def _report_plain_ack(self, packet_type: int, callback: Callable[..., None] | None) -> bool:
+        """Pass an ack to its callback. Return False if it has properties or unusual reasons."""
+        packet = self._in_packet["packet"]
+        if self.protocol != paho.MQTTv5 or packet[_MID_BYTES : _MID_BYTES + 1] != b"\0":
+            return False
+        codes = packet[_MID_BYTES + 1 :]
+        if callback is None or not codes or not _SUCCESS_CODES[packet_type].issuperset(codes):
+            return False
+        reasons = [_reason_code(packet_type, code) for code in codes]
+        mid = int.from_bytes(packet[:_MID_BYTES])
+        callback(self, self.user_data_get(), mid, reasons, _NO_PROPERTIES)
+        return True
 
     def _update_inflight(self) -> MQTTErrorCode:
         """Send queued messages up to the in-flight limit, dropping any that have expired."""

@@ -27,13 +27,14 @@ class PacketBuffer:
     def __init__(self) -> None:
         self._buffer = memoryview(b"")
 
-    def receive(self, sock: socket.socket, filled: int, size: int) -> int:
+    def receive(self, sock: socket.socket, filled: int, size: int, head: memoryview) -> int:
         """Read as much of a body as is available, and return how many bytes the buffer now holds.
 
         Args:
             sock: A non-blocking socket.
             filled: The number of bytes that earlier calls read.
             size: The size of the body.
+            head: The next bytes of the body, if they were already read from the socket.
 
         Raises:
             OSError: If the connection is lost.
@@ -41,6 +42,8 @@ class PacketBuffer:
         if not self._buffer:
             keep_freed_buffers()
             self._buffer = memoryview(bytearray(MAX_BUFFER_BYTES))
+        self._buffer[filled : filled + len(head)] = head
+        filled += len(head)
         try:
             while filled < size:
                 count = sock.recv_into(self._buffer[filled:size])

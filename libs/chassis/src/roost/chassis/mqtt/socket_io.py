@@ -1,0 +1,166 @@
+"""Reading and writing MQTT packets with few system calls and copies.
+
+paho makes at least three reads per incoming packet, and two writes per outgoing one. Each call also
+hands the interpreter lock to another thread, which costs more than a small packet itself.
+"""
+
+import socket
+import threading
+import time
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, Final
+
+import paho.mqtt.client as paho
+from paho.mqtt.enums import MQTTErrorCode
+from roost.chassis.mqtt.large_packets import (
+    LARGE_PACKET_BYTES,
+    MAX_BUFFER_BYTES,
+    PacketBuffer,
+    keep_freed_buffers,
+)
+
+BATCH_BYTES: Final = 16_384
+"""The most bytes of small packets in one read or write: the size of a TLS record."""
+_PACKET_TYPE: Final = 0xF0
+_BATCH: Final = 0
+"""The command of a queue entry that holds several packets. No packet type has this value."""
+
+
+class BufferedClient(paho.Client):
+    """A paho client that batches small packets, and reads large ones into a reusable buffer."""
+
+    _read_ahead = memoryview(b"")
+    _is_draining = False
+    _is_awake = False
+    """Whether the network thread will check for outgoing packets before it next waits."""
+
+    @cached_property
+    def _buffer(self) -> PacketBuffer:
+        return PacketBuffer()
+
+    def _loop(self, timeout: float = 1.0) -> MQTTErrorCode:
+        self._is_awake = False  # This must precede paho's check for outgoing packets.
+        return super()._loop(timeout)
+
+    def _sock_close(self) -> None:
+        self._read_ahead = memoryview(b"")
+        super()._sock_close()
+
+    def loop_read(self, max_packets: int = 1) -> MQTTErrorCode:  # noqa: ARG002 - paho ignores it
+        """Read one packet, then all that were read ahead, which ``select`` would not report."""
+        if self._sock is None:
+            return MQTTErrorCode.MQTT_ERR_NO_CONN
+        self._is_awake = True
+        error_code = self._packet_read()
+        self._is_draining = True  # Read no further, or a flood would starve writes and pings.
+        try:
+            while error_code <= 0 and self._read_ahead:
+                error_code = self._packet_read()
+        finally:
+            self._is_draining = False
+        if error_code > 0:
+            return self._loop_rc_handle(error_code)
+        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    def _sock_recv(self, bufsize: int) -> bytes:
+        """Read for paho, except the body of a large PUBLISH, which ``_packet_read`` reads."""
+        if bufsize > 1 and self._is_reading_large_body():
+            raise BlockingIOError
+        data = self._read_ahead
+        if not data:
+            if self._is_draining:
+                raise BlockingIOError
+            data = memoryview(super()._sock_recv(max(bufsize, BATCH_BYTES)))
+            if data:
+                self._ping_t = 0.0  # See ``_packet_read``.
+        self._read_ahead = data[bufsize:] or memoryview(b"")
+        return bytes(data[:bufsize])
+
+    def _is_reading_large_body(self) -> bool:
+        packet = self._in_packet
+        return (
+            LARGE_PACKET_BYTES <= packet["remaining_length"] <= MAX_BUFFER_BYTES
+            and bool(packet["have_remaining"])
+            and packet["command"] & _PACKET_TYPE == paho.PUBLISH
+            and isinstance(self._sock, socket.socket)
+        )
+
+    def _packet_read(self) -> MQTTErrorCode:
+        """Read a packet, using a reusable buffer if it is a large PUBLISH.
+
+        Any received byte counts as the response to a ping. On a slow link, the real response can
+        wait behind a large packet for longer than the keep-alive interval.
+        """
+        if not self._is_reading_large_body():
+            error_code = super()._packet_read()
+            if error_code != MQTTErrorCode.MQTT_ERR_AGAIN or not self._is_reading_large_body():
+                return error_code
+        packet = self._in_packet
+        size = packet["remaining_length"]
+        before = size - packet["to_process"]
+        # A large body is longer than the read-ahead buffer, so all of that belongs to it.
+        head, self._read_ahead = self._read_ahead, memoryview(b"")
+        try:
+            filled = self._buffer.receive(self._sock, before, size, head)  # type: ignore[arg-type]
+        except (OSError, AttributeError):  # Another thread may have closed the socket.
+            return MQTTErrorCode.MQTT_ERR_CONN_LOST
+        if filled > before:
+            self._ping_t, self._last_bytes_received = 0.0, time.monotonic()
+        packet["to_process"] = size - filled
+        if filled < size:
+            return MQTTErrorCode.MQTT_ERR_AGAIN
+        packet["packet"] = self._buffer.view(size)  # type: ignore[typeddict-item]
+        return super()._packet_read()
+
+    def _packet_queue(
+        self, command: int, packet: Any, mid: int, qos: int, info: Any = None
+    ) -> MQTTErrorCode:
+        """Queue a packet, and wake the network thread unless it is awake.
+
+        The packet becomes a memoryview, or paho would copy the rest after each partial write.
+        """
+        if len(packet) >= LARGE_PACKET_BYTES:
+            keep_freed_buffers()
+        view: Any = memoryview(packet)
+        if self._thread is None:
+            return super()._packet_queue(command, view, mid, qos, info)
+        self._out_packet.append(_out_packet(command, view, mid, qos, info))
+        if not self._is_awake and (wakeup := self._sockpairW) is not None:
+            self._is_awake = True
+            with suppress(BlockingIOError):
+                wakeup.send(b"0")
+        return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    def _packet_write(self) -> MQTTErrorCode:
+        """Write the queued packets, joining the small ones at the front into one write."""
+        queue = self._out_packet
+        if len(queue) > 1 and self._thread is threading.current_thread():
+            batch = bytearray()
+            while queue and _can_join(queue[0], BATCH_BYTES - len(batch)):
+                batch += queue.popleft()["packet"]
+            if batch:
+                queue.appendleft(_out_packet(_BATCH, memoryview(batch), 0, 1, None))
+        return super()._packet_write()
+
+
+def _out_packet(command: int, packet: Any, mid: int, qos: int, info: Any) -> Any:
+    """Return an entry of paho's queue of outgoing packets."""
+    return {
+        "command": command,
+        "mid": mid,
+        "qos": qos,
+        "pos": 0,
+        "to_process": len(packet),
+        "packet": packet,
+        "info": info,
+    }
+
+
+def _can_join(entry: Any, room: int) -> bool:
+    """Return whether a queued packet is unsent, fits, and needs no action once it is written."""
+    command = entry["command"] & _PACKET_TYPE
+    is_qos_0 = command == paho.PUBLISH and not entry["qos"]
+    if is_qos_0 or command in (paho.DISCONNECT, _BATCH):
+        return False
+    return not entry["pos"] and len(entry["packet"]) <= room

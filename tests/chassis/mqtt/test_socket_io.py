@@ -1,0 +1,77 @@
+"""Small packets that are read and written in batches."""
+
+import random
+import select
+import socket
+import threading
+from collections.abc import Iterator
+from typing import TypeAlias
+
+import paho.mqtt.client as paho
+import pytest
+from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
+from roost.chassis.mqtt.client import Client
+from roost.chassis.mqtt.socket_io import BATCH_BYTES
+
+from tests.chassis.mqtt.test_large_packets import publish_packet
+
+Connection: TypeAlias = tuple[Client, socket.socket, list[bytes]]
+
+
+@pytest.fixture
+def connection() -> Iterator[Connection]:
+    """Return a client, the broker's end of its connection, and the payloads that it received."""
+    client = Client(CallbackAPIVersion.VERSION2, protocol=paho.MQTTv5)
+    received: list[bytes] = []
+    client.on_message = lambda _client, _userdata, message: received.append(message.payload)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        ours.settimeout(0)
+        client._sock = ours
+        yield client, theirs, received
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_packet_waits_for_more_data(connection: Connection, seed: int) -> None:
+    """However the stream is split, every packet is delivered once the socket is empty."""
+    client, broker, received = connection
+    rng = random.Random(seed)
+    sizes = [0, 1, 200, BATCH_BYTES - 7, BATCH_BYTES, 70_000]
+    sent = [rng.randbytes(rng.choice(sizes)) for _ in range(40)] + [b"a", b"b", b"c"]
+    stream = b"".join(map(publish_packet, sent))
+    while stream:
+        size = rng.choice([1, 3, 1000, 30_000])
+        broker.sendall(stream[:size])
+        stream = stream[size:]
+        while select.select([client.socket()], [], [], 0)[0]:
+            assert client.loop_read() == MQTTErrorCode.MQTT_ERR_SUCCESS
+    assert received == sent
+
+
+def test_a_flood_does_not_starve_writes(connection: Connection) -> None:
+    """One pass handles only the packets of one read."""
+    client, broker, received = connection
+    packet = publish_packet(bytes(95))
+    broker.sendall(packet * 400)
+    client.loop_read()
+    assert len(received) == BATCH_BYTES // len(packet)
+
+
+def test_a_closed_connection_leaves_no_bytes_for_the_next(connection: Connection) -> None:
+    """The packets that follow a DISCONNECT are discarded."""
+    client, broker, received = connection
+    broker.sendall(b"\xe0\0" + publish_packet(b"late"))
+    client.loop_read()
+    assert (received, client.socket(), bytes(client._read_ahead)) == ([], None, b"")
+
+
+def test_queued_packets_are_written_in_order(connection: Connection) -> None:
+    """Small packets are joined, except a DISCONNECT, after which the socket must close."""
+    client, broker, _ = connection
+    client._thread = threading.current_thread()
+    for mid in range(1, 4):
+        client._send_puback(mid)
+    client.disconnect()
+    client.loop_write()
+    assert client.socket() is None
+    assert broker.recv(100) == b"\x40\2\0\1\x40\2\0\2\x40\2\0\3\xe0\0"
