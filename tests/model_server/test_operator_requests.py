@@ -5,11 +5,13 @@ from typing import Any
 import pytest
 from roost.chassis.core import Disconnected, TimerFired
 from roost.chassis.effects import SetTimer
-from roost.model_server.core.effects import Clear, Refuse, Release
+from roost.model_server.core.effects import Clear, Refresh, Refuse, Release
 from roost.model_server.core.events import (
     ExperimentStateReceived,
     OperatorRequestReceived,
+    RetainedIndexReceived,
     RoundStateReceived,
+    VersionDamaged,
 )
 from roost.model_server.core.operator_requests import MAX_REMEMBERED
 from roost.protocol.round.messages import ModelRequest, ModelRequestOutcome
@@ -139,3 +141,32 @@ def test_a_version_above_4_gib_cannot_be_retained() -> None:
     core = CoreHarness()
     core.add(5000 * MB)
     assert "limit is 4294967296; use `roost model pull`" in str(request(core, "retain").reason)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_deleted_models_quantized_copy_is_not_served_for_a_new_model(*, is_late: bool) -> None:
+    """A broker that restarts with older state retains it again (MODEL-072)."""
+    core = CoreHarness()
+    core.fill(1)
+    old_index = core.text
+    request(core, "delete")
+    core.submit(0, B, "new")
+    core.happen(Disconnected(11.0))
+    core.connect(None if is_late else old_index)
+    if is_late:
+        core.happen(RetainedIndexReceived(12.0, old_index))
+    refresh = [effect for effect in core.effects if isinstance(effect, Refresh)][-1]
+    assert refresh.stale == ("fl/models/I8/global_model_v0",)
+
+
+def test_a_slow_check_of_a_deleted_file_does_not_affect_a_new_model() -> None:
+    """The new version has the same name, number and path (MODEL-072)."""
+    core = CoreHarness()
+    core.fill(1)
+    old = core.version(0)
+    request(core, "delete")
+    core.hold = True
+    core.submit(0, B, "new")
+    core.happen(VersionDamaged(11.0, old.name, 0, "it is missing", old.file))
+    core.release()
+    assert core.version(0).released

@@ -202,16 +202,16 @@ def test_a_version_that_was_lost_before_it_was_told_may_be_sent_again() -> None:
     core.hold = True
     core.submit(0, A, "r")
     assert kinds(core.submit(0, A, "r").effects) == ["DropIncoming", "Note"]
-    (said,) = core.happen(VersionDamaged(2.0, "global_model", 0, "it is missing")).effects
+    (said,) = core.happen(VersionDamaged(2.0, "global_model", 0, "it is missing", "file1")).effects
     assert (said.event, said.level) == ("model.damaged", "error")
     core.held.clear()
     core.hold = False
     core.submit(0, A, "r")
     assert core.numbers() == [0]
-    core.happen(VersionDamaged(2.0, "global_model", 0, "it is damaged"))
+    core.happen(VersionDamaged(2.0, "global_model", 0, "it is damaged", core.version(0).file))
     reconnect(core, None)
     assert core.numbers() == [0], "what was listed stays so"
-    assert core.happen(VersionDamaged(2.0, "global_model", 9, "x")) == Decision()
+    assert core.happen(VersionDamaged(2.0, "global_model", 9, "x", "file1")) == Decision()
 
 
 def test_a_start_deletes_what_an_earlier_process_left() -> None:

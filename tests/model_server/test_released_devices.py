@@ -1,5 +1,6 @@
 """A proplet of the last release trains a model that is otherwise only served on demand."""
 
+import json
 import os
 import subprocess
 import sys
@@ -12,9 +13,13 @@ from roost.cli.simulation.digits_data import partition_digits
 from roost.client import NotFound, connect
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.defaults import default_image
+from roost.protocol.round.messages import RoundComplete
+from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
+from roost.wire.topic import Topic
 
 from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
@@ -74,6 +79,24 @@ def peak_retained(connection: BrokerConnection, blobs: int) -> int:
     return peak
 
 
+def run_plain_round(url: str, start: Topic, model_uri: str) -> str:
+    """Request a round on the released proplet as `mosquitto_pub` would, and return its outcome."""
+    round_id = start.template.rpartition("/")[2]
+    request = {
+        "round_id": round_id,
+        "model_uri": model_uri,
+        "task_wasm_image": default_image(),
+        "participants": ["old"],
+        "k_of_n": 1,
+        "hyperparams": {"epochs": 1},
+    }
+    with BrokerConnection.connect(url) as connection:
+        connection.subscribe(ROUND_COMPLETE.format(round_id=round_id))
+        connection.publish(start.template, json.dumps(request).encode())
+        outcome = connection.await_message(lambda _: True, 60.0, f"no outcome of {round_id}")
+    return RoundComplete.decode(outcome.payload).outcome
+
+
 def test_a_released_proplet_trains_and_the_model_can_be_deleted(
     roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,7 +123,10 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         with released_proplet(url, devices, released_path):
             both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
             run("experiment", "start", "--rounds", 2, *both)
-        assert peak_retained(connection, blobs=2) == 1
+            assert peak_retained(connection, blobs=2) == 1
+            for start in (ROUND_EVALUATE, ROUND_START):
+                assert run_plain_round(url, start, "fl/models/global_model_v2") == "completed"
+                assert peak_retained(connection, blobs=1) == 1
 
         sha256 = find_version(connection, "global_model", "2").sha256
         run("model", "retain", "2")
@@ -112,13 +138,13 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         assert retained_topics(url) == [*"01234", "manifest"]
 
         assert "confirm with --yes" in roost("model", "delete", "global_model", *at).err
-        assert "latest version" in roost("model", "delete", "global_model", 2, "--yes", *at).err
+        assert "latest version" in roost("model", "delete", "global_model", 3, "--yes", *at).err
         models = connect(url).models
         assert models.retain(0, seconds=0).version == 0
         assert models.delete("global_model", [1]) == 1
         with pytest.raises(NotFound, match="has no version 1"):
             models.delete("global_model", [1])
-        assert "deleted 2 versions" in run("model", "delete", "global_model", "--yes")
+        assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
         await_cleared(connection, url)
         run("model", "init", "--arch", "mlp", "--layers", "64,16,10")
         run("round", "start", "--participants", "proplet-1", "-k", 1)

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
-from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.hashing import BlobHasher, BlobVerifier
 from roost.model_server.adapters import model_files
 from roost.model_server.adapters.effect_handlers import EffectHandlers
@@ -197,3 +198,12 @@ def test_an_earlier_coordinators_rounds_retain_their_models(tmp_path: Path) -> N
     )
     event = Bench(tmp_path).decode(ReceivedMessage("fl/rounds/r/state", state.encode()), 5.0)
     assert event.retained == ("fl/models/m_v1", "fl/models/I8/m_v1")
+
+
+def test_a_refresh_clears_stale_quantized_copies(tmp_path: Path) -> None:
+    """Devices would otherwise train from a deleted model (MODEL-072)."""
+    bench, stale = Bench(tmp_path), "fl/models/I8/m_v0"
+    publish_all(bench.session, [Publish(stale, b"old", retain=True)], 10.0)
+    assert stale in bench.topics()
+    bench.perform(Refresh((), "{}", blobs=True, stale=(stale,)))
+    assert stale not in bench.topics()

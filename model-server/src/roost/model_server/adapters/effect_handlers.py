@@ -200,6 +200,7 @@ class EffectHandlers:
         events: list[Any] = []
 
         def perform() -> Iterable[Any]:
+            self._send(Publish(topic, retain=True) for topic in effect.stale)
             for version in effect.versions:
                 try:
                     events.extend(self._refresh_version(version, effect.retained))
@@ -244,7 +245,9 @@ class EffectHandlers:
 
     def _report_damage(self, version: Version, error: FileDamagedError) -> VersionDamaged:
         self._stop_serving(version.manifest)
-        return VersionDamaged(self._clock(), version.name, version.version, str(error))
+        return VersionDamaged(
+            self._clock(), version.name, version.version, str(error), version.file
+        )
 
     def _try_with_file(self, version: Version, step: Callable[[], Iterable[Any]]) -> Iterable[Any]:
         """Run a step that reads a version's file; report a damaged file as `VersionDamaged`."""

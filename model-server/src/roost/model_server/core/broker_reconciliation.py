@@ -37,6 +37,7 @@ from roost.model_server.core.states import (
     Version,
 )
 from roost.protocol.round.messages import RefusedPublish
+from roost.protocol.round.topics import quantized_topic
 
 MAX_REFUSALS: Final = 20
 READ_BACK_S: Final = 1.0
@@ -129,6 +130,7 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
     versions = changes.all("version").values()
     latest = {entry.name: entry.version for entry in sorted(versions, key=_number)}
     evicted: list[Version] = []
+    stale: tuple[str, ...] = ()
     entries = parse_versions(event.text)
     deleted = {
         entry.name: model.latest
@@ -144,10 +146,13 @@ def on_retained_index(changes: PendingChanges, event: RetainedIndexReceived) -> 
             changes.put(*_LINK, None)
             changes.emit(ClearTimer(_READ_BACK), Refuse(event.at, _foreign_index_message(entry)))
             return
+        elif local.digest != entry.digest:  # A new model has reused the deleted model's name.
+            stale += (quantized_topic(entry.topic),)
     for entry in evicted:
         changes.put("clearing", entry.id, entry)
-    if changes.get(*_LINK) is BrokerSyncState.READING:
-        _refresh(changes, event.at, broker_lost_data=event.text != current_index_json(changes))
+    if changes.get(*_LINK) is BrokerSyncState.READING or stale:
+        differs = event.text != current_index_json(changes)
+        _refresh(changes, event.at, broker_lost_data=differs, stale=stale)
     elif evicted:
         changes.emit(Clear(tuple(evicted)))
 
@@ -179,7 +184,9 @@ def _foreign_index_message(entry: Version) -> str:
     )
 
 
-def _refresh(changes: PendingChanges, at: float, *, broker_lost_data: bool) -> None:
+def _refresh(
+    changes: PendingChanges, at: float, *, broker_lost_data: bool, stale: tuple[str, ...] = ()
+) -> None:
     """Republish all models and the model index, then retry pending deletions and releases."""
     blobs = broker_lost_data or changes.get(*_OWED) is not None
     changes.put(*_LINK, BrokerSyncState.IN_SYNC)
@@ -187,7 +194,7 @@ def _refresh(changes: PendingChanges, at: float, *, broker_lost_data: bool) -> N
         changes.put(*_OWED, PendingBlobRepublish(at))
     changes.emit(ClearTimer(_READ_BACK), ClearTimer(_RETRY_TIMER))
     versions, retained = tuple(released_versions(changes)), chunk_retention.wanted_digests(changes)
-    changes.emit(Refresh(versions, current_index_json(changes), blobs, retained))
+    changes.emit(Refresh(versions, current_index_json(changes), blobs, retained, stale))
     clear(changes, list(changes.all("clearing").values()))
     release(changes, unreleased_versions(changes))
     update_chunks(changes)

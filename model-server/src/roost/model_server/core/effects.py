@@ -145,12 +145,14 @@ class Refresh:
         text: The index.
         blobs: Whether the broker lost data.
         retained: The digests of the blobs whose manifests announce retained chunks.
+        stale: The topics to clear first, because they may hold a deleted model's quantized copies.
     """
 
     versions: tuple[Version, ...]
     text: str
     blobs: bool
     retained: tuple[str, ...] = ()
+    stale: tuple[str, ...] = ()
 
     lane = LANE
 

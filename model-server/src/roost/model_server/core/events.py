@@ -67,11 +67,15 @@ class VersionReleased(Event):
 
 @dataclass(frozen=True, slots=True)
 class VersionDamaged(Event):
-    """A version's file is missing or damaged, and the broker has no intact copy."""
+    """A version's file is missing or damaged, and the broker has no intact copy.
+
+    `file` is the version's incoming file, which distinguishes it from one that reuses its name.
+    """
 
     name: str
     version: int
     why: str
+    file: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -227,7 +227,7 @@ def _merge_parent_evaluation(changes: PendingChanges, version: Version) -> Versi
 def _version_damaged(changes: PendingChanges, event: VersionDamaged) -> None:
     """Log a damaged version, and forget it only if it was never released."""
     version: Version | None = changes.get("version", f"{event.name}/{event.version}")
-    if version is None:
+    if version is None or version.file != event.file:
         return
     if not version.released:
         changes.put("version", version.id, None)
