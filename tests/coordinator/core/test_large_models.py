@@ -6,6 +6,7 @@ import pytest
 from roost.coordinator.core.effects import CancelFetches, FetchUpdate, PublishModel, Tidy
 from roost.coordinator.core.events import UpdateFetchFinished, UpdateManifestArrived
 from roost.coordinator.core.tensor_shapes import BaseModelShapes
+from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 
 from tests.coordinator.world import TENSORS, World, version
@@ -97,3 +98,12 @@ def test_a_slow_on_demand_download_is_not_started_again() -> None:
     world.pass_time(3600.0)
     offer(world, "r", "a")
     assert len(world.of(FetchUpdate)) == 1
+
+
+def test_a_released_training_library_that_cannot_read_bf16_is_named() -> None:
+    """Its own error does not mention Roost."""
+    world = World()
+    world.open(k=1)
+    detail = "TypeError: data type 'bfloat16' not understood"
+    world.task("a", TaskStatus.FAILED, reason="exit_code", detail=detail)
+    assert "upgrade Roost" in str(world.participants()["a"].failed)

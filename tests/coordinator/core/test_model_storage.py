@@ -1,13 +1,13 @@
 """The coordinator's part in retaining chunks for released devices, and in deleting models."""
 
 import pytest
-from roost.coordinator.core.effects import Tidy
-from roost.coordinator.core.events import PropletPresenceReceived
+from roost.coordinator.core.effects import DropOutgoing, PublishModel, Tidy
+from roost.coordinator.core.events import PropletPresenceReceived, RollbackRequested
 from roost.coordinator.core.external_state import PropletCapabilities
-from roost.protocol.round.messages import ModelAction, ModelIndex, ModelRequestOutcome
+from roost.protocol.round.messages import ModelAction, ModelIndex, ModelRequestOutcome, Rollback
 
 from tests.coordinator.fleet import Fleet
-from tests.coordinator.world import BASE, World
+from tests.coordinator.world import BASE, World, version
 
 COPY = "fl/models/I8/global_model_v0"
 
@@ -69,3 +69,56 @@ def test_a_deletion_frees_the_files_of_the_models_rounds() -> None:
     (tidy,) = report(ModelAction.DELETE, 2)
     assert (tidy.rounds, tidy.models, tidy.states) == ((), (), ())
     assert report(ModelAction.DELETE, 2) == []
+
+
+def roll_back_trained_model(world: World) -> None:
+    """Give the model a version 1, and request a rollback to version 0 without an id."""
+    world.versions = [version(0), version(1, "ab" * 32, "trained")]
+    world.index()
+    world.happen(RollbackRequested(world.now, Rollback(version=0)))
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_deleting_a_model_cancels_its_rollback(*, is_reused: bool) -> None:
+    """The old tensors must not become version 1 of a new model with that name (MODEL-073)."""
+    world = fleet("")
+    world.server_away = True
+    roll_back_trained_model(world)
+    (sent,) = world.of(PublishModel)
+    world.versions = [version(0, "cd" * 32)] * is_reused
+    outcome = ModelRequestOutcome(request_id="q", action="delete", name="global_model", versions=2)
+    other = outcome.model_copy(update={"name": "other"})
+    assert world.states.all("rollback")
+    world.happen_index(world.current_index().model_copy(update={"requests": (other, outcome)}))
+    world.versions = [version(0, "cd" * 32)]
+    world.index()
+    world.pass_time(60.0)
+    assert world.of(PublishModel) == [sent]
+    assert DropOutgoing(sent.publish_id) in world.of(DropOutgoing)
+    assert "it was deleted" in str(world.status().last_refusal)
+
+
+def test_deleting_another_version_does_not_cancel_a_rollback() -> None:
+    """The version to restore is still listed (MODEL-073)."""
+    world = fleet("")
+    world.server_away = True
+    roll_back_trained_model(world)
+    outcome = ModelRequestOutcome(request_id="q", action="delete", name="global_model", versions=1)
+    world.happen_index(world.current_index().model_copy(update={"requests": (outcome,)}))
+    assert world.states.all("rollback")
+
+
+def test_a_new_model_can_repeat_the_rollback_of_a_deleted_one() -> None:
+    """Automatic rollbacks have no id, and the one derived for them recurs (MODEL-040)."""
+    world = fleet("")
+    for _ in range(2):
+        roll_back_trained_model(world)
+        assert [entry.digest for entry in world.versions[2:]] == [version(0).digest]
+
+
+def test_the_strategy_state_of_a_latest_version_is_exempt_from_the_size_limit() -> None:
+    """Another model's rounds must not reset the momentum of a waiting experiment (ROUND-071)."""
+    world = fleet("")
+    outcome = ModelRequestOutcome(request_id="q", action="delete", name="other", versions=1)
+    world.happen_index(world.current_index().model_copy(update={"requests": (outcome,)}))
+    assert world.of(Tidy)[-1].latest == (world.versions[-1].digest,)

@@ -152,5 +152,6 @@ class EffectHandlers:
             self._models.clean_up(effect.models, effect.before)
         if effect.states is not None:
             self._models.states.clean_up(effect.states, effect.before)
-            self._models.states.trim(self._max_state_bytes, effect.models or (), effect.before)
+            in_use = (*(effect.models or ()), *effect.latest)
+            self._models.states.trim(self._max_state_bytes, in_use, effect.before)
         return ()

@@ -166,6 +166,7 @@ class Tidy:
         before: Cutoff in epoch seconds. Files written or used later are also retained.
         spools: The updates to retain within those rounds, or None to retain all.
         states: Digests of the models whose strategy states to retain, or None to retain all.
+        latest: Digests of each model's latest version, whose states stay whatever their size.
     """
 
     rounds: tuple[str, ...]
@@ -173,6 +174,7 @@ class Tidy:
     before: float
     spools: tuple[str, ...] | None = None
     states: tuple[str, ...] | None = None
+    latest: tuple[str, ...] = ()
 
     lane = "files"
 

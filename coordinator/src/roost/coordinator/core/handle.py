@@ -176,9 +176,10 @@ def _disconnected(changes: StateChanges, _event: Disconnected) -> None:
 
 
 def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
-    has_deletions = deletion.has_new_deletions(changes.get("index", ""), event.index)
+    deleted = deletion.find_new_deletions(changes.get("index", ""), event.index)
     changes.put("index", "", event.index)
-    if has_deletions:
+    if deleted:
+        rollbacks.cancel_if_deleted(changes, deleted, event.at)
         round_dispatch.clean_up_files(changes, event.at, deleted=True)
     ownership.claim_local_models(changes, event.index)
     rollbacks.advance_rollbacks(changes, event.at)

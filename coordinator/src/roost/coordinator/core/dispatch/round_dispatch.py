@@ -240,7 +240,9 @@ def clean_up_files(
     files = None if unknown else tuple(dict.fromkeys(models))
     spools = _spools_to_retain(changes) if killed else None
     states = _strategy_states_to_retain(changes, ended, files, deleted=deleted)
-    changes.emit(Tidy(tuple(dict.fromkeys(rounds)), files, at, spools, states))
+    lines = changes.get("index", "").models.values() if states else ()
+    latest = tuple(version.digest for line in lines for version in line.versions[-1:])
+    changes.emit(Tidy(tuple(dict.fromkeys(rounds)), files, at, spools, states, latest))
 
 
 def _newest_that_fit(

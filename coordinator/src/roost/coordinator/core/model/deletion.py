@@ -6,13 +6,14 @@ from roost.coordinator.core.states import Round
 from roost.protocol.round.messages import ModelAction, ModelIndex
 
 
-def has_new_deletions(before: ModelIndex | None, index: ModelIndex) -> bool:
-    """Return whether an index reports a deletion that the previous one, if any, did not."""
+def find_new_deletions(before: ModelIndex | None, index: ModelIndex) -> set[str]:
+    """Return the names of the models with a deletion that the previous index did not report."""
     known = (before.requests if before else None) or ()
-    return any(
-        outcome.action is ModelAction.DELETE and outcome.versions and outcome not in known
+    return {
+        outcome.name
         for outcome in index.requests or ()
-    )
+        if outcome.action is ModelAction.DELETE and outcome.versions and outcome not in known
+    }
 
 
 def rounds_with_listed_model(rounds: Iterable[Round], index: ModelIndex) -> list[Round]:

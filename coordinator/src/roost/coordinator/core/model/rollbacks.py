@@ -1,5 +1,6 @@
 """Rollbacks: an old version is republished as a new one, so version numbers only increase."""
 
+from collections.abc import Container
 from dataclasses import replace
 
 from roost.chassis.effects import note
@@ -42,7 +43,9 @@ def on_rollback_requested(changes: StateChanges, event: RollbackRequested) -> No
         return
     request_id = request.rollback_id or f"v{request.version}-after-v{line.latest}"
     rollback_id = rollback_publish_id(request_id)
-    if request.rollback_id is None and _is_duplicate(changes, request_id):
+    # A derived id is not unique: another model, or a deleted one, may have used it before.
+    if changes.get("rollback", rollback_id) is not None:
+        changes.emit(note("rollback.unneeded", rollback_id=rollback_id))
         return
     done = any(version.publish_id == rollback_id for version in line.versions)
     same = versions[line.latest].digest == old.digest if line.latest in versions else False
@@ -94,13 +97,33 @@ def on_model_fetched(changes: StateChanges, event: BaseModelRead | BaseModelUnav
     """Publish the old model version fetched for a rollback, or give up if the fetch failed."""
     rollback: Rollback = changes.get("rollback", event.for_id)
     if isinstance(event, BaseModelUnavailable):
-        changes.put("rollback", event.for_id, None)
-        changes.put("rolled_back", event.for_id, None)  # Allow a retry.
-        changes.emit(versioning.clear_retry_timer(rollback.publication))
-        count_refusal(changes, event.at, UNKNOWN_VERSION, f"{rollback.model_uri}: {event.detail}")
+        _abandon(changes, rollback, event.at, event.detail)
         return
     changes.put("rollback", event.for_id, replace(rollback, ready=True))
     _advance_publication(changes, event.for_id, event.at, resend=False)
+
+
+def cancel_if_deleted(changes: StateChanges, names: Container[str], at: float) -> None:
+    """Cancel the unfinished rollbacks of these models if the version to restore was deleted.
+
+    They would otherwise add that version to the next model with the same name.
+    """
+    index: ModelIndex = changes.get("index", "")
+    for rollback_id, rollback in list(changes.all("rollback").items()):
+        publication, source = rollback.publication, index.find(rollback.model_uri)
+        is_gone = source is None or source.digest != publication.digest
+        is_finished = versioning.find_in_index(publication, index) is not None
+        if publication.name in names and is_gone and not is_finished:
+            _abandon(changes, rollback, at, "it was deleted")
+            changes.emit(DropOutgoing(rollback_id))
+
+
+def _abandon(changes: StateChanges, rollback: Rollback, at: float, reason: str) -> None:
+    rollback_id = rollback.publication.publish_id
+    changes.put("rollback", rollback_id, None)
+    changes.put("rolled_back", rollback_id, None)  # Allow a retry.
+    changes.emit(versioning.clear_retry_timer(rollback.publication))
+    count_refusal(changes, at, UNKNOWN_VERSION, f"{rollback.model_uri}: {reason}")
 
 
 def on_timer_fired(changes: StateChanges, rollback_id: str, at: float) -> None:

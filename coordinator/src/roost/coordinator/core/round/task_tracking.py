@@ -6,7 +6,7 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.legacy_messages import mentions_divergence
+from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
@@ -53,11 +53,8 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
             # Its update may still be in transit. If it does not arrive, request a resend.
             schedule_missing_data_check_by(context, event.at + UPDATE_TRANSIT_S)
     elif participant.accepted is None and task.status.final:
-        record_failure(
-            context,
-            proplet_id,
-            task.failure_text if round_.failures < MAX_DETAILED_FAILURES else task.name,
-        )
+        reason = task.failure_text if round_.failures < MAX_DETAILED_FAILURES else task.name
+        record_failure(context, proplet_id, add_upgrade_hint(reason))
         context.update_participant(
             proplet_id, failed_by_numbers=mentions_divergence(task.failure_text)
         )
