@@ -138,5 +138,8 @@ def test_a_round_runs_with_tls_passwords_and_rights(
     assert {row["proplet"]: row["status"] for row in roost("proplet", "list")} == dict.fromkeys(
         (*PROPLETS, PHONE), "online"
     )
+    roost("model", "init", "--name", "large", "--arch", "mlp", "--layers", "64,3600,10")
+    assert roost("model", "retain", "--name", "large")[-1]["versions"] == 1
+    assert roost("model", "delete", "large", "--yes")[-1]["size"] > 1_000_000
     for log in services:
         assert "refused" not in log.read_text(), log.read_text()

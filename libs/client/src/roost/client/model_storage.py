@@ -4,12 +4,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from pydantic import ValidationError
+from roost.chassis.received_message import ReceivedMessage
 from roost.client.checkpoints.attachments import archive_model_of, is_archive_model
-from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.errors import NotFound, RoostError, UsageError, WaitTimeoutError
 from roost.client.ids import generate_id
 from roost.client.model_download import fetch_header
-from roost.client.mqtt.connection import BrokerConnection, await_state
+from roost.client.mqtt.connection import BrokerConnection, decode_received
 from roost.client.state.queries import model_index
+from roost.client.state.service_faults import FAULT_TOPICS, FaultTracker
 from roost.protocol.round.messages import (
     ModelAction,
     ModelIndex,
@@ -91,22 +93,35 @@ def _request(
             f"cannot {request.action} {request.name}: the model server runs an earlier release, "
             "which retains all versions and cannot delete them; upgrade Roost on the server"
         )
-
-    def outcomes(index: ModelIndex) -> list[ModelRequestOutcome]:
-        return [entry for entry in index.requests or () if entry.request_id == request.request_id]
-
-    connection.subscribe(MODEL_INDEX.template)
+    connection.subscribe(MODEL_INDEX.template, FAULT_TOPICS)
     connection.publish(MODEL_PUBLISH.template, request, expiry_s=max(1.0, timeout_s))
-    index = await_state(
-        connection,
-        MODEL_INDEX,
-        ModelIndex,
-        lambda index: bool(outcomes(index)),
-        timeout_s,
-        "the model server has not responded; is it running?",
-    )
-    (outcome,) = outcomes(index)
+    outcome = _await_outcome(connection, request, timeout_s)
     if outcome.reason is not None:
         error_type = NotFound if outcome.code == UNKNOWN_VERSION.code else RoostError
         raise error_type(outcome.reason, code=outcome.code)
     return outcome
+
+
+def _await_outcome(
+    connection: BrokerConnection, request: ModelRequest, timeout_s: float
+) -> ModelRequestOutcome:
+    """Wait for a request's outcome. A timeout names the model server's disk fault, if any."""
+    faults = FaultTracker(MODEL_INDEX.writers)
+
+    def outcomes(received: ReceivedMessage) -> list[ModelRequestOutcome]:
+        faults.record(received)
+        index = decode_received(MODEL_INDEX, received, ModelIndex) or ModelIndex()
+        return [entry for entry in index.requests or () if entry.request_id == request.request_id]
+
+    silence = "the model server has not responded; is it running?"
+    try:
+        answer = connection.await_message(lambda m: bool(outcomes(m)), timeout_s, silence)
+    except WaitTimeoutError:
+        if not str(faults):
+            raise
+        raise WaitTimeoutError(
+            f"cannot {request.action} {request.name} yet: {faults}. A few MB are enough to record "
+            "the request, which the model server may then still carry out",
+            timeout_s=timeout_s,
+        ) from None
+    return outcomes(answer)[0]
