@@ -7,7 +7,15 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.chassis.files import map_readonly, open_atomic, write_atomic, write_file_set
+from roost.chassis import files
+from roost.chassis.errors import SyncFailedError
+from roost.chassis.files import (
+    PendingSyncs,
+    map_readonly,
+    open_atomic,
+    write_atomic,
+    write_file_set,
+)
 
 from tests.support.full_disk import fill_the_disk
 
@@ -145,3 +153,25 @@ def test_the_bytes_are_on_disk_before_the_name_and_the_name_before_the_end(
     monkeypatch.setattr("os.fsync", watched)
     write_atomic(path, b"new")
     assert told == ["partial", "absent", "folder", "new"]
+
+
+def test_a_very_large_file_is_synced_before_the_commit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A failure still stops the commit, although a second sync would not report it."""
+    synced: list[str] = []
+
+    def fail_once(path: Path) -> None:
+        synced.append(path.name)
+        if len(synced) == 1:
+            raise OSError("lost data")
+
+    monkeypatch.setattr(files, "sync", fail_once)
+    monkeypatch.setattr(files, "_LONG_SYNC_BYTES", 5)
+    pending = PendingSyncs(tmp_path)
+    for name, size in (("small", 5), ("large", 6)):
+        (tmp_path / name).write_bytes(bytes(size))
+        pending.add(tmp_path / name)
+    assert synced == ["large"]
+    with pytest.raises(SyncFailedError, match="lost data"):
+        pending.sync_all()

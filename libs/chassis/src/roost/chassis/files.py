@@ -21,6 +21,7 @@ _DEFAULT_MODE: Final = 0o666
 _OWNER_ONLY: Final = 0o600
 _LONGEST_NAME: Final = 48
 _SYNC_THREADS: Final = 8
+_LONG_SYNC_BYTES: Final = 500_000_000
 _UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 _WINDOWS_DEVICE_NAMES: Final = re.compile(r"(con|prn|aux|nul|com[0-9]|lpt[0-9])(\..*)?")
 
@@ -81,10 +82,20 @@ class PendingSyncs:
         """Start with no pending files."""
         self._folder = folder
         self._paths: list[Path] = []
+        self._failure: OSError | None = None
         self._syncing = ThreadPoolExecutor(_SYNC_THREADS, thread_name_prefix="sync")
 
     def add(self, path: Path) -> None:
-        """Register a file to be flushed to disk by the next ``sync_all``. Thread-safe."""
+        """Register a file to be flushed to disk by the next ``sync_all``. Thread-safe.
+
+        A very large file is flushed now, on the caller's thread, so that it cannot stall a commit.
+        """
+        try:
+            with suppress(FileNotFoundError):
+                if path.stat().st_size > _LONG_SYNC_BYTES:
+                    sync(path)
+        except OSError as error:
+            self._failure = error
         self._paths.append(path)
 
     def sync_all(self) -> None:
@@ -101,6 +112,8 @@ class PendingSyncs:
             return
         folders = {self._folder, *(path.parent for path in paths)}
         try:
+            if self._failure is not None:
+                raise self._failure
             list(self._syncing.map(_sync_if_there, [*paths, *folders]))
         except OSError as error:
             raise SyncFailedError(
