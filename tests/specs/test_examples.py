@@ -40,7 +40,7 @@ def test_binding_example_is_taken() -> None:
 
 def test_schedule_example_is_taken() -> None:
     """The schedule on the workloads page is well formed (BIND-030)."""
-    _, text, _ = blocks(WORKLOADS, "toml")
+    (text,) = (block for block in blocks(WORKLOADS, "toml") if "[[schedule]]" in block)
     (rule,) = check([read_binding("nightly.toml", text.encode())]).schedules
     assert rule.name == "backup"
 
@@ -118,6 +118,7 @@ def test_what_a_training_guest_gets(
         "ROUND_ID": "r-1", "MODEL_URI": "fl/models/global_model_v0", "PROPLET_ID": "p1",
         "HYPERPARAMS": text, "TIMEOUT_S": "30", "UPDATE_TYPE": "F32",
         "MAX_SAMPLES": "1000000000", "SUM_DEVICES": "2", "STEPS": "", "UPDATE_SCALE": "",
+        "UPDATE_FORMAT": "safetensors",
     }  # fmt: skip
     assert tasks[0].mounts == (mount,)
     assert tasks[0].deadline_s == 30
@@ -133,8 +134,8 @@ def test_what_a_training_guest_gets(
     assert measures == tasks[0].model_copy(
         update={
             "args": ("evaluate", "all"),
-            "env": {name: text for name, text in tasks[0].env.items() if text},
-            "outputs": (output.model_copy(update={"file": "metrics.json"}),),
+            "env": {k: text for k, text in tasks[0].env.items() if text and k != "UPDATE_FORMAT"},
+            "outputs": (output.model_copy(update={"file": "metrics.json", "on_demand": None}),),
         }
     )
 
