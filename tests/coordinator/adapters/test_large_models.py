@@ -12,7 +12,7 @@ import safetensors
 from roost.coordinator.adapters import aggregation
 from roost.coordinator.adapters.aggregate_verification import AggregatedUpdate, recompute_digest
 from roost.coordinator.adapters.model_cache import ModelCache, model_file_digest
-from roost.coordinator.core.effects import CancelFetches, FetchUpdate
+from roost.coordinator.core.effects import CancelFetches, FetchUpdate, Tidy
 from roost.coordinator.core.participants import StaleUpdateOrigin
 from roost.coordinator.core.strategy_loader import load
 from roost.protocol.round.floats import BF16, round_to
@@ -208,3 +208,13 @@ def test_the_oldest_strategy_states_go_first(harness: AdapterHarness) -> None:
     states.trim(500, ["used"], 1e12)
     names = [path.name.partition(".")[0] for path in (harness.folder / "models/states").iterdir()]
     assert sorted(names) == ["newer", "newer", "newest", "newest", "used", "used"]
+
+
+def test_a_latest_versions_state_survives_the_size_limit(harness: AdapterHarness) -> None:
+    """An older version's state of the same size does not (ROUND-025)."""
+    paths = [harness.models.states.paths(name, load("fedavgm", {}))[0] for name in ("old", "new")]
+    for path in paths:
+        path.write_bytes(bytes(100))
+    harness.performers._max_state_bytes = 10
+    harness.perform(Tidy((), (), 1e12, None, ("old", "new"), ("new",)))
+    assert [path.exists() for path in paths] == [False, True]
