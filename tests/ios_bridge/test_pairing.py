@@ -2,8 +2,9 @@
 
 from typing import Any
 
+from roost.agent.task import Phase
 from roost.chassis.core import DeadLettered, TimerFired
-from roost.chassis.effects import Publish
+from roost.chassis.effects import ClearTimer, Publish
 from roost.ios_bridge.core import handle, pairing
 from roost.ios_bridge.core.effects import Answer, Cut
 from roost.ios_bridge.core.events import (
@@ -16,6 +17,7 @@ from roost.ios_bridge.core.events import (
 )
 from roost.ios_bridge.core.state_changes import INVITE, LINK, PHONE, TASK
 from roost.protocol.phone.messages import InvitePhone, PhoneReportStatus
+from roost.protocol.task.proplet_requests import StopReason
 from roost.wire.refusal import MALFORMED
 
 from .world import SHA, notes, reported, start, stop, told, world
@@ -211,3 +213,16 @@ def test_a_phone_holds_so_many_tasks_and_no_more() -> None:
     assert made.phase("phone", "more") is None
     made.do(start("t0", attempt=2))
     assert isinstance(made.published[0], Publish)
+
+
+def test_finished_tasks_with_distant_deadlines_do_not_block_a_phone() -> None:
+    """The oldest finished task makes room, and an unfinished one stays (PHONE-030)."""
+    made = world("phone")
+    made.do(start("unfinished"))
+    for number in range(handle.MAX_HELD_TASKS):
+        decision = made.do(start(f"t{number}", remaining_s=86_400.0))
+        assert made.phase("phone", f"t{number}") is Phase.QUEUED
+        made.do(stop(f"t{number}", reason=StopReason.EXPIRED))
+    assert ClearTimer("deadline/phone/t0") in decision.effects
+    phases = [made.phase("phone", task_id) for task_id in ("unfinished", "t0", "t1")]
+    assert phases == [Phase.QUEUED, None, Phase.STOPPED]

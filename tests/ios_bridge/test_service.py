@@ -4,6 +4,7 @@ import hashlib
 import json
 import os
 import queue
+import random
 import signal
 import subprocess
 import sys
@@ -20,6 +21,8 @@ import pytest
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
+from roost.chassis.transfer.blobs import build_manifest, manifest_message
+from roost.chassis.transfer.server import BlobServer
 from roost.ios_bridge.simulator.phone import HEARTBEAT_S
 from roost.protocol.phone import topics as phones
 from roost.protocol.phone.messages import (
@@ -31,7 +34,7 @@ from roost.protocol.phone.messages import (
 )
 from roost.protocol.task import topics as tasks
 from roost.protocol.task.proplet_requests import StartTask, StopReason, StopTask
-from roost.protocol.task.request import TaskOutput, TaskSpec
+from roost.protocol.task.request import TaskInput, TaskOutput, TaskSpec
 
 from .conftest import DEADLINE_S, Bridge, Operator, pair
 
@@ -164,6 +167,28 @@ def test_a_task_on_a_phone(operator: Operator, bridge: Bridge) -> None:
         # Its connection breaks without a word: the broker publishes its last will.
         phone.mqtt._sock_close()
         operator.wait("proplets/phone-1/presence", lambda said: said["status"] == "asleep")
+
+
+def test_a_phone_gets_an_input_that_is_served_on_demand(
+    operator: Operator, bridge: Bridge, tmp_path: Path
+) -> None:
+    """The bridge requests it, and the phone downloads it over HTTP as usual (PHONE-041)."""
+    content, source = random.Random(1).randbytes(1_500_000), tmp_path / "input"
+    source.write_bytes(content)
+    manifest = build_manifest("op", source, on_demand=True, retained=False)
+    server = BlobServer(operator.session)
+    server.offer(manifest, source)
+    operator.session.publish(manifest_message("in/x", manifest, retain=True))
+    offer_image(operator)
+    spec = TaskSpec(image=f"blob:op/{SHA}", inputs=(TaskInput(name="x", topic="in/x"),))
+    with phone_of(operator, bridge) as phone:
+        start = StartTask(attempt=1, remaining_s=600.0, task=spec)
+        operator.publish(tasks.START.format(proplet_id="phone-1", task_id="t1"), start)
+        phone.say_state()
+        (file,) = phone.order(lambda order: "task" in order)["task"]["inputs"]
+        url = f"{phone.url}/models/{file['sha256']}"
+        assert httpx.get(url, auth=phone.auth, timeout=DEADLINE_S).content == content
+    server.withdraw(manifest)
 
 
 def test_a_phone_stays_on_its_own_topics(operator: Operator, bridge: Bridge) -> None:

@@ -190,6 +190,21 @@ def test_concurrent_fetches_of_one_blob_do_not_interfere(link: Link, tmp_path: P
 
     with ThreadPoolExecutor(3) as pool:
         assert list(pool.map(fetch, "abc")) == [CONTENT] * 3
+    assert len({request.stream for request in link.requests()}) == 3
+
+
+def test_a_client_reuses_its_stream_and_shares_it_with_no_other(link: Link) -> None:
+    """A resumed download thus removes the subscription that a killed one left (BLOB-021)."""
+
+    def fetch_stream() -> str:
+        link.fetch()
+        return link.requests()[-1].stream
+
+    first = fetch_stream()
+    assert fetch_stream() == first
+    link.reader = link.broker.session()
+    link.reader.start()
+    assert fetch_stream() != first
 
 
 def test_pieces_fit_the_brokers_packet_limit(link: Link) -> None:

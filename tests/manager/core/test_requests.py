@@ -5,6 +5,7 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
+from roost.manager.core.states import KNOWN_PROPLET
 from roost.manager.core.task.effects import START_EXPIRY_S, STATE_RETENTION_S, STOP_EXPIRY_S
 from roost.protocol.task.request import TaskRequest
 
@@ -251,6 +252,30 @@ def test_outputs_are_deleted_before_the_deadline(world: World) -> None:
     assert world.take("/stop") == world.take("/resend") == []
     assert world.state("t")["state"] == "succeeded"
     assert world.shown()["refusals"] == {"outputs_gone": 1}
+
+
+def test_a_missed_discard_is_repeated_when_the_proplet_returns(world: World) -> None:
+    """Only for a discarded task that its own proplet still serves (TASK-097)."""
+    world.presence("p")
+    for task_id in ("discarded", "wanted"):
+        world.launch(task_id, proplet="p", deadline_s=86_400)
+        world.report("p", task_id, 1, "succeeded")
+    world.presence("p", "offline")
+    world.receive("tasks/discarded/discard")
+    world.wait(STOP_EXPIRY_S + 1)
+    world.take("/stop")
+    world.presence("other", serving=["discarded"])
+    world.presence("p", serving=["discarded", "wanted", "unknown"])
+    expired = {"v": 1, "attempt": 1, "reason": "expired"}
+    assert world.bodies("/stop") == [("proplets/p/tasks/discarded/stop", expired)]
+
+
+def test_served_outputs_are_not_part_of_a_proplets_record(world: World) -> None:
+    """They change with every task, and would go stale while the proplet is offline."""
+    world.presence("p")
+    record = world.get(KNOWN_PROPLET, "p")
+    world.presence("p", serving=["t"])
+    assert world.get(KNOWN_PROPLET, "p") == record
 
 
 def test_a_launch_that_lacks_a_field_is_named(world: World) -> None:

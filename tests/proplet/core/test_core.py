@@ -1,6 +1,7 @@
 """Many tasks: run slots, presence, the connection."""
 
 import json
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -356,11 +357,11 @@ def test_a_proplet_holds_so_many_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_full_proplet_forgets_its_oldest_finished_task(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Finished tasks with distant deadlines never block new ones (TASK-240)."""
+    """A newer one keeps its outputs, even if its deadline is nearer (TASK-240)."""
     monkeypatch.setattr(handle, "MAX_HELD_TASKS", 3)
     made = world(slots=3)
     for number in (1, 2, 3):
-        made.do(start(f"t{number}", at=float(number)))
+        made.do(replace(start(f"t{number}", at=float(number)), remaining_s=1000.0 / number))
     for task_id in ("t3", "t2"):
         made.do(GuestEnded(4.0, task_id, 1, DONE))
         made.do(StopRequested(5.0, task_id, 1, StopReason.RECORDED))
@@ -368,6 +369,9 @@ def test_a_full_proplet_forgets_its_oldest_finished_task(monkeypatch: pytest.Mon
     assert set(made.phases()) == {"t1", "t3", "t4"}
     assert of(decision, Discard) == [Discard("t2", 2)]
     assert ClearTimer("deadline/t2") in decision.effects
+    made.do(StopRequested(7.0, "never-started", 1, StopReason.CANCELLED))  # Exceeds the limit.
+    made.do(start("t5", at=8.0))
+    assert set(made.phases()) == {"t1", "t4", "t5"}
 
 
 def test_presence_lists_the_memory_limits_that_the_owner_set() -> None:

@@ -56,7 +56,7 @@ class SimSession:
             point: Called before whatever a crash may fall into.
             guard: Calls what handles a message, and sees to it when that is killed.
         """
-        self.name = name
+        self.name = self.client_id = name
         self._hub, self._broker, self._rng, self._will = hub, broker, rng, will
         self._point, self._guard, self._resends = point, guard, resends
         self._filters: dict[str, tuple[Handler, Option]] = {}

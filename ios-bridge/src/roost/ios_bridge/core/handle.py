@@ -4,9 +4,15 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from roost.agent.events import RetryDue, StartRequested, timer_to_event
+from roost.agent.events import (
+    DEADLINE_TIMER,
+    DeadlinePassed,
+    RetryDue,
+    StartRequested,
+    timer_to_event,
+)
 from roost.agent.reports import reject_at_capacity
-from roost.agent.task import AgentIdentity
+from roost.agent.task import AgentIdentity, find_oldest_finished
 from roost.chassis.core import (
     Connected,
     DeadLettered,
@@ -16,7 +22,7 @@ from roost.chassis.core import (
     StateView,
     TimerFired,
 )
-from roost.chassis.effects import Publish, note
+from roost.chassis.effects import ClearTimer, Publish, note
 from roost.ios_bridge.core import pairing, phone_handlers
 from roost.ios_bridge.core.effects import SERVICE_EFFECTS
 from roost.ios_bridge.core.events import (
@@ -126,7 +132,7 @@ class BridgeCore:
             changes.send(note("event.ignored", "debug", "unknown_phone", what=name))
         elif type(event) in _PHONES:
             _PHONES[type(event)](changes, event)
-        elif isinstance(event, StartRequested) and self._full(event, changes):
+        elif isinstance(event, StartRequested) and not self._make_room(event, changes):
             message = (
                 f"phone {event.device} already has {MAX_HELD_TASKS} tasks; wait for some to finish"
             )
@@ -161,9 +167,16 @@ class BridgeCore:
             changes.mark_dirty(device)
 
     @staticmethod
-    def _full(event: StartRequested, changes: Changes) -> bool:
-        known = changes.held(event.device, event.task_id) is not None
-        return not known and len(changes.tasks(event.device)) >= MAX_HELD_TASKS
+    def _make_room(event: StartRequested, changes: Changes) -> bool:
+        """Return whether a task fits, forgetting the phone's oldest finished task if necessary."""
+        tasks = changes.tasks(event.device)
+        if len(tasks) < MAX_HELD_TASKS or changes.held(event.device, event.task_id) is not None:
+            return True
+        if (oldest := find_oldest_finished(tasks)) is None:
+            return False
+        changes.step(DeadlinePassed(event.at, oldest.task_id, device=event.device))
+        changes.send(ClearTimer(oldest.timer_key(DEADLINE_TIMER)))
+        return True
 
     @staticmethod
     def _publish_phones(at: float, changes: Changes) -> None:

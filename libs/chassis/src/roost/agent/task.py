@@ -1,5 +1,6 @@
 """The state that an agent keeps for a task until the task's deadline."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import StrEnum
 
@@ -104,3 +105,8 @@ class AgentIdentity:
 def task_key(device: str, task_id: str) -> str:
     """Return the key that identifies a task within one agent."""
     return f"{device}/{task_id}" if device else task_id
+
+
+def find_oldest_finished(tasks: Iterable[HeldTask]) -> HeldTask | None:
+    """Return the task that a full agent forgets, of tasks in arrival order; None if none may go."""
+    return next((held for held in tasks if not held.phase.is_listed), None)

@@ -35,6 +35,7 @@ class SessionPort(Protocol):
     on_connected: Callable[[int], None]
     on_disconnected: Callable[[], None]
     on_fatal: Callable[[str], None]
+    client_id: str
     max_packet_bytes: int | None
     generation: int
 

@@ -83,7 +83,7 @@ class BlobRequest(Message):
     """A reader's request for a range of a blob that is served on demand."""
 
     digest: Sha256 = Field(description="the manifest's `sha256` if present, otherwise its `blake3`")
-    stream: str = Field(pattern=f"^{_STREAM}$", description="random id of the reader's download")
+    stream: str = Field(pattern=f"^{_STREAM}$", description="unique id of the reader's download")
     offset: int = Field(ge=0, le=MAX_BLOB_BYTES, description="first byte, counted from 0")
     length: int = Field(ge=1, le=MAX_PIECE_BYTES, description="number of bytes")
 

@@ -15,7 +15,7 @@ from roost.agent.events import (
 )
 from roost.agent.lifecycle import report_running
 from roost.agent.reports import reject_at_capacity
-from roost.agent.task import AgentIdentity, HeldTask, Phase
+from roost.agent.task import AgentIdentity, HeldTask, Phase, find_oldest_finished
 from roost.chassis.core import (
     Connected,
     DeadLettered,
@@ -193,12 +193,10 @@ class PropletCore:
             self._step(event, changes)
 
     def _make_room(self, at: float, changes: Changes) -> None:
-        """If this proplet is full, forget the finished task whose deadline is nearest."""
-        tasks = changes.all(TASK)
-        if len(tasks) < MAX_HELD_TASKS:
-            return
-        finished = (held for held in tasks.values() if not held.phase.is_listed)
-        if (oldest := min(finished, key=lambda held: held.deadline, default=None)) is not None:
+        """While this proplet is full, forget its oldest finished task (TASK-240)."""
+        while len(tasks := changes.all(TASK)) >= MAX_HELD_TASKS:
+            if (oldest := find_oldest_finished(tasks.values())) is None:
+                return
             self._step(DeadlinePassed(at, oldest.task_id), changes)
             changes.emit(ClearTimer(oldest.timer_key(DEADLINE_TIMER)))
 

@@ -55,6 +55,7 @@ class Session(SessionBase):
     """An MQTT 5 connection that reconnects automatically.
 
     Attributes:
+        client_id: The MQTT client ID, without the topic prefix.
         fault: The fatal broker fault, or None if there is none.
         on_refused: Called with the reason when the broker refuses the connection, which is then
             retried. If None, a refusal is fatal unless it is transient.
@@ -89,7 +90,7 @@ class Session(SessionBase):
         super().__init__(self._send_subscribe, self._send_unsubscribe)
         self._prefix = settings.topic_prefix
         self._settings = settings
-        self._client_id = client_id
+        self.client_id = client_id
         self._clean, self._expiry_s = clean, 0 if clean else expiry_s
         self._resends, self._clock = resends, clock
         self._log = get_logger(client_id=client_id)
@@ -118,7 +119,7 @@ class Session(SessionBase):
 
     def _make_client(self, rng: random.Random, will: Publish | None) -> Client:
         username = self._settings.username
-        client = make_client(self._settings, self._client_id, username=username, will=will)
+        client = make_client(self._settings, self.client_id, username=username, will=will)
         client.resends = self._resends
         client.reconnect_delay_set(
             rng.uniform(*MIN_BACKOFF_S),  # type: ignore[arg-type] # seconds; fractions work

@@ -1,8 +1,11 @@
 """The reader's side of an on-demand transfer: requesting a blob piece by piece (BLOB-020 ff.)."""
 
-import secrets
+import hashlib
+import itertools
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from roost.chassis.effects import Publish
@@ -31,6 +34,27 @@ _MIN_PIECE_BYTES: Final = 8192
 _PROBE_BYTES: Final = 4096
 _MAX_BUFFERED_PIECES: Final = 4096
 
+_streams_in_use: set[str] = set()
+_streams_lock = threading.Lock()
+
+
+@contextmanager
+def _reserve_stream(client_id: str, blob: str) -> Iterator[str]:
+    """Yield a stream id that no other running download uses, even under the same reader name.
+
+    The id is the same after a restart. A killed process leaves its subscription in the broker's
+    session, and the resumed download then removes it.
+    """
+    names = (f"{client_id} {blob} {n}".encode() for n in itertools.count())
+    streams = (hashlib.sha256(name).hexdigest()[:16] for name in names)
+    with _streams_lock:
+        stream = next(stream for stream in streams if stream not in _streams_in_use)
+        _streams_in_use.add(stream)
+    try:
+        yield stream
+    finally:
+        _streams_in_use.remove(stream)
+
 
 class PieceRequester:
     """One download of a blob from its owner.
@@ -48,12 +72,9 @@ class PieceRequester:
             manifest: The blob's manifest.
             offset: The first byte to download.
         """
-        self._session, self._manifest = session, manifest
-        self._stream = secrets.token_hex(8)  # Readers may share a name.
+        self._session, self._reader, self._manifest = session, reader, manifest
+        self._stream = ""
         self._request_topic = BLOB_REQUEST.format(reader=reader, owner=manifest.owner)
-        self._piece_topic = BLOB_PIECE.format(
-            owner=manifest.owner, sha256=manifest.digest, reader=reader, stream=self._stream
-        )
         self.offset = self._requested = offset
         self._probe_end: int | None = None
         self._generation = session.generation
@@ -70,8 +91,7 @@ class PieceRequester:
             BrokerRejectedError: If the broker does not allow this reader to send requests.
         """
         window = Window(time.monotonic())
-        self._session.subscribe(self._piece_topic, self._receive, retained=False, queued=False)
-        try:
+        with self._subscription():
             while self.offset < self._manifest.size:
                 piece = self._await_piece(window, deadline)
                 self.offset += len(piece)
@@ -80,8 +100,22 @@ class PieceRequester:
                 if self.offset == self._probe_end:  # It overtook the earlier requests: lost.
                     self._requested = self.offset
                 yield piece
-        finally:
-            self._session.unsubscribe(self._piece_topic)
+
+    @contextmanager
+    def _subscription(self) -> Iterator[None]:
+        manifest = self._manifest
+        with _reserve_stream(self._session.client_id, manifest.name) as self._stream:
+            topic = BLOB_PIECE.format(
+                owner=manifest.owner,
+                sha256=manifest.digest,
+                reader=self._reader,
+                stream=self._stream,
+            )
+            self._session.subscribe(topic, self._receive, retained=False, queued=False)
+            try:
+                yield
+            finally:
+                self._session.unsubscribe(topic)
 
     def _await_piece(self, window: Window, deadline: ProgressDeadline) -> memoryview:
         retry_s, retry_at = RETRY_S, time.monotonic() + RETRY_S

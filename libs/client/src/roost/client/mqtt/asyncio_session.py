@@ -71,7 +71,7 @@ class AsyncioSession(SessionBase):
             TLSConfigError: If a certificate or key file is unusable.
         """
         super().__init__(self._subscribe, self._unsubscribe)
-        self._settings, self._client_id, self._loop = settings, client_id, loop
+        self._settings, self.client_id, self._loop = settings, client_id, loop
         self._prefix = settings.topic_prefix
         self._tls = tls_context(settings) if settings.tls else None
         if self._tls is not None:  # aiomqtt would verify the address, not the site's name
@@ -170,7 +170,7 @@ class AsyncioSession(SessionBase):
             settings.port,
             username=settings.username,
             password=settings.password and settings.password.get_secret_value(),
-            identifier=self._prefix + self._client_id,
+            identifier=self._prefix + self.client_id,
             protocol=aiomqtt.ProtocolVersion.V5,
             clean_start=True,
             keepalive=settings.keepalive_s,

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final
 
 from roost.chassis.effects import SetTimer, note
@@ -474,7 +474,16 @@ def _reconcile_attempts(changes: ManagerChanges, presence: Presence, at: float) 
         (*entry, _unwanted(changes.task(entry[0]), proplet_id, entry[1])) for entry in held.items()
     )
     unwanted = ((id_, attempt, reason) for id_, attempt, reason in judged if reason is not None)
-    _stop_some(changes, proplet_id, unwanted)
+    _stop_some(changes, proplet_id, chain(unwanted, _missed_discards(changes, presence, at)))
+
+
+def _missed_discards(
+    changes: ManagerChanges, presence: Presence, at: float
+) -> Iterator[tuple[str, int, StopReason]]:
+    """Yield the attempts whose outputs a proplet still serves although they were discarded."""
+    for task in map(changes.task, presence.serving or ()):
+        if task and task.proplet == presence.proplet_id and at >= task.deadline_at:
+            yield task.id, task.number, StopReason.EXPIRED
 
 
 def _unwanted(task: Task | None, proplet_id: str, attempt: int) -> StopReason | None:

@@ -241,8 +241,9 @@ def _offline(card: Presence) -> Presence:
 
 
 def _without_tasks(card: Presence) -> Presence:
-    """Return a presence without its list of running tasks, which changes constantly."""
-    return card.model_copy(update={"running": ()}) if card.running else card
+    """Return a presence without its lists of running and served tasks, which change constantly."""
+    has_tasks = card.running or card.serving
+    return card.model_copy(update={"running": (), "serving": None}) if has_tasks else card
 
 
 def _store(changes: ManagerChanges, after: KnownProplet, before: KnownProplet | None) -> None:
