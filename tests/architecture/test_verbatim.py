@@ -64,6 +64,8 @@ def message_of(rule: LaunchRule) -> dict[str, Any]:
     for name in message:
         if "image" in name:
             message[name] = f"oci://registry.test/guest@sha256:{0:064x}"
+        elif name == "on_demand":
+            message[name] = True
     if rule.for_each:
         message[rule.for_each] = ["proplet-1", "proplet-2"]
     return message

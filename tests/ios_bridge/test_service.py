@@ -170,13 +170,16 @@ def test_a_task_on_a_phone(operator: Operator, bridge: Bridge) -> None:
 
 
 def test_a_phone_gets_an_input_that_is_served_on_demand(
-    operator: Operator, bridge: Bridge, tmp_path: Path
+    operator: Operator, bridge: Bridge, broker: Any, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     """The bridge requests it, and the phone downloads it over HTTP as usual (PHONE-041)."""
     content, source = random.Random(1).randbytes(1_500_000), tmp_path / "input"
     source.write_bytes(content)
     manifest = build_manifest("op", source, on_demand=True, retained=False)
-    server = BlobServer(operator.session)
+    owner = Operator(broker.url).session
+    request.addfinalizer(owner.stop)
+    owner.unsubscribe("#")  # Its handler would take the requests.
+    server = BlobServer(owner)
     server.offer(manifest, source)
     operator.session.publish(manifest_message("in/x", manifest, retain=True))
     offer_image(operator)
