@@ -108,7 +108,7 @@ class UnacknowledgedSession(MemorySession):
     """A session whose publishes wait in a queue for the test to acknowledge them."""
 
     def __init__(self, broker: MemoryBroker) -> None:
-        super().__init__(broker, "unacknowledged")
+        super().__init__(broker)
         self.pending: queue.SimpleQueue[tuple[Publish, PublishCallback]] = queue.SimpleQueue()
 
     def publish(self, message: Publish, done: PublishCallback | None = None) -> None:

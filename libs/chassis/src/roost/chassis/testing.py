@@ -35,7 +35,7 @@ class MemoryBroker:
 
     def session(self) -> "MemorySession":
         """Return a new client; ``start`` connects it."""
-        session = MemorySession(self, f"client-{len(self._sessions)}")
+        session = MemorySession(self)
         self._sessions.append(session)
         return session
 
@@ -63,8 +63,8 @@ class _Unacknowledged:
 class MemorySession:
     """A session on a MemoryBroker. ``drop`` simulates a lost connection; ``start`` reconnects."""
 
-    def __init__(self, broker: MemoryBroker, client_id: str) -> None:
-        self._broker, self.client_id = broker, client_id
+    def __init__(self, broker: MemoryBroker) -> None:
+        self._broker, self.client_id = broker, f"client-{id(self)}"
         self._filters: dict[str, _Subscription] = {}
         self._earlier: dict[str, _Subscription] = {}
         self._mids = itertools.count(1)
