@@ -59,6 +59,8 @@ from roost.protocol.round.tensorfile import UPDATE_DTYPES, read_layout, view, wi
 from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import RejectedError
 
+from .world import CoreHarness
+
 JSON = b'{"w":[1.0,2.0],"b":0.5,"version":3,"parent":2,"publish_id":"r","name":"m"}'
 BINARY = encode_safetensors(
     {"w": np.ones(2, "<f4")}, {"version": "3", "parent": "2", "publish_id": "r", "name": "m"}
@@ -609,3 +611,12 @@ def test_other_starts_ask_for_no_copy(bench: Bench) -> None:
     )  # fmt: skip
     for payload in (start.encode(), b"{"):
         assert bench.decode(ReceivedMessage("fl/rounds/start", payload), 5.0) is None
+
+
+def test_the_index_counts_the_parameters_of_a_large_model(tmp_path: Path) -> None:
+    """The size of a masked input follows from them, not from the file's size (ROUND-125)."""
+    bench, world = Bench(tmp_path), CoreHarness()
+    tensors = {"a": np.zeros((2000, 2000), "<f2"), "b": np.zeros(5, "<f8")}
+    assert bench.publish(LARGE).parameters is None
+    world.happen(bench.publish(encode_safetensors(tensors, {"name": "m"})))
+    assert world.index.models["m"].versions[0].parameters == 4_000_005

@@ -1,14 +1,22 @@
 """Sums of large masked inputs: on-demand transfers and disk use."""
 
 import itertools
+import threading
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 from roost.chassis.errors import FetchTimeoutError
+from roost.chassis.runner.effect_execution import ThreadExecutor
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.protocol.task.sums import PartHead
-from roost.sum_server.adapters.masked_input_downloader import MaskedInputDownloader
+from roost.sum_server.adapters.masked_input_downloader import (
+    MAX_DOWNLOADS,
+    WORKERS,
+    MaskedInputDownloader,
+)
 from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
 from roost.sum_server.core import handle
 from roost.sum_server.core.effects import Add, CancelFetches, FetchPart, SendTotal
@@ -18,6 +26,7 @@ from roost.wire.blob import CHUNK_BYTES, Manifest
 
 from .core_harness import SUM, CoreHarness
 
+DEADLINE_S = 10.0
 CONTENT = PartHead(plan="a" * 64, count=1, boxes=(), checks="").encode() + b"\n" + bytes(4)
 FETCH = FetchPart(
     SUM, "p1", Manifest(owner="p1", sha256="b" * 64, size=len(CONTENT), chunk_bytes=CHUNK_BYTES)
@@ -100,3 +109,33 @@ def test_a_partial_file_is_kept_until_its_sum_closes(
     downloader.cancel(CancelFetches(SUM))
     assert is_cancelled()
     fetcher.partials.discard.assert_called_once_with(FETCH.manifest)
+
+
+def test_cancelling_does_not_wait_for_queued_downloads(
+    downloader: MaskedInputDownloader, fetcher: Mock
+) -> None:
+    """A sum can close while many slow devices are still sending (SUM-055)."""
+    is_cancelled, finished = threading.Event(), threading.Semaphore(0)
+
+    def stall(*_args: object) -> None:
+        is_cancelled.wait(2 * DEADLINE_S)
+        raise FetchTimeoutError("cancelled")
+
+    def cancel() -> None:
+        downloader.cancel(CancelFetches(SUM))
+        is_cancelled.set()
+
+    fetcher.fetch_blob.side_effect = stall
+    executor = ThreadExecutor(WORKERS)
+    fetches = [replace(FETCH, device=f"p{number}") for number in range(40)]
+    for fetch in fetches:
+        executor.submit(fetch.lane, partial(downloader.fetch, fetch))
+        executor.submit(fetch.lane, finished.release)
+    executor.submit(CancelFetches.lane, cancel)
+    try:
+        assert is_cancelled.wait(DEADLINE_S)
+        assert all(finished.acquire(timeout=DEADLINE_S) for _ in fetches)
+    finally:
+        is_cancelled.set()
+        executor.close()
+    assert fetcher.fetch_blob.call_count <= MAX_DOWNLOADS

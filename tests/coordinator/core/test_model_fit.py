@@ -27,6 +27,7 @@ SCRIPT = "program:llm"
 SHIPPED = Limits(out_mb=321, auto=True)
 CURRENT = DeviceLimits(memory_mb=16_384, scales_limits=True)
 RELEASED = replace(CURRENT, scales_limits=False)
+PHONE = replace(CURRENT, output_mb=64)
 LIMITED = replace(CURRENT, program_memory_mb={"llm": 1000})
 RUNS_SCRIPT: dict[str, Any] = {"runtimes": ("program",), "programs": ("llm",)}
 OWNER_LIMIT = (
@@ -88,24 +89,35 @@ def test_compression_and_evaluation_need_less(
 
 
 @pytest.mark.parametrize(
-    ("size_mb", "image", "device", "disk_mb", "expected"),
+    ("size_mb", "parameter_bytes", "image", "device", "disk_mb", "expected"),
     [
-        (2000, SCRIPT, CURRENT, 16_000, None),
-        (2000, SCRIPT, CURRENT, 15_000, "needs 16,000 MiB of free disk space"),
-        (300, SCRIPT, RELEASED, None, None),
-        (400, SCRIPT, RELEASED, None, "at least 400 MiB, but with the device's earlier release"),
-        (100, IMAGE, RELEASED, None, "with secure aggregation, an update has at least 400 MiB"),
-        (1100, IMAGE, CURRENT, None, "guest's output is limited to 4,096 MiB"),
-        (20, IMAGE, replace(CURRENT, output_mb=64), None, "64 MiB; raise ROOST_OUTPUT_MAX_MB"),
+        (2000, 4, SCRIPT, CURRENT, 4000, None),
+        (2000, 4, SCRIPT, CURRENT, 3999, "needs 4,000 MiB of free disk space"),
+        (2000, 2, SCRIPT, CURRENT, 7999, "needs 8,000 MiB of free disk space"),
+        (300, 4, SCRIPT, RELEASED, None, None),
+        (400, 4, SCRIPT, RELEASED, None, "at least 400 MiB, but with the device's earlier release"),
+        (100, 4, IMAGE, RELEASED, None, None),
+        (200, 2, IMAGE, RELEASED, None, "with secure aggregation, an update has at least 400 MiB"),
+        (2100, 2, IMAGE, CURRENT, None, "guest's output is limited to 4,096 MiB"),
+        (60, 4, IMAGE, PHONE, None, None),
+        (120, 8, IMAGE, PHONE, None, None),
+        (120, None, IMAGE, PHONE, None, None),
+        (140, None, IMAGE, PHONE, None, "64 MiB; raise ROOST_OUTPUT_MAX_MB"),
     ],
 )
-def test_secure_aggregation_needs_room_for_the_masked_input(
-    size_mb: int, image: str, device: DeviceLimits, disk_mb: int | None, expected: str | None
+def test_secure_aggregation_needs_room_for_the_compact_encoding(
+    size_mb: int,
+    parameter_bytes: int | None,
+    image: str,
+    device: DeviceLimits,
+    disk_mb: int | None,
+    expected: str | None,
 ) -> None:
-    """It is four times as large as a plain update (ROUND-125)."""
+    """It has 4 bytes per parameter, and earlier releases write nothing else (ROUND-125)."""
     usual = {"round_id": "r", "model_uri": BASE, "task_wasm_image": image, "k_of_n": 3}
     start = RoundStart.model_validate({**usual, "participants": tuple("abc"), "update_type": "sum"})
-    model = version(0).model_copy(update={"size": size_mb * MIB})
+    parameters = parameter_bytes and size_mb * MIB // parameter_bytes
+    model = version(0).model_copy(update={"size": size_mb * MIB, "parameters": parameters})
     needs = ModelNeeds.of(start, model, {"fl/rounds/start": SHIPPED})
     assert needs is not None
     problem = find_fit_problem(needs, [image], device, disk_mb)

@@ -18,7 +18,7 @@ from roost.protocol.round.secure_aggregation_extension import (
 from roost.protocol.task.state import TaskStatus
 from roost.wire.blob import Manifest
 
-from tests.coordinator.world import World
+from tests.coordinator.world import World, version
 
 WHO = ("a", "b", "c", "d")
 
@@ -249,3 +249,22 @@ def test_at_least_is_not_suggested_if_the_sum_would_be_too_small():
     world.task("d", TaskStatus.EXPIRED)
     world.pass_time(200)
     assert "--at-least" not in world.outcome().message
+
+
+@pytest.mark.parametrize(
+    ("wait_s", "expected"), [(469, RoundStatus.COMPLETED), (471, RoundStatus.FAILED)]
+)
+def test_a_large_total_gets_more_time_after_the_sum_closes(
+    wait_s: float, expected: RoundStatus
+) -> None:
+    """A straggler keeps the sum open until the timeout; 100 MB add 400 s to 70 s (UPDATE-017)."""
+    world = World(versions=[version(0).model_copy(update={"size": 10**8})])
+    options = {"on_timeout": OnTimeout.AGGREGATE, "min_updates": 3}
+    world.open(who=WHO, k=4, update_type=UpdateType.SUM, **options)
+    for who in WHO[:3]:
+        world.task(who, TaskStatus.SUCCEEDED)
+    world.task("d", TaskStatus.RUNNING)
+    world.pass_time(60 + wait_s)
+    end(world, ("d",))
+    total(world)
+    assert world.outcome().outcome is expected

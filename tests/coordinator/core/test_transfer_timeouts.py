@@ -99,7 +99,7 @@ def test_the_timeout_without_progress(size: int, fields: dict[str, int], timeout
 def test_default_fields_cover_a_slow_link_and_leave_sums_fixed() -> None:
     """2 GB take 800 s each way at 20 Mbit/s (ROUND-120)."""
     assert default_timeout_fields(2 * GB) == {"timeout_s": 3900, "deadline_s": 86_400}
-    assert default_timeout_fields(2 * GB, is_summed=True) == {"timeout_s": 7140}
+    assert default_timeout_fields(2 * GB, is_summed=True) == {"timeout_s": 11_100}
     assert default_timeout_fields(MB) == {"timeout_s": 300}
     assert default_timeout_fields(10**12) == {"timeout_s": 604_800, "deadline_s": 604_800}
 

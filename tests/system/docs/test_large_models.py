@@ -73,3 +73,11 @@ def test_pushed_checkpoint_is_trained_and_pulled() -> None:
         run_block("train")
     assert_trained()
     run_block("load")
+
+
+@pytest.mark.thorough
+def test_secure_aggregation_keeps_bf16() -> None:
+    """The masked inputs exceed 8 MB, so they are sent on demand (SUM-055)."""
+    command = "roost try train.py smollm2 --devices 3 --rounds 1 --update-type sum -o tuned"
+    subprocess.run(command.split(), timeout=280, check=True)
+    assert_trained()

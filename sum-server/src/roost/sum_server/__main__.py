@@ -2,7 +2,6 @@
 
 import itertools
 import sys
-from typing import Final
 
 from roost.chassis.import_gc import gc_paused_for_imports
 
@@ -10,7 +9,7 @@ with gc_paused_for_imports():
     from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
     from roost.chassis.transfer.file_publisher import FilePublisher
     from roost.chassis.transfer.transport import MqttTransport
-    from roost.sum_server.adapters.masked_input_downloader import MaskedInputDownloader
+    from roost.sum_server.adapters.masked_input_downloader import WORKERS, MaskedInputDownloader
     from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
     from roost.sum_server.adapters.message_decoding import SUBSCRIPTIONS, Decoder
     from roost.sum_server.adapters.totals import BLOB_LIST, OWNER, TotalStore
@@ -25,9 +24,6 @@ with gc_paused_for_imports():
     )
     from roost.sum_server.core.handle import SumServerCore
     from roost.sum_server.settings import SumServerSettings
-
-_WORKERS: Final = 12
-"""Concurrent effects: the downloads of eight devices leave enough for adding and cancelling."""
 
 
 def build(settings: SumServerSettings, context: ServiceContext) -> ServiceComponents:
@@ -61,7 +57,7 @@ def build(settings: SumServerSettings, context: ServiceContext) -> ServiceCompon
             DropTotal: lambda effect: adding.drop(effect.sum_id),
             Tidy: tidy,
         },
-        workers=_WORKERS,
+        workers=WORKERS,
         before_commit=files.unsynced.sync_all,
     )
 

@@ -26,8 +26,13 @@ from roost.wire.topic import matches
 
 _MIB: Final = 1024 * 1024
 _QUANTIZATION_RATIO: Final = 4
-_MASKED_RATIO: Final = 4
-"""A masked input has at least 16 bytes per parameter, which is four times a float32 model."""
+_COMPACT_BYTES: Final = 4
+"""The size of a parameter in the smallest masked input.
+
+Earlier guests and scripts write only this encoding, as do all under a binding without
+`SUM_DEVICES`. Neither a request nor a presence shows whether a device will write a larger one.
+"""
+_FLOAT64_BYTES: Final = 8
 _UPGRADE: Final = "upgrade Roost there with `roost proplet update`"
 _AUTO: Final = "add `auto = true` to `limits` in your copy of federated-learning.toml"
 _USE_SCRIPT: Final = "train it with a script (--program)"
@@ -73,7 +78,7 @@ class ModelNeeds:
         download_mb: The size of the file that a device downloads, which may be quantized.
         update_mb: The size of an update, or 0 if it is compressed or the round only evaluates.
         task_limits: The limits that the workload binding gives a task, or None if unknown.
-        is_summed: Whether the round uses secure aggregation, whose updates are larger.
+        is_summed: Whether the round uses secure aggregation, whose updates are masked inputs.
     """
 
     model_mb: int
@@ -96,13 +101,17 @@ class ModelNeeds:
             return None
         size_mb, is_evaluation = version.size // _MIB, isinstance(request, EvaluationStart)
         is_quantized = unquantized_topic(request.model_uri) != request.model_uri
-        is_full = request.update_type in (None, UpdateType.F32, UpdateType.SUM)
+        is_summed = request.update_type == UpdateType.SUM
+        update_mb = size_mb if request.update_type in (None, UpdateType.F32) else 0
+        if is_summed:
+            parameters = version.parameters or version.size // _FLOAT64_BYTES
+            update_mb = parameters * _COMPACT_BYTES // _MIB
         return cls(
             size_mb,
             size_mb // _QUANTIZATION_RATIO if is_quantized else size_mb,
-            size_mb if is_full and not is_evaluation else 0,
+            0 if is_evaluation else update_mb,
             limits_by_topic.get((ROUND_EVALUATE if is_evaluation else ROUND_START).template),
-            request.update_type == UpdateType.SUM,
+            is_summed,
         )
 
 
@@ -157,10 +166,7 @@ def _check_image(
     disk = _Limit(disk_free_mb, "the device has only", "free some disk space there")
     update, update_mb, disk_mb = "an update has {:,} MiB", needs.update_mb, needs.download_mb
     if needs.is_summed:
-        # A script of an earlier release writes only the compact encoding.
-        is_compact = image.startswith(PROGRAM_SCHEME) and not device.scales_limits
         update = "with secure aggregation, an update has at least {:,} MiB"
-        update_mb *= 1 if is_compact else _MASKED_RATIO
         disk_mb = max(disk_mb, 2 * update_mb)  # The device masks one file into another.
     checks = (
         ("the model needs at least {:,} MiB of memory", needs.model_mb, _memory_limits),

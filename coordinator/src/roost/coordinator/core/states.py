@@ -22,7 +22,7 @@ from roost.protocol.round.messages import (
     UpdateType,
 )
 from roost.protocol.round.privacy import DpSgd, Mechanisms, Spent
-from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model
+from roost.protocol.round.timeouts import DEFAULT_DEADLINE_S, is_large_model, total_time_s
 
 _UNMASK_TIMEOUT_S: Final = 70.0
 
@@ -286,7 +286,10 @@ class Round:
     def deadline(self) -> float:
         """The time at which the round times out, in epoch seconds."""
         policy = self.policy
-        return self.started_at + policy.timeout_s + self.extension_s + policy.unmask_timeout_s
+        extra_s = self.extension_s + policy.unmask_timeout_s
+        if policy.is_summed and self.base is not None and not self.is_evaluation:
+            extra_s += total_time_s(self.base.size)
+        return self.started_at + policy.timeout_s + extra_s
 
     @property
     def has_large_model(self) -> bool:

@@ -1,5 +1,6 @@
 """Atomic storage of model files, which are moved into place only after they are durable."""
 
+import math
 import os
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +16,7 @@ from roost.protocol.round.model_label import ModelLabel, read_label
 from roost.protocol.round.quantization import iter_quantized
 from roost.protocol.round.refusals import BAD_MODEL
 from roost.protocol.round.tensorfile import Buffer, check_file, digest_file, read_layout
+from roost.protocol.round.timeouts import is_large_model
 from roost.wire.blob import Manifest
 from roost.wire.refusal import RejectedError
 
@@ -80,6 +82,7 @@ class ModelFiles:
             synced = [self._syncing.submit(sync, target) for target in (path, self._incoming)]
             with map_readonly(path) as content:
                 form, label, tensor_digest = _parse_submission(content, trusted=trusted)
+                parameters = _count_parameters(content)
             file = _complete_digests(path, manifest)
             for future in synced:
                 future.result()
@@ -88,7 +91,15 @@ class ModelFiles:
             raise
         self._examined.add(path.name)
         return ModelSubmitted(
-            at, path.name, label, tensor_digest, file.digest, file.size, form.value, file.blake3
+            at,
+            path.name,
+            label,
+            tensor_digest,
+            file.digest,
+            file.size,
+            form.value,
+            file.blake3,
+            parameters,
         )
 
     def release(self, version: Version) -> None:
@@ -225,6 +236,13 @@ def _matches(path: Path, manifest: Manifest) -> bool:
         for block in read_blocks(file):
             verifier.update(block)
     return verifier.matches()
+
+
+def _count_parameters(content: Buffer) -> int | None:
+    """Return the number of parameters of a large safetensors model, or None for other models."""
+    if not is_large_model(len(content)) or is_json(content):
+        return None
+    return sum(math.prod(entry.shape) for entry in read_layout(content).entries)
 
 
 def _parse_submission(

@@ -22,6 +22,7 @@ class ModelSubmitted(Event):
         size: The file size in bytes.
         form: The file format: json or safetensors.
         blake3: The BLAKE3 digest of the file, if known.
+        parameters: The number of parameters of a large safetensors model, otherwise None.
     """
 
     file: str
@@ -31,6 +32,7 @@ class ModelSubmitted(Event):
     size: int
     form: str
     blake3: str | None = None
+    parameters: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -104,6 +104,7 @@ def _entry(version: Version) -> ModelVersion:
         measured_by=version.measured_by,
         architecture=version.architecture,
         privacy=version.privacy,
+        parameters=version.parameters,
     )
 
 
@@ -120,4 +121,5 @@ def _version_from_entry(name: str, entry: ModelVersion) -> Version:
         publish_id=entry.publish_id,
         released=True,
         privacy=entry.privacy,
+        parameters=entry.parameters,
     )

@@ -90,6 +90,7 @@ def build_version(event: ModelSubmitted) -> Version:
         architecture=label.architecture,
         file=event.file,
         privacy=label.dp_spent,
+        parameters=event.parameters,
         blake3=event.blake3,
         is_legacy=False,
     )

@@ -46,6 +46,7 @@ class Version:
         quantized: The manifest of its quantized copy, once that has been created.
         is_legacy: Whether it was stored by a release that retained all chunks and had no disk
             limit. Such a version is never evicted to save space.
+        parameters: The number of parameters of a large safetensors model, if known.
     """
 
     name: str
@@ -70,6 +71,7 @@ class Version:
     blake3: str | None = None
     quantized: Manifest | None = None
     is_legacy: bool = True
+    parameters: int | None = None
 
     @property
     def manifest(self) -> Manifest:

@@ -1,5 +1,6 @@
 """Downloading large masked inputs, with resumption and cancellation (SUM-055)."""
 
+import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -14,6 +15,12 @@ from roost.sum_server.core.effects import CancelFetches, FetchPart
 from roost.sum_server.core.events import MaskedInputSaved
 from roost.wire.refusal import RejectedError
 
+MAX_DOWNLOADS: Final = 8
+WORKERS: Final = MAX_SUM_DEVICES + MAX_DOWNLOADS
+"""The most effect threads, which start as needed.
+
+Each device of a sum may occupy one, so that cancelling and adding never queue behind downloads.
+"""
 _STALL_TIMEOUT_S: Final = 30.0
 
 
@@ -29,6 +36,7 @@ class MaskedInputDownloader:
     ) -> None:
         """Create the handlers. They may run concurrently for different devices."""
         self._fetcher, self._blobs, self._files, self._clock = fetcher, blobs, files, clock
+        self._slots = threading.Semaphore(MAX_DOWNLOADS)
         self._closed_sums: deque[str] = deque(maxlen=MAX_SUM_DEVICES)
         self._saved: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
         self._interrupted: deque[FetchPart] = deque(maxlen=MAX_SUM_DEVICES)
@@ -36,6 +44,13 @@ class MaskedInputDownloader:
     def fetch(self, effect: FetchPart) -> Iterable[Any]:
         """Download a masked input once, although a device offers it until the download ends."""
         if effect in self._saved.copy():
+            return ()
+        with self._slots:
+            return self._download(effect)
+
+    def _download(self, effect: FetchPart) -> Iterable[Any]:
+        if effect.sum_id in self._closed_sums:
+            self._fetcher.partials.discard(effect.manifest)
             return ()
         path = self._files.temporary()
         fetcher = self._fetcher.until(lambda: effect.sum_id in self._closed_sums)

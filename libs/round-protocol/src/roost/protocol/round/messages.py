@@ -457,6 +457,9 @@ class ModelVersion(MessagePart):
     )
     architecture: str | None = None
     privacy: Spent | None = Field(default=None, description=_PRIVACY_DESCRIPTION)
+    parameters: Count | None = Field(
+        default=None, description="number of parameters of a large safetensors model, if known"
+    )
 
     @property
     def mechanisms(self) -> Mechanisms | None:

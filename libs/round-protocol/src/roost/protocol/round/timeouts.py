@@ -13,7 +13,8 @@ SMALL_MODEL_BYTES: Final = 8_000_000
 """Up to this size, a model's transfers are too short to affect a round's timeout."""
 _LINK_BYTES_PER_S: Final = 2_500_000  # 20 Mbit/s
 _WORK_BYTES_PER_S: Final = 1_000_000  # loading, training and saving the model
-_MASKED_SIZE_FACTOR: Final = 5
+_MASKED_SIZE_FACTOR: Final = 10
+"""A masked input has up to 20 bytes per parameter, and a 16-bit model has 2."""
 _DEADLINE_FACTOR: Final = 4
 _MINUTE_S: Final = 60
 
@@ -26,6 +27,11 @@ def is_large_model(size: int) -> bool:
 def transfer_time_s(size: int) -> float:
     """Return the seconds allowed for transferring `size` bytes in one direction."""
     return size / _LINK_BYTES_PER_S
+
+
+def total_time_s(size: int) -> float:
+    """Return the seconds allowed to add and send a secure sum for a model of `size` bytes."""
+    return transfer_time_s(size * _MASKED_SIZE_FACTOR) if is_large_model(size) else 0.0
 
 
 def default_timeout_s(
