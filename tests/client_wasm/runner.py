@@ -170,10 +170,10 @@ def json_model(layer: Layer, **more: Any) -> bytes:
     return json.dumps({**parameters, "version": 0, **more}).encode()
 
 
-def layers_of(parameters: bytes | Mapping[str, Any]) -> tuple[Layer, ...]:
+def layers_of(parameters: bytes | memoryview | Mapping[str, Any]) -> tuple[Layer, ...]:
     """Parameters of an update, in either form, as the reference has them."""
-    if isinstance(parameters, bytes):
-        tensors = safetensors.numpy.load(parameters)
+    if isinstance(parameters, bytes | memoryview):
+        tensors = safetensors.numpy.load(bytes(parameters))
         return tuple(
             Layer(
                 tensors[f"layers.{i}.weight"].astype(np.float64),

@@ -12,7 +12,7 @@ from roost.wire.topic import Topic, covers, find_filter_error, matches, overlaps
 
 ALL = (*task_topics.TOPICS, *round_topics.TOPICS, *blob.TOPICS)
 NAMES = (
-    *("client", "task_id", "proplet_id", "round_id", "owner"),
+    *("client", "task_id", "proplet_id", "round_id", "owner", "reader", "stream"),
     *("sha256", "n", "name", "version", "experiment_id", "survey_id", "schedule_id", "sum_id"),
 )
 
@@ -36,10 +36,8 @@ def test_format_refuses_what_is_no_id(bad: str) -> None:
 
 def test_no_topic_belongs_to_two_rows() -> None:
     """A topic that arrives has one meaning."""
-    samples = {
-        row: row.format(**{name: "a" * 64 if name == "sha256" else "7" for name in NAMES})
-        for row in ALL
-    }
+    fields = {**dict.fromkeys(NAMES, "7"), "sha256": "a" * 64, "stream": "b" * 16}
+    samples = {row: row.format(**fields) for row in ALL}
     for row, topic in samples.items():
         assert [other for other in ALL if other.match(topic) is not None] == [row]
         assert matches(row.filter, topic)

@@ -163,9 +163,8 @@ def test_others_states_are_read(harness: AdapterHarness) -> None:
     assert said(harness, "proplets/p-1/presence") == PropletPresenceCleared(5.0, "p-1")
     for status, offline in (("online", False), ("asleep", False), ("offline", True)):
         card = json.dumps({"proplet_id": "p-1", "status": status, "boot_id": "b"}).encode()
-        seen = PropletPresenceReceived(
-            5.0, "p-1", offline, PropletCapabilities(asleep=status == "asleep")
-        )
+        capabilities = PropletCapabilities(asleep=status == "asleep", needs_retained_chunks=True)
+        seen = PropletPresenceReceived(5.0, "p-1", offline, capabilities)
         assert said(harness, "proplets/p-1/presence", card, retain=True) == seen
     state = {
         "task_id": "e:0001:p-1",
