@@ -82,6 +82,7 @@ nav:
           - guides/training/checkpoints.md
           - guides/training/tuning.md
           - guides/training/fine-tuning.md
+          - guides/training/large-models.md
           - guides/training/inference.md
           - guides/training/tracking.md
       - Privacy:
@@ -117,6 +118,7 @@ nav:
           - guides/operations/backup.md
           - guides/operations/upgrading.md
           - guides/operations/sizing.md
+          - guides/operations/model-storage.md
           - guides/operations/troubleshooting.md
       - guides/python-client.md
       - Examples: repository/examples/README.md
@@ -151,6 +153,7 @@ nav:
       - repository/specs/phone.md
       - repository/specs/guest.md
       - repository/specs/graph.md
+      - repository/specs/checkpoints.md
       - repository/specs/private-sums.md
       - repository/specs/joining.md
       - repository/specs/api.md

@@ -1,5 +1,6 @@
 """A proplet of the last release trains a model that is otherwise only served on demand."""
 
+import json
 import os
 import subprocess
 import sys
@@ -9,34 +10,27 @@ from pathlib import Path
 
 import pytest
 from roost.cli.simulation.digits_data import partition_digits
+from roost.client import NotFound, connect
 from roost.client.models import find_version
 from roost.client.mqtt.connection import BrokerConnection
+from roost.client.requests.defaults import default_image
+from roost.protocol.round.messages import RoundComplete
+from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_EVALUATE, ROUND_START
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
+from roost.wire.topic import Topic
 
 from tests.support.cli import Roost, roost, up
 from tests.support.ports import free_port
+from tests.support.releases import export_release
 
 __all__ = ["roost"]
 pytestmark = [
     pytest.mark.system,
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is missing"),
 ]
-RELEASE = "d25cc5a"
-SOURCES = ("protocol/src", "chassis/src", "proplet/src")
 MANIFESTS = "blobs/model-server/+/manifest"
-
-
-@pytest.fixture
-def released_path(tmp_path: Path) -> str:
-    """Export the release's proplet, and return the PYTHONPATH that selects it."""
-    archive = tmp_path / "release.tar"
-    command = ["git", "archive", "-o", str(archive), RELEASE, *SOURCES]
-    if subprocess.run(command, cwd=Path(__file__).parents[2], check=False).returncode:
-        pytest.skip(f"SKIPPED LOUDLY: this checkout lacks commit {RELEASE}")
-    subprocess.run(["tar", "-xf", str(archive), "-C", str(tmp_path)], check=True)
-    return os.pathsep.join(str(tmp_path / source) for source in SOURCES)
 
 
 @contextmanager
@@ -74,10 +68,40 @@ def await_cleared(connection: BrokerConnection, url: str) -> None:
         connection.await_message(lambda message: not message.payload, 60.0, "not cleared")
 
 
+def peak_retained(connection: BrokerConnection, blobs: int) -> int:
+    """Wait until this many blobs were retained and cleared, and return the most at one time."""
+    held, seen, peak = set[str](), set[str](), 0
+    while held or len(seen) < blobs:
+        message = connection.await_message(lambda _: True, 60.0, f"still retained: {held}")
+        (held.add if message.payload else held.discard)(message.topic)
+        seen.add(message.topic)
+        peak = max(peak, len(held))
+    return peak
+
+
+def run_plain_round(url: str, start: Topic, model_uri: str) -> str:
+    """Request a round on the released proplet as `mosquitto_pub` would, and return its outcome."""
+    round_id = start.template.rpartition("/")[2]
+    request = {
+        "round_id": round_id,
+        "model_uri": model_uri,
+        "task_wasm_image": default_image(),
+        "participants": ["old"],
+        "k_of_n": 1,
+        "hyperparams": {"epochs": 1},
+    }
+    with BrokerConnection.connect(url) as connection:
+        connection.subscribe(ROUND_COMPLETE.format(round_id=round_id))
+        connection.publish(start.template, json.dumps(request).encode())
+        outcome = connection.await_message(lambda _: True, 60.0, f"no outcome of {round_id}")
+    return RoundComplete.decode(outcome.payload).outcome
+
+
 def test_a_released_proplet_trains_and_the_model_can_be_deleted(
-    roost: Roost, released_path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    roost: Roost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Chunks exist only while they are needed (MODEL-062, MODEL-063, MODEL-071, MODEL-073)."""
+    released_path = export_release(tmp_path, "protocol", "chassis", "proplet")
     monkeypatch.setenv("ROOST_RETAINED_MB", "0")
     state, devices = StateDir.at(tmp_path / "site"), StateDir.at(tmp_path / "devices")
     partition_digits(state, ["proplet-1"], 0)
@@ -99,7 +123,10 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         with released_proplet(url, devices, released_path):
             both = ["--participants", "proplet-1,old", "-k", 2, "--hyperparams", '{"epochs":1}']
             run("experiment", "start", "--rounds", 2, *both)
-        await_cleared(connection, url)
+            assert peak_retained(connection, blobs=2) == 1
+            for start in (ROUND_EVALUATE, ROUND_START):
+                assert run_plain_round(url, start, "fl/models/global_model_v2") == "completed"
+                assert peak_retained(connection, blobs=1) == 1
 
         sha256 = find_version(connection, "global_model", "2").sha256
         run("model", "retain", "2")
@@ -111,7 +138,12 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
         assert retained_topics(url) == [*"01234", "manifest"]
 
         assert "confirm with --yes" in roost("model", "delete", "global_model", *at).err
-        assert "latest version" in roost("model", "delete", "global_model", 2, "--yes", *at).err
+        assert "latest version" in roost("model", "delete", "global_model", 3, "--yes", *at).err
+        models = connect(url).models
+        assert models.retain(0, seconds=0).version == 0
+        assert models.delete("global_model", [1]) == 1
+        with pytest.raises(NotFound, match="has no version 1"):
+            models.delete("global_model", [1])
         assert "deleted 3 versions" in run("model", "delete", "global_model", "--yes")
         await_cleared(connection, url)
         run("model", "init", "--arch", "mlp", "--layers", "64,16,10")

@@ -119,6 +119,18 @@ def test_a_change_lost_in_rounding_causes_one_warning(
     assert capsys.readouterr().out == ""
 
 
+@pytest.mark.parametrize(("number", "warns"), [(1, True), (2, False)])
+def test_some_unchanged_bf16_tensors_are_reported_in_the_first_round_only(
+    torch: Any, tmp_path: Path, capsys: pytest.CaptureFixture[str], number: int, warns: bool
+) -> None:
+    """Normalization weights near 1 rarely move in bfloat16."""
+    module = torch.nn.Linear(3, 1).bfloat16()
+    module.weight.grad = torch.ones_like(module.weight)
+    base = {"weight": bf16(VALUES), "bias": np.zeros(1, BF16)}
+    add_in_round(ScriptTask(tmp_path / "t", base, number), module, 1e-4)
+    assert (BF16_HINT in capsys.readouterr().out) == warns
+
+
 @pytest.mark.parametrize("is_in_host_memory", [True, False], ids=["cpu", "accelerator"])
 @pytest.mark.parametrize("dtype", ["bfloat16", "float32", "float8_e4m3fn"])
 def test_a_strided_tensor_is_loaded_in_place(
@@ -144,6 +156,23 @@ def test_a_module_loads_entries_that_it_computes(torch: Any) -> None:
     )
     as_model(module).load({"bias": np.array([6], np.float32)})
     assert module.bias.tolist() == [3]
+
+
+@pytest.mark.filterwarnings("ignore:Sparse")
+def test_a_module_may_have_a_sparse_buffer(torch: Any, tmp_path: Path) -> None:
+    """A graph network stores its adjacency matrix like this."""
+    module = linear(torch, "float32")
+    module.register_buffer("adjacency", torch.eye(3).to_sparse(), persistent=False)
+    sent = add_in_round(ScriptTask(tmp_path / "t", {"weight": VALUES}), module, 1)
+    assert sent["weight"].to_array().tolist() == (VALUES + 1).tolist()
+
+
+def test_local_bf16_tensors_are_stored_as_float32(torch: Any, tmp_path: Path) -> None:
+    """An earlier release, to which a device may roll back, cannot read BF16."""
+    module = torch.nn.Linear(3, 1).bfloat16()
+    add_in_round(ScriptTask(tmp_path / "t", {"weight": VALUES}), module, 1, keep="bias")
+    stored = open_model(tmp_path / "device-1/m.safetensors")["bias"]
+    assert (stored.dtype, stored.to_array().tolist()) == (np.float32, module.bias.tolist())
 
 
 def test_a_checkpoint_restores_large_optimizer_state(torch: Any, tmp_path: Path) -> None:

@@ -19,8 +19,8 @@ from roost.protocol.round.messages import ExperimentStart, RoundStart, RoundStat
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
 from roost.protocol.round.timeouts import default_timeout_fields
 from roost.protocol.task.state import TaskStatus
-from roost.protocol.task.transfers import TransferDirection, TransferProgress
 from roost.wire.blob import Manifest
+from roost.wire.transfers import TransferDirection, TransferProgress
 
 from tests.coordinator.fleet import Fleet
 from tests.coordinator.world import BASE, IMAGE, sha, version
@@ -99,7 +99,7 @@ def test_the_timeout_without_progress(size: int, fields: dict[str, int], timeout
 def test_default_fields_cover_a_slow_link_and_leave_sums_fixed() -> None:
     """2 GB take 800 s each way at 20 Mbit/s (ROUND-120)."""
     assert default_timeout_fields(2 * GB) == {"timeout_s": 3900, "deadline_s": 86_400}
-    assert default_timeout_fields(2 * GB, is_summed=True) == {"timeout_s": 7140}
+    assert default_timeout_fields(2 * GB, is_summed=True) == {"timeout_s": 11_100}
     assert default_timeout_fields(MB) == {"timeout_s": 300}
     assert default_timeout_fields(10**12) == {"timeout_s": 604_800, "deadline_s": 604_800}
 
@@ -295,3 +295,16 @@ def test_an_experiment_passes_its_timeouts_to_training_and_evaluation(
     fleet.happen(ExperimentRequested(fleet.now, start, payload, sha(payload)))
     fleet.train("e:0001")
     assert [(sent.timeout_s, sent.deadline_s) for sent in fleet.starts.values()] == [expected] * 2
+
+
+def test_a_stragglers_update_is_discarded_only_once_it_is_too_stale() -> None:
+    """With asynchronous aggregation, the next round may still fetch it (ROUND-073)."""
+    fleet = fleet_with_model(1000)
+    fleet.begin(
+        participants=("a", "b"), k_of_n=1, at_least=None, rounds=4, max_staleness=1, deadline_s=900
+    )
+    fleet.task("a", TaskStatus.SUCCEEDED, "e:0001")
+    fleet.train("e:0001", "b")
+    assert not fleet.told("tasks/e:0001:a/discard")
+    fleet.train("e:0002", "b")
+    assert fleet.told("tasks/e:0001:a/discard")

@@ -15,7 +15,7 @@ from roost.train.errors import UsageError
 from roost.train.hugging_face import ADAPTER_CONFIG
 from roost.train.local_tensors import LocalTensors, local_tensors_folder
 from roost.train.model import Model
-from roost.train.model_files import read_metadata, write_model, write_update
+from roost.train.model_files import open_model, read_metadata, write_model, write_update
 from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
 from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
@@ -133,7 +133,7 @@ class Participation:
             raise UsageError(f"this device has no training data: samples={self._samples}")
         file = self._task.base
         assert file is not None
-        self._base = BaseModel.open(file, self._model)
+        self._base = BaseModel.match(open_model(file), self._model)
         base = self._base.tensors
         own = self._script_tensors()
         sent = shared_tensors(own, self._local_tensors)
@@ -272,11 +272,7 @@ class Participation:
         """
         learned = new.keys() - fixed
         if idle := [name for name in same if name in learned]:
-            names, cause = self._model.diagnose_unchanged(idle, is_whole=len(idle) == len(learned))
-            if any(new[name].dtype == BF16 for name in names):
-                cause += f". {BF16_HINT}"
-            if names:
-                warn(f"this round changed nothing in {format_names(names)}: {cause}")
+            self._warn_of_idle(new, idle, is_whole=len(idle) == len(learned))
         changed = {name: new[name] for name in learned.difference(same)}
         if is_rounded_away(self._base.tensors, changed) and self._sends_parameters:
             warn(ROUNDED_AWAY_MESSAGE)
@@ -286,6 +282,18 @@ class Participation:
                 "model: training restarts instead of continuing from the global model, so more "
                 "rounds will not help. Check whether the script loads a checkpoint in the block"
             )
+
+    def _warn_of_idle(self, new: Views, idle: list[str], *, is_whole: bool) -> None:
+        """Warn of the trainable tensors that were probably left unchanged by mistake."""
+        names, cause = self._model.diagnose_unchanged(idle, is_whole=is_whole)
+        if not is_whole and self._task.version > 0:
+            # A few BF16 tensors are unchanged in most rounds, so report them only in the first.
+            names = [name for name in names if new[name].dtype != BF16]
+        if any(new[name].dtype == BF16 for name in names):
+            # Only the first sentence fits, because a long warning is truncated.
+            cause = f"{cause.partition('. ')[0]}. {BF16_HINT}"
+        if names:
+            warn(f"this round changed nothing in {format_names(names)}: {cause}")
 
     def _write_update(
         self, header: Mapping[str, Any], metrics: Mapping[str, Any], new: Views, fixed: set[str]

@@ -64,7 +64,7 @@ class MemorySession:
     """A session on a MemoryBroker. ``drop`` simulates a lost connection; ``start`` reconnects."""
 
     def __init__(self, broker: MemoryBroker) -> None:
-        self._broker = broker
+        self._broker, self.client_id = broker, f"client-{id(self)}"
         self._filters: dict[str, _Subscription] = {}
         self._earlier: dict[str, _Subscription] = {}
         self._mids = itertools.count(1)

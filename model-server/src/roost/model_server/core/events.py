@@ -22,6 +22,7 @@ class ModelSubmitted(Event):
         size: The file size in bytes.
         form: The file format: json or safetensors.
         blake3: The BLAKE3 digest of the file, if known.
+        parameters: The number of parameters of a large safetensors model, otherwise None.
     """
 
     file: str
@@ -31,6 +32,7 @@ class ModelSubmitted(Event):
     size: int
     form: str
     blake3: str | None = None
+    parameters: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +69,15 @@ class VersionReleased(Event):
 
 @dataclass(frozen=True, slots=True)
 class VersionDamaged(Event):
-    """A version's file is missing or damaged, and the broker has no intact copy."""
+    """A version's file is missing or damaged, and the broker has no intact copy.
+
+    `file` is the version's incoming file, which distinguishes it from one that reuses its name.
+    """
 
     name: str
     version: int
     why: str
+    file: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,8 +52,6 @@ def retains_all(view: StateView) -> bool:
 
 def best_version(versions: list[Version]) -> Version | None:
     """Return the best version of a model, or None if none was evaluated."""
-    if not versions:
-        return None
     entries = tuple(map(_entry, versions))
     winner = ModelLine(latest=versions[-1].version, versions=entries).best
     return next((v for v in versions if winner and v.version == winner.version), None)
@@ -106,6 +104,7 @@ def _entry(version: Version) -> ModelVersion:
         measured_by=version.measured_by,
         architecture=version.architecture,
         privacy=version.privacy,
+        parameters=version.parameters,
     )
 
 
@@ -122,4 +121,5 @@ def _version_from_entry(name: str, entry: ModelVersion) -> Version:
         publish_id=entry.publish_id,
         released=True,
         privacy=entry.privacy,
+        parameters=entry.parameters,
     )

@@ -55,6 +55,8 @@ def _open(context: RoundContext) -> None:
     if (policy := context.round.policy).is_summed and policy.deadline_s is not None:
         # A sum closes at its tasks' deadline, which is later than the round's.
         context.emit(SetTimer(f"attend/{round_.round_id}", round_.started_at + policy.timeout_s))
+    if policy.is_summed and context.round.has_large_model:  # A large total gets more time.
+        context.emit(SetTimer(f"deadline/{round_.round_id}", context.round.deadline))
     privacy_accounting.record_spend(context)
     context.emit(ClearTimer(f"prepare/{round_.round_id}"))
     schedule_missing_data_check(context, context.at + FIRST_CHECK_S)
@@ -142,7 +144,8 @@ def _close(context: RoundContext) -> None:
         cancel_running_tasks(context)
         reject_held_updates(context)
         missing = context.participants_without_update()
-        if any(context.is_fetch_pending(proplet_id) for proplet_id, _ in missing):
+        awaits_total = context.secure_sum is not None and context.secure_sum.is_lost
+        if awaits_total or any(context.is_fetch_pending(proplet_id) for proplet_id, _ in missing):
             context.emit(CancelFetches(context.round.round_id))
 
 

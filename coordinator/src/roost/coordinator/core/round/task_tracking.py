@@ -6,7 +6,7 @@ from typing import Final
 from roost.chassis.effects import Publish, SetTimer
 from roost.coordinator.core.events import TaskStateChanged
 from roost.coordinator.core.external_state import TaskInfo
-from roost.coordinator.core.legacy_messages import mentions_divergence
+from roost.coordinator.core.legacy_messages import add_upgrade_hint, mentions_divergence
 from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.participants import Participant
 from roost.coordinator.core.round.context import RoundContext
@@ -53,11 +53,8 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
             # Its update may still be in transit. If it does not arrive, request a resend.
             schedule_missing_data_check_by(context, event.at + UPDATE_TRANSIT_S)
     elif participant.accepted is None and task.status.final:
-        record_failure(
-            context,
-            proplet_id,
-            task.failure_text if round_.failures < MAX_DETAILED_FAILURES else task.name,
-        )
+        reason = task.failure_text if round_.failures < MAX_DETAILED_FAILURES else task.name
+        record_failure(context, proplet_id, add_upgrade_hint(reason))
         context.update_participant(
             proplet_id, failed_by_numbers=mentions_divergence(task.failure_text)
         )
@@ -135,13 +132,19 @@ def release_updates(context: RoundContext, participants: Iterable[str]) -> None:
         participants: The participants from which nothing more is expected.
     """
     round_ = context.round
-    tasks = (task for proplet_id in participants if (task := context.task(proplet_id)))
     if _discards_at_end(round_):
-        succeeded = (task for task in tasks if task.status is TaskStatus.SUCCEEDED)
-        context.emit(*(_build_discard_request(task.task_id) for task in succeeded))
+        for proplet_id in participants:
+            discard_unneeded_update(context, proplet_id)
     elif not round_.is_evaluation and round_.base is not None and round_.base.size > INLINE_LIMIT:
-        task_ids = tuple(task.task_id for task in tasks)
-        context.changes.put("read", model_name(round_.model_uri), task_ids)
+        tasks = [task.task_id for proplet_id in participants if (task := context.task(proplet_id))]
+        context.changes.put("read", model_name(round_.model_uri), tuple(tasks))
+
+
+def discard_unneeded_update(context: RoundContext, proplet_id: str) -> None:
+    """Ask a device to delete its update for a finished round, unless it will soon expire."""
+    task = context.task(proplet_id)
+    if task is not None and task.status is TaskStatus.SUCCEEDED and _discards_at_end(context.round):
+        context.emit(_build_discard_request(task.task_id))
 
 
 def is_quorum_unreachable(round_: Round) -> bool:

@@ -3,7 +3,7 @@
 import math
 from typing import Final
 
-from roost.protocol.task.request import MAX_DEADLINE_S
+from roost.wire.message import MAX_SECONDS
 
 BASE_TIMEOUT_S: Final = 300.0
 """The default timeout of a round with a small model."""
@@ -13,7 +13,8 @@ SMALL_MODEL_BYTES: Final = 8_000_000
 """Up to this size, a model's transfers are too short to affect a round's timeout."""
 _LINK_BYTES_PER_S: Final = 2_500_000  # 20 Mbit/s
 _WORK_BYTES_PER_S: Final = 1_000_000  # loading, training and saving the model
-_MASKED_SIZE_FACTOR: Final = 5
+_MASKED_SIZE_FACTOR: Final = 10
+"""A masked input has up to 20 bytes per parameter, and a 16-bit model has 2."""
 _DEADLINE_FACTOR: Final = 4
 _MINUTE_S: Final = 60
 
@@ -26,6 +27,11 @@ def is_large_model(size: int) -> bool:
 def transfer_time_s(size: int) -> float:
     """Return the seconds allowed for transferring `size` bytes in one direction."""
     return size / _LINK_BYTES_PER_S
+
+
+def total_time_s(size: int) -> float:
+    """Return the seconds allowed to add and send a secure sum for a model of `size` bytes."""
+    return transfer_time_s(size * _MASKED_SIZE_FACTOR) if is_large_model(size) else 0.0
 
 
 def default_timeout_s(
@@ -42,7 +48,7 @@ def default_timeout_s(
         return base_s
     upload = size * (_MASKED_SIZE_FACTOR if is_summed else 1)
     extra_s = transfer_time_s(size + upload) + size / _WORK_BYTES_PER_S
-    return min(MAX_DEADLINE_S, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
+    return min(MAX_SECONDS, base_s + _MINUTE_S * math.ceil(extra_s / _MINUTE_S))
 
 
 def default_timeout_fields(
@@ -62,5 +68,5 @@ def default_timeout_fields(
         return {"timeout_s": min(timeout_s, deadline_s)}
     if is_summed or not is_large_model(size):
         return {"timeout_s": timeout_s}
-    deadline_s = min(MAX_DEADLINE_S, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
+    deadline_s = min(MAX_SECONDS, max(DEFAULT_DEADLINE_S, _DEADLINE_FACTOR * timeout_s))
     return {"timeout_s": timeout_s, "deadline_s": deadline_s}

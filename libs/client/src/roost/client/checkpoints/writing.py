@@ -1,0 +1,132 @@
+"""Writing a downloaded model as a Hugging Face directory that `from_pretrained` loads."""
+
+import json
+import shutil
+import stat
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from roost.chassis.files import open_atomic, sync, write_atomic
+from roost.client.checkpoints.adapter_names import to_file_name
+from roost.client.checkpoints.attachments import ADAPTER_CONFIG, BUFFERS
+from roost.client.checkpoints.model_file import map_file, map_model, write_model
+from roost.client.checkpoints.reading import ADAPTER_WEIGHTS, INDEX, WEIGHTS
+from roost.client.errors import RoostError, UsageError
+from roost.protocol.round.model import Model
+from roost.protocol.round.tensorfile import MAX_HEADER_BYTES
+from safetensors import SafetensorError, deserialize
+
+_WEIGHTS_SHARD: Final = "model-00001-of-00002.safetensors"
+_BUFFERS_SHARD: Final = "model-00002-of-00002.safetensors"
+
+
+def link_or_copy(source: Path, target: Path) -> None:
+    """Atomically replace `target` with a hard link to `source`, or with a copy of it."""
+    link = target.with_name(f".{target.name}.link")
+    link.unlink(missing_ok=True)
+    try:
+        link.hardlink_to(source)
+    except OSError:
+        with source.open("rb") as content, open_atomic(target) as out:
+            shutil.copyfileobj(content, out, 2**20)
+    else:
+        link.chmod(stat.S_IMODE(target.stat().st_mode) if target.exists() else _default_mode(link))
+        sync(link)
+        link.replace(target)
+        link.unlink(missing_ok=True)  # Renaming does nothing if both names are the same file.
+        sync(target.parent)
+
+
+def _default_mode(near: Path) -> int:
+    """Return the permissions of a new file. Reading the umask would change it for other threads."""
+    probe = near.with_name(f"{near.name}.mode")
+    probe.touch()
+    try:
+        return stat.S_IMODE(probe.stat().st_mode)
+    finally:
+        probe.unlink()
+
+
+def check_complete(model: Model, folder: Path) -> None:
+    """Check that a model without a configuration is not known to be part of a larger one.
+
+    `from_pretrained` would initialize the missing weights randomly.
+
+    Raises:
+        UsageError: If it lacks its frozen parameters, or tensors of the checkpoint in `folder`.
+    """
+    if "frozen" in model.metadata:
+        problem = "its frozen parameters (keep_frozen=True)"
+    elif missing := _stored_names(folder) - model.tensors.keys():
+        problem = f"{min(missing)!r}, which the checkpoint there has"
+    else:
+        return
+    raise UsageError(
+        f"cannot save the model in the directory {folder}: it lacks {problem}. Save it with "
+        "`-o FILE.safetensors`, and load that into the complete model with `fl.load`"
+    )
+
+
+def _stored_names(folder: Path) -> set[str]:
+    """Return the names of the tensors in a checkpoint directory; empty if it has no valid one."""
+    with suppress(OSError, ValueError, LookupError, TypeError):
+        if not (folder / WEIGHTS).exists():
+            return set(json.loads((folder / INDEX).read_bytes())["weight_map"])
+        content = map_file(folder / WEIGHTS)
+        length = min(int.from_bytes(content[:8], "little"), MAX_HEADER_BYTES)
+        return set(json.loads(bytes(content[8 : 8 + length]))) - {"__metadata__"}
+    return set()
+
+
+def write_directory(weights: Path, files: Mapping[str, bytes], folder: Path) -> None:
+    """Write a checkpoint directory. Files of the same names are replaced, and others stay.
+
+    Args:
+        weights: The model's safetensors file, which is hard-linked if possible.
+        files: The model's attachments by name.
+        folder: The directory, which is created if necessary.
+
+    Raises:
+        OSError: If the directory cannot be written.
+        RoostError: If the attached buffers are damaged.
+    """
+    model = stored = map_model(weights)
+    contents = dict(files)
+    buffers, name = contents.pop(BUFFERS, None), WEIGHTS
+    if ADAPTER_CONFIG in contents:
+        name = ADAPTER_WEIGHTS
+        model = replace(model, tensors={to_file_name(n): a for n, a in model.tensors.items()})
+    elif buffers is not None:  # A shard of their own saves copying the weights.
+        name = _WEIGHTS_SHARD
+        shards = dict.fromkeys(_tensor_names(buffers), _BUFFERS_SHARD)
+        shards |= dict.fromkeys(model.tensors, _WEIGHTS_SHARD)
+        size = len(buffers) + weights.stat().st_size
+        index = {"metadata": {"total_size": size}, "weight_map": shards}
+        contents |= {_BUFFERS_SHARD: buffers, INDEX: json.dumps(index, indent=2).encode()}
+    if "format" not in model.metadata:  # Versions of transformers before 5 require it.
+        model = replace(model, metadata={"format": "pt", **model.metadata})
+    folder.mkdir(parents=True, exist_ok=True)
+    if model is stored:
+        link_or_copy(weights, folder / name)
+    else:
+        with open_atomic(folder / name) as out:
+            write_model(out, model)
+    for file_name, content in contents.items():
+        write_atomic(folder / file_name, content)
+    # Files from an earlier checkpoint must not take precedence over this one.
+    stale = {WEIGHTS, INDEX, ADAPTER_CONFIG} if name != ADAPTER_WEIGHTS else set()
+    for file_name in stale - {name, *contents}:
+        (folder / file_name).unlink(missing_ok=True)
+
+
+def _tensor_names(content: bytes) -> list[str]:
+    try:
+        return sorted(name for name, _ in deserialize(content))  # type: ignore[no-untyped-call]
+    except SafetensorError as error:
+        raise RoostError(
+            f"cannot read the buffers attached to the model: {error}; download only the weights "
+            "with `-o FILE.safetensors`"
+        ) from error
