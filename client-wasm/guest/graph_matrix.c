@@ -125,6 +125,8 @@ void graph_multiply_add(float *c, matrix a, matrix b, size_t rows, size_t depth,
                      steps);
             }
             for (size_t i = 0; i < rows; i += PANEL_WIDTH) {
+                /* One product can take minutes. Small ones skip the cost of the call. */
+                if (steps == PANEL_DEPTH || first > 0) GUEST_MAY_STOP();
                 size_t height = smaller(PANEL_WIDTH, rows - i);
                 pack(a_panel, a, step, i, height, steps);
                 for (size_t j = 0; j < block; j += PANEL_WIDTH) {

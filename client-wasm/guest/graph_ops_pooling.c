@@ -1,6 +1,9 @@
 /* Max and average pooling over the last two axes, with fixed or adaptive windows. */
 #include "graph_operator.h"
 
+/* A pass with more work than this checks for cancellation after each line. */
+#define LONG_WORK 1e8
+
 /* The part of a window that lies inside the input, along one axis. */
 typedef struct {
     uint32_t first, count;
@@ -105,6 +108,7 @@ static void max_pool_forward(const graph_value *v, const graph_pass *pass) {
     saved_index *winners = (saved_index *)v->saved;
     float *y = v->data;
     for (size_t line = 0; line < p.planes * height; line++) {
+        if (v->work > LONG_WORK) GUEST_MAY_STOP();
         window row = p.rows[line % height];
         for (size_t j = 0, plane = line / height; j < width; j++) {
             size_t start = corner(&p, plane, row, p.columns[j]), winner = UINT32_MAX;
@@ -137,6 +141,7 @@ static void average(const graph_value *v, const graph_pass *pass, bool is_backwa
     const graph_value *x = v->in[0];
     size_t height = v->node->size[0], width = v->node->size[1];
     for (size_t line = 0, i = 0; line < p.planes * height; line++) {
+        if (v->work > LONG_WORK) GUEST_MAY_STOP();
         window row = p.rows[line % height];
         for (size_t j = 0, plane = line / height; j < width; j++, i++) {
             window column = p.columns[j];
