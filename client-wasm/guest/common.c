@@ -40,6 +40,13 @@ _Noreturn void fail_sensitive(const char *format, ...) {
     fail_with(EXIT_BAD_INPUT, format, args);
 }
 
+void fail_unless_private(const char *format, ...) {
+    if (is_redacting) return;
+    va_list args;
+    va_start(args, format);
+    fail_with(EXIT_BAD_INPUT, format, args);
+}
+
 void redact_sensitive_errors(bool redact) { is_redacting = redact; }
 
 size_t checked_mul(size_t a, size_t b, const char *what) {

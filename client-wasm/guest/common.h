@@ -35,10 +35,16 @@ enum exit_code {
 _Noreturn void fail(enum exit_code code, const char *format, ...)
     __attribute__((format(printf, 2, 3)));
 
-/* Like fail(EXIT_BAD_INPUT), for a message that reveals sample values or sample counts. */
+/* Like fail(EXIT_BAD_INPUT), for a message that reveals sample values or sample counts. A private
+ * task prints a generic message instead. */
 _Noreturn void fail_sensitive(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
-/* Makes fail_sensitive() print a generic message instead. Call it before reading any data. */
+/* Like fail_sensitive(), for a value that the model computed from a sample. In a private task it
+ * returns, and the caller substitutes a valid value: the model's author chooses the computation, so
+ * a failure would answer any question about a sample without noise. */
+void fail_unless_private(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/* Marks the task as private, for the two functions above. Call it before reading any data. */
 void redact_sensitive_errors(bool redact);
 
 /* Returns a * b. On overflow, fails with EXIT_RESOURCES and a message that names `what`. */

@@ -51,6 +51,7 @@ typedef struct {
     graph_shape input_shape, output_shape;
     size_t input_size, output_size, target_size;
     bool has_token_input; /* the inputs are integer ids */
+    size_t vocabulary; /* entries in the smallest table that the input indexes; at most 2^24 */
     enum graph_loss_kind loss;
     size_t classes; /* 0 unless the loss is GRAPH_CROSS_ENTROPY or GRAPH_NLL */
     int32_t ignore_index; /* the class label that the loss skips */

@@ -304,6 +304,15 @@ static graph_shape sample_shape(const graph_value *v) {
     return shape;
 }
 
+static size_t vocabulary_size(const graph *g, const graph_value *values) {
+    size_t size = 1 << 24;
+    for (const graph_value *v = values; v < values + g->node_count; v++) {
+        if (!is_operator(v->node, "lookup") || v->in[1]->node->storage != 0) continue;
+        size = smaller(size, v->in[0]->shape.sizes[v->node->axis]);
+    }
+    return size;
+}
+
 /* Derives the shapes in g->info from a batch of one sample. */
 static void describe_interface(graph *g) {
     graph_value *values = allocate(g->node_count, sizeof *values, "the graph");
@@ -313,6 +322,7 @@ static void describe_interface(graph *g) {
     info->input_shape = sample_shape(&values[0]);
     info->output_shape = sample_shape(output);
     info->input_size = values[0].count;
+    info->vocabulary = vocabulary_size(g, values);
     info->output_size = info->target_size = output->count;
     if (info->loss == GRAPH_CROSS_ENTROPY || info->loss == GRAPH_NLL) {
         graph_require(output, output->shape.rank > 1, "the loss needs an axis of classes");

@@ -38,16 +38,19 @@ static double clamped_log(double x) {
 
 static loss_term binary_term(const graph_info *info, float output, float target) {
     if (!(target >= 0 && target <= 1)) {
-        fail_sensitive("binary cross-entropy needs targets from 0 to 1, got %g", (double)target);
+        fail_unless_private("binary cross-entropy needs targets from 0 to 1, got %g",
+                            (double)target);
+        target = target > 1 ? 1 : 0;
     }
     double x = output, y = target;
     if (info->loss == GRAPH_BCE_WITH_LOGITS) {
         return (loss_term){real_softplus(output) - x * y, vec_sigmoid(splat(output))[0] - y};
     }
     if (x < 0 || x > 1) {
-        fail_sensitive("the loss bce needs outputs from 0 to 1, got %g; end the model with a "
-                       "sigmoid, or use bce_with_logits",
-                       x);
+        fail_unless_private("the loss bce needs outputs from 0 to 1, got %g; end the model with a "
+                            "sigmoid, or use bce_with_logits",
+                            x);
+        x = x > 1 ? 1 : 0;
     }
     double variance = x * (1 - x);
     return (loss_term){-y * clamped_log(x) - (1 - y) * clamped_log(1 - x),

@@ -113,9 +113,10 @@ static void lookup_plan(graph_value *v, size_t batch_size) {
 /* Indices are data, so both passes check them. */
 static size_t checked_index(const graph_value *v, float index, size_t length) {
     if (!(index >= 0 && index < (float)length) || index != (float)(size_t)index) {
-        fail_sensitive("token id or index %g is out of range: node %zu of the model accepts "
-                       "integers from 0 to %zu",
-                       (double)index, v->node->index, length - 1);
+        fail_unless_private("token id or index %g is out of range: node %zu of the model accepts "
+                            "integers from 0 to %zu",
+                            (double)index, v->node->index, length - 1);
+        return 0;
     }
     return (size_t)index;
 }

@@ -4,7 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
-enum { MAX_TOKEN = 1 << 24, SHAPE_TEXT = 24 * GRAPH_MAX_RANK };
+enum { SHAPE_TEXT = 24 * GRAPH_MAX_RANK };
 
 static const char hint[] = "save the samples as x.npy and their targets as y.npy with numpy.save";
 
@@ -45,7 +45,7 @@ static void check_shape(const npy *array, graph_shape expected, size_t size) {
                                 : "use a model that matches the data");
 }
 
-static void check_tokens(const npy *x, const hyperparams *h) {
+static void check_tokens(const graph_info *info, const npy *x, const hyperparams *h) {
     if (x->kind == 'f') {
         fail(EXIT_BAD_INPUT, "%s holds floats, but the model takes token ids; save them as integers",
              x->path);
@@ -56,15 +56,16 @@ static void check_tokens(const npy *x, const hyperparams *h) {
     }
     for (size_t i = 0; i < x->rows * x->columns; i++) {
         int64_t token = npy_integer(x, i);
-        if (token >= 0 && token < MAX_TOKEN) continue;
-        fail_sensitive("%s: sample %zu has the token id %lld; ids range from 0 to %d", x->path,
-                       i / x->columns, (long long)token, MAX_TOKEN - 1);
+        bool is_target = i % x->columns >= info->input_size;
+        if (is_target || (token >= 0 && (uint64_t)token < info->vocabulary)) continue;
+        fail_sensitive("%s: sample %zu has the token id %lld, but the model knows ids 0 to %zu",
+                       x->path, i / x->columns, (long long)token, info->vocabulary - 1);
     }
 }
 
 static dataset checked_samples(const graph_info *info, npy x, const hyperparams *h) {
     check_features(&x, x.columns);
-    if (info->has_token_input) check_tokens(&x, h);
+    if (info->has_token_input) check_tokens(info, &x, h);
     bool has_pixels = x.is_uint8 && !info->has_token_input && !h->has_scale;
     return unlabeled_dataset(x, has_pixels ? 1. / 255 : h->scale);
 }

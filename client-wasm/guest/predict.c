@@ -148,6 +148,7 @@ static void put_prediction(FILE *out, const graph_info *info, const dataset *dat
 void run_prediction(const char *argument) {
     size_t top = parse_top(argument);
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
+    if (h.is_private) fail(EXIT_BAD_INPUT, "predictions have no noise; remove \"dp_sgd\"");
     model *m = read_model(IN_DIR "/model");
     graph_info info = m->graph == NULL ? describe_mlp(m) : *graph_describe(m->graph);
     dataset data = load_samples(m, &info, &h);

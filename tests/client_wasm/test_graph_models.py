@@ -12,10 +12,11 @@ import pytest
 import safetensors.numpy
 from roost.client.errors import UsageError
 from roost.client.modeling.graph_models import check_graph_allows_dp
-from roost.coordinator.adapters.aggregation import aggregate_updates
+from roost.coordinator.adapters.aggregation import AggregationPlan, aggregate_updates
+from roost.coordinator.core.strategy_loader import strategy_class, strategy_names
 from roost.protocol.round.model import Model, encode_model, parse_model
 from roost.protocol.round.quantization import quantize_model
-from roost.protocol.round.secure_aggregation_total import read_total, total_to_deltas
+from roost.protocol.round.secure_aggregation_total import deltas_header, read_total, total_to_deltas
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.update import parse_update
 
@@ -77,6 +78,24 @@ def test_frozen_tensors_are_neither_trained_nor_sent(kind, error, tmp_path):
     assert (abs(flat(rounded, STATISTICS)) <= abs(flat(exact, STATISTICS)) + 2e-7).all()
 
 
+@pytest.mark.parametrize("name", strategy_names())
+def test_no_strategy_moves_frozen_tensors(name, tmp_path):
+    """GUEST-081, UPDATE-014. The files are whole messages, as large updates are spooled."""
+    base, result = tmp_path / "base", tmp_path / "result"
+    base.write_bytes(MODEL)
+    sent = [tmp_path / f"update{seed}" for seed in range(5)]
+    for seed, (path, kind) in enumerate(zip(sent, ("F32", "F16", "I8", "F32", "I8"), strict=True)):
+        path.write_bytes(run(changed({"seed": seed}, UPDATE_TYPE=kind)).files["update"])
+    strategy = strategy_class(name)()
+    states = [tmp_path / kind for kind in strategy.state]
+    plan = AggregationPlan(strategy, [{"steps": 15}] * 5, base, next_states=states)
+    aggregate_updates(sent, [41, 7, 13, 100, 3], read_layout(MODEL), result, plan, base)
+    model = parse_model(result.read_bytes())
+    np.testing.assert_array_equal(flat(model.tensors, FROZEN), flat(BASE, FROZEN))
+    assert (flat(model.tensors) != flat(BASE)).any()
+    assert model.metadata == parse_model(MODEL).metadata
+
+
 def test_top_k_carries_a_residual_but_sends_all_statistics(tmp_path):
     """GUEST-082."""
     job = replace(changed(UPDATE_TYPE="topk:0.1"), keep=tmp_path)
@@ -128,7 +147,9 @@ def test_a_resumed_run_gives_the_same_bytes(env, tmp_path):
 
 def test_a_secure_sum_input_holds_the_plain_update(tmp_path):
     total = run(changed(UPDATE_TYPE="sum", MAX_SAMPLES="1000")).files["total"]
-    summed = total_to_deltas(total, read_total(total).share, read_layout(MODEL).entries)
+    entries = read_layout(MODEL).entries
+    blocks = total_to_deltas(total, read_total(total).share, entries)
+    summed = b"".join([deltas_header(entries), *map(bytes, blocks)])
     summed, plain = safetensors.numpy.load(summed), deltas(JOB, tmp_path)
     np.testing.assert_allclose(flat(summed, BASE), flat(plain, BASE), atol=1e-6)
 
@@ -147,6 +168,42 @@ def test_dp_sgd_rejects_batch_norm_before_it_names_a_cost():
     assert_refused(run(replace(job, env=IDS)), "batch normalization")
     with pytest.raises(UsageError, match="batch normalization"):
         check_graph_allows_dp(parse_model(MODEL).metadata, "m")
+
+
+def lookup_model(kind, loss):
+    """Return a model that maps the inputs 0, 1 and 2 to the outputs 0.5, 2 and 0."""
+    nodes = [
+        {"op": "input", "shape": [[0, 1], 1]},
+        {"op": "tensor", "name": "table", "trained": True},
+        {"op": "lookup", "in": [1, 0], "axis": 0, "frozen_index": -1},
+    ]
+    graph = {"version": 1, "input": kind, "loss": loss, "ignore_index": -100, "nodes": nodes}
+    metadata = {"architecture": "graph", "graph": json.dumps(graph)}
+    return safetensors.numpy.save({"table": np.array([0.5, 2, 0], "f4")}, metadata)
+
+
+@pytest.mark.parametrize("mode", ["train", "evaluate"])
+@pytest.mark.parametrize(
+    ("loss", "value", "words"),
+    [("mse", 7, "out of range"), ("bce", 1, "outputs from"), ("bce_with_logits", 2, "targets")],
+)
+def test_a_computed_value_never_fails_a_private_task(mode, loss, value, words):
+    """A failure would reveal, without noise, whatever the graph computes (GUEST-089)."""
+    x = np.array([[0]] * 9 + [[value]], "f4")
+    job = Job(lookup_model("float", loss), {"train/x.npy": npy(x)}, argv=[mode])
+    assert_refused(run(job), words)
+    settings = {"dp_sgd": {**DP_SGD, "rate": 1}, "holdout": 0}
+    outcome = run(replace(job, hyperparams=settings, input="private_model"))
+    assert (outcome.code, outcome.stderr) == (0, "")
+
+
+def test_token_ids_are_checked_before_any_sample_is_drawn():
+    """GUEST-089."""
+    job = Job(lookup_model("token", "mse"), mount(np.array([[0], [3]]), np.zeros(2, "f4")))
+    assert_refused(run(job), "sample 1 has the token id 3", "ids 0 to 2")
+    settings = {"dp_sgd": {**DP_SGD, "rate": 0.001}, "holdout": 0}
+    private = replace(job, hyperparams=settings, input="private_model")
+    assert_refused(run(private), "withholds details")
 
 
 def test_too_little_memory_is_reported_before_the_first_step():
@@ -169,6 +226,7 @@ def test_too_little_memory_is_reported_before_the_first_step():
         (replace(JOB, model=MODEL.replace(b'"graph":', b'"other":')), ["has no graph"]),
         (replace(JOB, model=MODEL.replace(b'"head.bias":', b'"head\\"ias":')), ["quotes"]),
         (replace(JOB, argv=["predict", "0"]), ["from 1 to 100"]),
+        (replace(changed({"dp_sgd": DP_SGD}), argv=["predict"]), ["no noise"]),
     ],
 )
 def test_bad_input_is_named(job, words):

@@ -4,7 +4,9 @@ import json
 import re
 from pathlib import Path
 
+import numpy as np
 import pytest
+from roost.client import connect
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
@@ -39,3 +41,23 @@ def test_a_cnn_trains_on_guests_and_a_script_and_loads_back(tmp_path):
         assert list(map(int, re.findall(r'"class": ?(\d)', printed))) == classes, printed
         code, printed = user.types("roost experiment start --model cnn --epsilon 3")
         assert (code, "batch normalization" in printed) == (2, True), printed
+
+
+def test_a_module_from_python_keeps_its_frozen_layer(tmp_path):
+    """GUEST-081, GUEST-087."""
+    torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
+    frozen = torch.nn.Linear(64, 16).requires_grad_(requires_grad=False)
+    module = torch.nn.Sequential(frozen, torch.nn.Tanh(), torch.nn.Linear(16, 10))
+    user, state = Owner(tmp_path), StateDir.at(tmp_path / ".roost")
+    user.does("roost data digits --proplets 3")
+    with up(state, "--proplets", 3, "--port", free_port()):
+        models = connect(state=state.root).models
+        version = models.init_from_torch(module, torch.rand(4, 64), loss="cross_entropy", name="m")
+        assert (version.topic, version.architecture) == ("fl/models/m_v0", "graph")
+        for index, options in enumerate(("--strategy fedadam", "--update-type sum"), start=1):
+            before = models.pull(name="m").tensors
+            user.does(f"roost round start --id r{index} --model m {options} --wait")
+            user.does(f"roost round verify r{index}")
+            after = models.pull(name="m").tensors
+            np.testing.assert_array_equal(after["0.weight"], frozen.weight)
+            assert (after["2.weight"] != before["2.weight"]).any()

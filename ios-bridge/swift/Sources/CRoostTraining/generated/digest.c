@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "a65c70b14fa05ebbc56addf750ea100644dba79dbb07eff22fc20a58ae751e3c";
+    return "7d8cad39e11269bae489c5f10efa1c7e1ed7aaf90c559898aae77c2f7ad2a498";
 }

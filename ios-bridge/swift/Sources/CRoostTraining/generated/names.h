@@ -47,6 +47,7 @@
 #define evaluation_batch_size roost_training_evaluation_batch_size
 #define fail roost_training_fail
 #define fail_sensitive roost_training_fail_sensitive
+#define fail_unless_private roost_training_fail_unless_private
 #define find_category roost_training_find_category
 #define find_input roost_training_find_input
 #define find_text roost_training_find_text
