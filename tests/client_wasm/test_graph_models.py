@@ -16,7 +16,7 @@ from roost.coordinator.adapters.aggregation import AggregationPlan, aggregate_up
 from roost.coordinator.core.strategy_loader import strategy_class, strategy_names
 from roost.protocol.round.model import Model, encode_model, parse_model
 from roost.protocol.round.quantization import quantize_model
-from roost.protocol.round.secure_aggregation_total import deltas_header, read_total, total_to_deltas
+from roost.protocol.round.secure_aggregation_total import read_total, total_to_deltas
 from roost.protocol.round.tensorfile import read_layout
 from roost.protocol.round.update import parse_update
 
@@ -147,10 +147,8 @@ def test_a_resumed_run_gives_the_same_bytes(env, tmp_path):
 
 def test_a_secure_sum_input_holds_the_plain_update(tmp_path):
     total = run(changed(UPDATE_TYPE="sum", MAX_SAMPLES="1000")).files["total"]
-    entries = read_layout(MODEL).entries
-    blocks = total_to_deltas(total, read_total(total).share, entries)
-    summed = b"".join([deltas_header(entries), *map(bytes, blocks)])
-    summed, plain = safetensors.numpy.load(summed), deltas(JOB, tmp_path)
+    blocks = total_to_deltas(total, read_total(total).share, read_layout(MODEL).entries)
+    summed, plain = safetensors.numpy.load(b"".join(blocks)), deltas(JOB, tmp_path)
     np.testing.assert_allclose(flat(summed, BASE), flat(plain, BASE), atol=1e-6)
 
 

@@ -56,7 +56,7 @@ def test_a_module_from_python_keeps_its_frozen_layer(tmp_path):
         assert (version.topic, version.architecture) == ("fl/models/m_v0", "graph")
         for index, options in enumerate(("--strategy fedadam", "--update-type sum"), start=1):
             before = models.pull(name="m").tensors
-            user.does(f"roost round start --id r{index} --model m {options} --wait")
+            user.does(f"roost round start --id r{index} --model m {options}")
             user.does(f"roost round verify r{index}")
             after = models.pull(name="m").tensors
             np.testing.assert_array_equal(after["0.weight"], frozen.weight)
