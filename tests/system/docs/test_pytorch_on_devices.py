@@ -15,7 +15,7 @@ from tests.support.ports import free_port
 from .test_privacy_budgets import Owner
 from .test_readme import BLOCK
 
-pytestmark = [pytest.mark.system, pytest.mark.slow]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.extra]
 
 PAGE = (Path(__file__).parents[3] / "docs/guides/training/pytorch-on-devices.md").read_text("utf-8")
 NET, SCRIPT = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
@@ -55,9 +55,9 @@ def test_a_module_from_python_keeps_its_frozen_layer(tmp_path):
         version = models.init_from_torch(module, torch.rand(4, 64), loss="cross_entropy", name="m")
         assert (version.topic, version.architecture) == ("fl/models/m_v0", "graph")
         for index, options in enumerate(("--strategy fedadam", "--update-type sum"), start=1):
-            before = models.pull(name="m").tensors
+            before = models.pull(name="m")
             user.does(f"roost round start --id r{index} --model m {options}")
             user.does(f"roost round verify r{index}")
-            after = models.pull(name="m").tensors
+            after = models.pull(name="m")
             np.testing.assert_array_equal(after["0.weight"], frozen.weight)
             assert (after["2.weight"] != before["2.weight"]).any()
