@@ -84,7 +84,8 @@ def test_updates_and_residuals_have_the_released_bytes(tmp_path: Path, kind: str
                 base, trained, float(kind[5:]), residuals, fixed
             )
             stored |= {f"after.{name}": array for name, array in residuals.items()}
-            state = released.serialize(stored, {"uri": f"fl/models/m_v{number - 1}"})
+            origin = {"round_id": f"r-{number}", "publish_id": ""}  # released readers ignore these
+            state = released.serialize(stored, {"uri": f"fl/models/m_v{number - 1}", **origin})
             assert digest((tmp_path / "device-1/m.rest").read_bytes()) == digest(state)
         file = released.serialize(sent, {**metadata, "non_trainable": json.dumps(fixed)})
         assert digest(msgpack.unpackb(update)["update"]) == digest(file)

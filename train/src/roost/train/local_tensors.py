@@ -8,10 +8,12 @@ from pathlib import Path
 import numpy as np
 from roost.train.dtypes import BF16, widen
 from roost.train.errors import NonFiniteError
-from roost.train.model_files import open_model, write_model
-from roost.train.tensors import AnyTensors, Array, Tensor, as_tensor, as_views, to_arrays
+from roost.train.model_files import open_model, read_metadata, write_model
+from roost.train.tasks import experiment_of
+from roost.train.tensors import AnyTensors, Array, Tensor, Views, as_tensor, as_views, to_arrays
 
 _DEFAULT = "~/.local/state/roost/kept"
+_EXPERIMENT = "experiment"
 
 
 def local_tensors_folder(environ: Mapping[str, str]) -> Path:
@@ -25,9 +27,21 @@ class LocalTensors:
     Args:
         patterns: Shell-style patterns of their names.
         file: Where they are stored between runs of the script.
+        round_id: The id of this round.
+        is_first_version: Whether the round's model is version 0. Tensors from another experiment
+            are then ignored, because they belong to a deleted model or an abandoned run.
     """
 
-    def __init__(self, patterns: tuple[str, ...], file: Path) -> None:
+    def __init__(
+        self,
+        patterns: tuple[str, ...],
+        file: Path,
+        round_id: str = "",
+        *,
+        is_first_version: bool = False,
+    ) -> None:
+        self._experiment = experiment_of(round_id)
+        self._is_first_version = is_first_version
         self._patterns = patterns
         self._file = file
 
@@ -39,15 +53,26 @@ class LocalTensors:
         """Read the tensors that ``open`` returns into memory."""
         return to_arrays(self.open(own))
 
-    def open(self, own: AnyTensors) -> dict[str, Tensor]:
-        """Return the stored tensors that still match the script's model in name and shape."""
+    def open(self, own: AnyTensors, defaults: Views | None = None) -> dict[str, Tensor]:
+        """Return the stored tensors that still match the script's model in name and shape.
+
+        Args:
+            own: The script's tensors.
+            defaults: The values of local tensors that are not stored.
+        """
+        return {
+            name: tensor
+            for name, tensor in {**(defaults or {}), **self._open_stored()}.items()
+            if name in own and own[name].shape == tensor.shape
+        }
+
+    def _open_stored(self) -> Views:
         if not self._patterns or not self._file.exists():
             return {}
-        return {
-            name: array
-            for name, array in open_model(self._file).items()
-            if name in own and own[name].shape == array.shape
-        }
+        stored_by = read_metadata(self._file).get(_EXPERIMENT)  # earlier releases omitted it
+        if self._is_first_version and stored_by and stored_by != self._experiment:
+            return {}
+        return open_model(self._file)
 
     def check(self, own: AnyTensors) -> None:
         """Check the local tensors for NaN, which would persist through all later rounds.
@@ -75,4 +100,4 @@ class LocalTensors:
         }
         if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
-            write_model(self._file, local)
+            write_model(self._file, local, {_EXPERIMENT: self._experiment})

@@ -3,7 +3,9 @@
 import json
 import re
 import sys
+import time
 from collections.abc import Callable, Container, Mapping
+from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import Any
@@ -70,6 +72,7 @@ class Participation:
 
     Attributes:
         metrics: The latest value of each metric that the script logged.
+        initial_local: The values to load for device-local tensors that are not stored.
         folder: The folder for this device's state and temporary files.
     """
 
@@ -83,6 +86,7 @@ class Participation:
         non_trainable: tuple[str, ...] = (),
     ) -> None:
         self.metrics: dict[str, float] = {}
+        self.initial_local: Views = {}
         self._task = task
         self._model = model
         self._samples = int(samples)
@@ -91,8 +95,15 @@ class Participation:
         name = re.sub(r"_v[0-9]+$", "", self._uri.rpartition("/")[2])
         self.folder = folder = local_tensors_folder(environ) / (self._proplet_id or "device")
         self._non_trainable_patterns = non_trainable
-        self._local_tensors = LocalTensors(keep, folder / f"{name or 'model'}.safetensors")
-        self._residuals = ResidualStore(folder / f"{name or 'model'}.rest", self._uri)
+        self._local_tensors = LocalTensors(
+            keep,
+            folder / f"{name or 'model'}.safetensors",
+            self._round_id,
+            is_first_version=self._uri.endswith("_v0"),
+        )
+        self._residuals = ResidualStore(
+            folder / f"{name or 'model'}.rest", self._uri, self._round_id
+        )
         self._repeats = RepeatDetector(folder / f"{name or 'model'}.last", self._uri)
         self._base = BaseModel()
         self._classes = ""
@@ -106,6 +117,11 @@ class Participation:
     def shared_views(self) -> dict[str, Tensor]:
         """Return views of the model tensors that this device sends for aggregation."""
         return shared_tensors(self._script_tensors(), self._local_tensors)
+
+    def local_views(self) -> dict[str, Tensor]:
+        """Return views of the model tensors that stay on this device."""
+        views = self._script_tensors()
+        return {name: view for name, view in views.items() if self._local_tensors.has(name)}
 
     def submit_initial_model(self, fresh: AnyTensors) -> None:
         """Submit the script's untrained model as the first version of a new model.
@@ -147,7 +163,8 @@ class Participation:
         check_tied(base, self._model.tied(), self._uri)
         if made_with or ADAPTER_CONFIG not in metadata:  # a pushed adapter has no fingerprint
             check_frozen(made_with, frozen, self._uri, self._proplet_id)
-        local = self._local_tensors.open(own)
+        self._residuals = replace(self._residuals, publish_id=metadata.get("publish_id", ""))
+        local = self._local_tensors.open(own, self.initial_local)
         del own, sent  # they would keep replaced arrays alive
         self._model.assign({**local, **base})
         seed, version = self._task.settings.get("seed"), self._task.version
@@ -215,6 +232,7 @@ class Participation:
         if self._evaluation:
             metrics["base"] = self._evaluation
         scaled = self._base.to_stored(steps.scaled_views(base, new, fixed))
+        self._residuals.prune(time.time())
         if self._uses_secure_aggregation:
             self._write_total(checked_update(self._delta_base, scaled), trained)
         else:

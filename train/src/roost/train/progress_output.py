@@ -78,6 +78,10 @@ class ProgressStdout:
             self._send(self._last_report)
             self._file.flush()
 
+    def reset(self) -> None:
+        """Forget the previous task's warnings and last report."""
+        self._warnings, self._last_report = [], {}
+
     def count(self, counts: dict[str, int]) -> None:
         """Add counters to all progress, reporting them at most once a second; `{}` clears them."""
         self._counts, now = counts, time.monotonic()
@@ -142,6 +146,12 @@ def warn(text: str) -> None:
         _active_streams[-1].warn(text)
     else:
         print(text, flush=True)  # noqa: T201 - the script runs alone
+
+
+def reset_progress() -> None:
+    """Start the progress of a new task, without the previous task's warnings."""
+    if _active_streams:
+        _active_streams[-1].reset()
 
 
 def report_counters(counts: dict[str, int]) -> None:

@@ -22,6 +22,11 @@ from roost.train.privacy import DP_SGD, DpSgdSettings
 from roost.train.steps import StepBudget
 
 
+def experiment_of(round_id: str) -> str:
+    """Return the id of a round's experiment, or the round's own id if it is standalone."""
+    return round_id.partition(":")[0]
+
+
 @dataclass(frozen=True)
 class Task:
     """One task that the proplet gives to a training script.

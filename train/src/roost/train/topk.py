@@ -4,6 +4,7 @@ import math
 import os
 import re
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from roost.train.errors import InvalidModelError
 from roost.train.model_files import open_model, read_metadata, write_model
 from roost.train.quantization import MAX_INT8, ROUNDING_MARGIN, to_int8
 from roost.train.stored_tensors import TensorSpool
+from roost.train.tasks import experiment_of
 from roost.train.tensors import (
     BLOCK_SIZE,
     AnyTensors,
@@ -28,10 +30,16 @@ from roost.train.tensors import (
 )
 from safetensors import SafetensorError
 
+MAX_UNUSED_S = 30 * 86400
+"""The age at which the residual of another model is deleted."""
+MAX_OTHER_BYTES = 10 * 10**9
+"""The total size of the residuals that a device stores for other models."""
+
 _FLOAT32 = np.dtype(np.float32)
 _HALF_BITS = 16
 _MAX_INDEX_GAP = 127
 _BEFORE, _AFTER = "before.", "after."
+_UNREADABLE = (OSError, SafetensorError, InvalidModelError, ValueError)
 
 
 @dataclass(frozen=True)
@@ -41,10 +49,14 @@ class ResidualStore:
     Args:
         file: Where it is stored between rounds.
         uri: The URI of this round's base model version.
+        round_id: The id of this round.
+        publish_id: The id of the round that produced the base model; empty if there is none.
     """
 
     file: Path
     uri: str
+    round_id: str = ""
+    publish_id: str = ""
 
     def read(self, like: AnyTensors) -> dict[str, Array]:
         """Read the residuals that ``open`` returns into memory."""
@@ -54,17 +66,16 @@ class ResidualStore:
         """Return the unsent deltas to add to the next update; zeros where none match.
 
         If the last update had the same base version, it was never aggregated, so the residual from
-        before that update is used. If it had a later base version, the model was restarted or the
-        site restored, so the residual is discarded.
+        before that update is used. The residual of another lineage is ignored.
         """
         residuals = {name: zeros(tensor.shape) for name, tensor in like.items()}
         try:
-            last_uri, stored = read_metadata(self.file).get("uri", ""), open_model(self.file)
-        except (FileNotFoundError, SafetensorError, InvalidModelError, ValueError):
+            last, stored = read_metadata(self.file), open_model(self.file)
+        except _UNREADABLE:
             return residuals
-        if _version(last_uri) > _version(self.uri):
+        if not self._continues(last):
             return residuals
-        prefix = _BEFORE if last_uri == self.uri else _AFTER
+        prefix = _BEFORE if last.get("uri") == self.uri else _AFTER
         for name in like:
             tensor = stored.get(f"{prefix}{name}")
             if tensor is not None and tensor.shape == like[name].shape:
@@ -78,7 +89,40 @@ class ResidualStore:
             **{f"{_BEFORE}{name}": array for name, array in before.items()},
             **{f"{_AFTER}{name}": array for name, array in after.items()},
         }
-        write_model(self.file, tensors, {"uri": self.uri})
+        metadata = {"uri": self.uri, "round_id": self.round_id, "publish_id": self.publish_id}
+        write_model(self.file, tensors, metadata)
+
+    def prune(self, now: float, max_bytes: int = MAX_OTHER_BYTES) -> None:
+        """Delete this model's residual if it is outdated, and those of unused models.
+
+        Args:
+            now: Unix time in seconds.
+            max_bytes: The total size of other models' residuals; the oldest are deleted first.
+        """
+        with suppress(*_UNREADABLE):
+            if not self._continues(read_metadata(self.file)):
+                self.file.unlink()
+        with suppress(OSError):  # the folder is read-only, or another script is pruning it
+            folder = self.file.parent
+            files = {*folder.glob("*.rest"), *folder.glob(".*.rest.part")} - {self.file}
+            others = [(file.stat(), file) for file in files]
+            for status, file in sorted(others, key=lambda other: -other[0].st_mtime):
+                max_bytes -= status.st_size
+                if max_bytes < 0 or status.st_mtime < now - MAX_UNUSED_S:
+                    file.unlink()
+
+    def _continues(self, last: Mapping[str, str]) -> bool:
+        """Return whether the base model continues the lineage of a residual with this metadata.
+
+        A new model can reuse a deleted one's name and version numbers, but not its round ids.
+        """
+        if _version(last.get("uri", "")) > _version(self.uri):
+            return False  # the model was restarted, or the site restored
+        if not last.get("round_id") or not self.publish_id:
+            return True  # earlier releases stored only the URI
+        experiments = experiment_of(self.round_id), experiment_of(self.publish_id)
+        is_same_base = last.get("publish_id") == self.publish_id
+        return is_same_base or experiment_of(last["round_id"]) in experiments
 
 
 def _version(uri: str) -> int:

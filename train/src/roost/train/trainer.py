@@ -26,7 +26,7 @@ from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.participation import EvaluateFunction, Participation, as_number, run_evaluation
 from roost.train.partitioning import dirichlet_partition, iid_partition, parse_shard
 from roost.train.private_round import PrivateLoader, PrivateParticipation
-from roost.train.progress_output import warn
+from roost.train.progress_output import reset_progress, warn
 from roost.train.pytrees import is_tree
 from roost.train.reference_check import is_unreferenced
 from roost.train.scikit import (
@@ -141,6 +141,7 @@ class Trainer:
         self._left_round = False
         self._has_own_data = False
         self._initial_model = InitialModel()
+        self._initial_local = InitialModel()
         self._is_looping = False
         self.settings = Settings(self._settings)
 
@@ -421,8 +422,10 @@ class Trainer:
         if self._task is None:
             self._task = self._tasks.first()
             return self._task
-        self._task = self._tasks.next()
+        previous, self._task = self._task, self._tasks.next()
         if self._task is not None:
+            if not previous.wants_initial_model:  # its warnings are shown with the first round
+                reset_progress()
             self._on_task(self._task)
         return self._task
 
@@ -440,11 +443,13 @@ class Trainer:
                 participation.submit_initial_model(fresh)
             return None
         if not initial.is_overwritten and self._tasks.stays_loaded:
-            initial.save(
-                participation.shared_views(),
-                participation.folder,
-                expects_more_tasks=self._is_looping or task.is_evaluation,
-            )
+            folder, expects_more = participation.folder, self._is_looping or task.is_evaluation
+            initial.save(participation.shared_views(), folder, expects_more_tasks=expects_more)
+            local = participation.local_views()
+            self._initial_local.save(local, folder, expects_more_tasks=expects_more)
+            del local  # it would keep replaced arrays alive
+        else:
+            participation.initial_local = self._initial_local.saved or {}
         initial.is_overwritten = True
         participation.load()
         if self._evaluate is not None:
