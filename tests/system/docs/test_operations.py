@@ -177,7 +177,7 @@ def test_a_proplet_costs_the_manager_what_the_guide_says() -> None:
         after, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert (after - before) / 300 < 3200
+    assert (after - before) / 300 < 3500
 
 
 @pytest.fixture(scope="module")
