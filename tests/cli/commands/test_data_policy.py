@@ -233,6 +233,7 @@ def test_renewing_keeps_the_owners_terms(roost, state, place, terms):
     assert "could already" in roost(*allow, "--renew", "--image", f"sha256:{A}").out
     _, earlier, renewed = read_grants("m", place.read_bytes())
     assert renewed == replace(earlier, images=frozenset({A}))
+    assert "copying samples into its update" in roost(*allow, "--renew").err
 
 
 def test_an_owner_reads_what_left(roost: Roost, state: StateDir) -> None:

@@ -265,6 +265,12 @@ def _renew(
     )  # fmt: skip
     if warning:
         call.out.note(warning)
+    if is_new and f"sha256:{guest_digest()}" in digests:
+        call.out.note(
+            "this guest also trains models converted from PyTorch, whose author chooses what they "
+            "compute from each sample. Only a privacy budget (--epsilon) stops such a model from "
+            "copying samples into its update"
+        )
 
 
 def _warn_if_no_topics(
