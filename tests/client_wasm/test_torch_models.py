@@ -17,6 +17,8 @@ from .test_hostile import assert_refused
 torch = pytest.importorskip("torch", reason="SKIPPED LOUDLY: `make torch` installs PyTorch")
 nn, functional = torch.nn, torch.nn.functional
 
+pytestmark = pytest.mark.extra
+
 RANDOM = np.random.default_rng(0)
 IMAGES = RANDOM.integers(0, 256, (12, 2, 5, 6)).astype("u1")
 LABELS = np.arange(12) % 3
@@ -189,6 +191,45 @@ def test_a_module_that_the_guest_runs_differently_is_rejected(kind, words):
     """GUEST-087."""
     with pytest.raises(UsageError, match=words):
         model_from_torch(kind(6, 2), TOKENS.astype("f4"), "cross_entropy")
+
+
+class _TimeMajor(_NextToken):
+    def forward(self, x):
+        return super().forward(x).transpose(0, 1).reshape(-1, 9)
+
+
+@pytest.mark.parametrize("example", [TOKENS, np.ones((1, 6), "i8")])
+def test_rows_that_do_not_belong_to_their_sample_are_rejected(example):
+    """The guest would pair the rows of a flattened (T, N, classes) with the wrong labels."""
+    with pytest.raises(UsageError, match="position in the batch"):
+        model_from_torch(_TimeMajor(), example, "cross_entropy")
+
+
+class _TwoHeads(nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.body = nn.Sequential(nn.Conv2d(2, 3, 3), nn.AdaptiveAvgPool2d(1))
+        self.head, self.auxiliary = (
+            nn.Sequential(nn.BatchNorm1d(3), nn.Linear(3, 2)) for _ in range(2)
+        )
+
+    def forward(self, x):
+        x = self.body(x).squeeze()
+        return self.head(x), self.auxiliary(x)
+
+
+def test_an_auxiliary_head_is_left_out():
+    """With one example, whose batch axis `squeeze()` removes."""
+    torch.manual_seed(0)
+    graph = model_from_torch(_TwoHeads(), IMAGES[:1], "cross_entropy").metadata["graph"]
+    assert "head.0.running_mean" in graph
+    assert "auxiliary" not in graph
+
+
+def test_an_example_of_zeros_still_exercises_the_module():
+    """GUEST-087."""
+    with pytest.raises(UsageError, match="evaluation mode"):
+        model_from_torch(_ModeDependent(6, 2, bias=False), np.zeros((1, 6)), "cross_entropy")
 
 
 def test_a_file_gives_a_seeded_module_or_pretrained_weights(tmp_path):

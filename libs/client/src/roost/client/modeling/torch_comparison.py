@@ -76,6 +76,8 @@ def compare_with_guest(
 
 def _fill_batch(samples: NDArray[Any], random: np.random.Generator) -> NDArray[Any]:
     """Extend a small batch with rearranged copies, since batch normalization needs variety."""
+    if samples.dtype.kind == "f" and np.ptp(samples) == 0:  # A placeholder, such as zeros.
+        samples = samples + random.random(samples.shape, np.float32)
     first = samples[0]
     copies = [
         random.permutation(first.reshape(-1)).reshape(first.shape)
@@ -87,15 +89,22 @@ def _fill_batch(samples: NDArray[Any], random: np.random.Generator) -> NDArray[A
 def _compare_outputs(module: torch.nn.Module, converted: ConvertedModel, x: NDArray[Any]) -> None:
     with torch.no_grad():
         expected = converted.arrange_output(module.eval()(torch.tensor(x))).numpy().reshape(-1)
+        rotated = converted.arrange_output(module(torch.tensor(x).roll(1, 0))).roll(-1, 0)
     if not np.isfinite(expected).all():
         raise UsageError("the module's output for the example contains NaN or infinity")
     files = run_local_guest(graph_model(converted), {"predict": x}, ["predict", "raw"], {})
     error = _norm(np.frombuffer(files["predictions"], "<f4") - expected)
-    if not error <= _OUTPUT_TOLERANCE * _norm(expected) + _ROUNDING:
+    allowed = _OUTPUT_TOLERANCE * _norm(expected) + _ROUNDING
+    if not error <= allowed:
         raise UsageError(
             f"the guest's outputs differ from PyTorch's in evaluation mode (by {error:.2g}, with a "
             f"norm of {_norm(expected):.2g}). Only dropout and batch normalization may depend on "
             "`self.training`, and `forward` must not use other randomness or state"
+        )
+    if not _norm(rotated.numpy().reshape(-1) - expected) <= allowed:
+        raise UsageError(
+            "a sample's output depends on its position in the batch. Set batch_first=True on "
+            "recurrent layers, and do not flatten an output of shape (T, N, classes)"
         )
 
 
@@ -110,6 +119,8 @@ def _compare_step(
     step_size = _norm(np.array([_norm(expected[name]) for name in converted.trained]))
     for name, before in converted.tensors.items():
         if name not in (*converted.trained, *converted.statistics):
+            if name.endswith(("running_mean", "running_var")):
+                continue  # The graph omits layers that feed only further outputs.
             actual = np.zeros_like(before)
         elif DIFFERENCES in update.layout.metadata:
             actual = view(update.file, entries[name])

@@ -48,7 +48,8 @@ def model_from_torch(
         if samples.dtype == np.uint8 and (samples.ndim >= _IMAGE_RANK or not has_embedding):
             samples = samples / 255  # pixels, which the guest scales in the same way
         samples = samples.astype(np.int64 if samples.dtype.kind in "iu" else np.float32)
-        torch_loading.check_forward_pass(loaded, samples)
+        # Two copies, because `squeeze()` would remove the batch axis of a single sample.
+        torch_loading.check_forward_pass(loaded, np.concatenate([samples, samples]))
         if weights is not None:
             torch_loading.load_weights(loaded, Path(weights).expanduser())
         converted = convert_module(loaded, samples, loss, ignore_index=ignore_index)

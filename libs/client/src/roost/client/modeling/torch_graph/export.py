@@ -16,12 +16,14 @@ from roost.client.errors import UsageError
 from roost.client.modeling.torch_graph.batch_size import BATCH_SIZES, merge
 from roost.client.modeling.torch_graph.builder import GraphBuilder, Node
 from roost.client.modeling.torch_graph.converted import CLASS_LOSSES, ConvertedModel
-from roost.client.modeling.torch_graph.lowering import Lowerer, source_line
+from roost.client.modeling.torch_graph.lowering import Lowerer, describe_node, source_line
 from torch import fx
 
 MAX_GRAPH_BYTES = 768 * 1024
 MAX_NODES = 8192
 _IMAGE_RANK = 4
+# Above the usual virtual batch sizes, and without a remainder of 1, which batch norm rejects.
+_LARGE_BATCH = 520
 _WITHOUT_GRADIENT = ("detach", "eq", "ne", "lt", "le")
 
 
@@ -37,10 +39,11 @@ def export_graph(
     is_tokens = not sample.is_floating_point()
     sample = sample.to("cpu", torch.int64 if is_tokens else torch.float32)
     module = _prepared_copy(module, sample)
-    programs = [_export(module, sample, size) for size in BATCH_SIZES]
+    programs = [_export(module, _batch(sample, size)) for size in BATCH_SIZES]
     axes, output_shape = _output_layout(programs, loss)
     small, large = (_lower(program, module, axes, output_shape) for program in programs)
     nodes = merge(small, large)
+    _check_large_batch(module, sample, programs[0])
     trained = _trained_tensors(nodes)
     if not trained:
         raise UsageError("the model's output depends on no trainable parameter")
@@ -117,13 +120,28 @@ def _prepared_copy(module: torch.nn.Module, sample: torch.Tensor) -> torch.nn.Mo
     return module
 
 
-def _export(module: torch.nn.Module, sample: torch.Tensor, size: int) -> Any:
+def _export(module: torch.nn.Module, batch: torch.Tensor) -> Any:
     try:
         with warnings.catch_warnings(action="ignore"), torch.enable_grad():
-            return torch.export.export(_copy(module), (_batch(sample, size),), strict=False)
+            return torch.export.export(_copy(module), (batch,), strict=False)
     except Exception as error:
         advice = "forward must not branch on tensor values or convert them to Python or NumPy"
         raise _failure("export the model", error, advice) from error
+
+
+def _check_large_batch(module: torch.nn.Module, sample: torch.Tensor, small: Any) -> None:
+    """Reject a module that calls other operators for a large batch than in the program `small`."""
+    try:
+        # The export reads no values, so this memory is never touched.
+        large = _export(module, sample.new_empty(_LARGE_BATCH, *sample.shape[1:]))
+    except (UsageError, RuntimeError):
+        return  # The module, or this machine's memory, limits the batch size.
+    for before, node in zip(small.graph.nodes, large.graph.nodes, strict=False):
+        if "call_function" in (before.op, node.op) and before.target != node.target:
+            raise UsageError(
+                f"cannot convert {describe_node(node)}: the model runs other operators for a batch "
+                f"of {_LARGE_BATCH} than for a small one; use the batch size only in shapes"
+            )
 
 
 def _stored_tensors(module: torch.nn.Module) -> dict[str, torch.Tensor]:

@@ -34,7 +34,8 @@ def source_line(trace: str) -> str | None:
     return None
 
 
-def _origin(node: fx.Node) -> str:
+def describe_node(node: fx.Node) -> str:
+    """Return a node's operator, with the source line or the layer that calls it."""
     schema = getattr(node.target, "_schema", None)
     name = schema.name.replace("::", ".") if schema else getattr(node.target, "__name__", node.name)
     if line := source_line(node.meta.get("stack_trace") or ""):
@@ -72,7 +73,7 @@ class Lowerer:
         try:
             for node in graph.nodes:
                 if node in needed:
-                    self._builder.origin = _origin(node)
+                    self._builder.origin = describe_node(node)
                     self._results[node] = self._lower(node)
                     self._track_memory(node)
             return [self._read(output) for output in outputs]
@@ -82,7 +83,7 @@ class Lowerer:
     def _read(self, node: fx.Node) -> Any:
         owner = self._owner[node]
         if self._seen_writes[node] != self._writes[owner]:
-            self._builder.origin = _origin(self._last_writer[owner])
+            self._builder.origin = describe_node(self._last_writer[owner])
             raise UnsupportedError("it writes into part of a tensor; use torch.cat or torch.stack")
         return self._results[node]
 

@@ -82,6 +82,8 @@ def _index_select(b: GraphBuilder, call: Call) -> Value:
 
 @lowers("index")
 def _index(b: GraphBuilder, call: Call) -> Value:
+    # A mask gives the result a symbolic size.
+    require(all(isinstance(size, int) for size in call.shape), "use masked_fill instead of a mask")
     axes = [axis for axis, index in enumerate(call["indices"]) if index is not None]
     if axes == [0, 1] and _enumerates_rows(call[0], *call["indices"][:2]):
         ones = [1] * (len(call[0].shape) - 1)
