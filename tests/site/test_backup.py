@@ -16,10 +16,13 @@ from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from pydantic import TypeAdapter
 from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
 from roost.cli.doctor import models_and_backups
 from roost.cli.errors import CliError
+from roost.cli.rounds.secure_sum_verification import verify_secure_sum
+from roost.manager.core.migrations import MIGRATIONS as MANAGER_MIGRATIONS
 from roost.model_server.core.states import Version
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.site.backup import rotation
@@ -27,6 +30,8 @@ from roost.site.backup.archive import FORMAT_VERSION, BackupMetadata, write_arch
 from roost.site.backup.restore import MIGRATIONS
 from roost.site.backup.snapshot import snapshot
 from roost.site.state_dir import StateDir
+from roost.sum_server.core.handle import SumServerCore
+from roost.sum_server.core.states import PART, SUM, Part, Phase, Sum
 
 from tests.support.cli import CommandResult
 from tests.support.success_messages import breaks
@@ -541,3 +546,45 @@ def test_retention_keeps_the_new_backup_after_the_clock_was_set_back(
     saved = roost("backup", folder, "--keep", 2, "--state", site.root, "--json")
     assert saved.code == 0, saved
     assert files(folder) == {"roost-29990101-000000.backup", Path(saved.json[0]["file"]).name}
+
+
+@pytest.mark.parametrize("simulation", ["try", "teams/lab/try"])
+def test_a_simulation_is_restored_without_its_private_data(
+    roost: Roost, site: StateDir, tmp_path: Path, simulation: str
+) -> None:
+    """UPKEEP-003, UPKEEP-005: `roost try` keeps a state folder inside the state folder."""
+    folder = site.root / simulation
+    saved = {"manager/state.sqlite", "model/model.safetensors"}
+    for name in (*saved, "proplets/a/data/train/x.npy", "logs/manager.log"):
+        (folder / name).parent.mkdir(parents=True)
+        (folder / name).touch()
+    Store(folder / "manager/state.sqlite", {}, (), MANAGER_MIGRATIONS).close()
+    assert roost("backup", "b.tar", "--state", site.root).code == 0
+    restored = roost("restore", "b.tar", "--state", "new")
+    assert restored.code == 0, restored.err
+    assert files(tmp_path / "new" / simulation) == saved
+
+
+def test_only_open_sums_bring_their_masked_inputs(
+    roost: Roost, site: StateDir, tmp_path: Path
+) -> None:
+    """UPKEEP-001: those of finished sums serve only `roost round verify`, which reports that."""
+    folder = site.root / "sum-server"
+    (folder / "parts").mkdir(parents=True)
+    Store(folder / "state.sqlite", SumServerCore.kinds, SumServerCore.effects).close()
+    with closing(sqlite3.connect(folder / "state.sqlite")) as database, database:
+        for phase in Phase:
+            (folder / "parts" / phase).write_text("masked")
+            entities = {
+                (SUM, phase): Sum(phase, "plan", "t", None, 0.0, phase=phase, present=(0,)),
+                (PART, f"{phase}/0"): Part(phase, 0, phase, 0, 1, (), ""),
+            }
+            for key, entity in entities.items():
+                body = TypeAdapter(type(entity)).dump_json(entity)
+                database.execute("INSERT INTO entities VALUES (?,?,?)", (*key, body))
+    assert roost("backup", "b.tar", "--state", site.root).code == 0
+    assert roost("restore", "b.tar", "--state", "new").code == 0
+    assert files(folder / "parts") == set(Phase)
+    assert files(tmp_path / "new/sum-server/parts") == set(Phase) - {Phase.ENDED}
+    with pytest.raises(CliError, match=r"no longer stored.*backups omit them"):
+        verify_secure_sum(StateDir.at(tmp_path / "new"), "ended", tmp_path / "u", tmp_path / "m")

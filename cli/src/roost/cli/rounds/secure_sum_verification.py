@@ -83,8 +83,8 @@ def _has_content(path: Path, blocks: Iterable[bytes]) -> bool:
 def _load_stored_sum(folder: Path, round_id: str) -> tuple[Sum, dict[int, Part]]:
     gone = CliError(
         f"the masked inputs of round {round_id} are no longer stored: the sum server keeps only "
-        "the last five sums, or fewer above 2 GB. Run this on its machine, and specify its state "
-        "folder with --state"
+        "the last five sums, or fewer above 2 GB, for 7 days, and backups omit them. Run this on "
+        "its machine, and specify its state folder with --state"
     )
     if not (folder / DATABASE).exists():
         raise gone
@@ -96,6 +96,9 @@ def _load_stored_sum(folder: Path, round_id: str) -> tuple[Sum, dict[int, Part]]
             stored_sum: Sum | None = store.get((SUM, round_id))
             if stored_sum is None or not stored_sum.plan:
                 raise gone
-            return stored_sum, {
+            parts: dict[int, Part] = {
                 n: store.get((PART, masked_input_id(round_id, n))) for n in stored_sum.present
             }
+    if not all((folder / "parts" / part.file).exists() for part in parts.values()):
+        raise gone
+    return stored_sum, parts

@@ -78,7 +78,7 @@ def is_database(path: Path) -> bool:
 
 def is_user_folder(folder: Path) -> bool:
     """Return whether a folder's file names are chosen by users or their tasks, not by Roost."""
-    match _within_team(folder):
+    match parts_within_site(folder):
         case ("data" | "workloads", *_) | ("proplets", _, "data", *_):
             return True
         case ("proplets", _, "state", "programs" | "kept" | "tasks", *_):
@@ -87,11 +87,14 @@ def is_user_folder(folder: Path) -> bool:
             return False
 
 
-def _within_team(path: Path) -> tuple[str, ...]:
-    """Split a path into parts, dropping any `teams/NAME` prefix (a team's own state folder)."""
+def parts_within_site(path: Path) -> tuple[str, ...]:
+    """Split a path into parts, relative to the innermost state folder that contains it.
+
+    Teams and `roost try` have their own state folders inside the main one.
+    """
     match path.parts:
-        case ("teams", _, _, *_):
-            return path.parts[2:]
+        case ("teams", _, first, *rest) | ("try", first, *rest):
+            return parts_within_site(Path(first, *rest))
         case _:
             return path.parts
 
@@ -109,7 +112,7 @@ def _scan_roots(root: Path) -> Iterator[Path]:
 
 
 def _is_transient(folder: Path, with_data: bool) -> bool:
-    parts = _within_team(folder)
+    parts = parts_within_site(folder)
     match parts:
         case ("data",) | ("proplets", _, "data"):
             return not with_data
@@ -126,6 +129,6 @@ def _is_transient(folder: Path, with_data: bool) -> bool:
 def _is_temporary_file(path: Path, entry: "os.DirEntry[str]") -> bool:
     if entry.is_dir(follow_symlinks=False) or is_user_folder(path.parent):
         return False
-    if _within_team(path)[0] == "broker" and path.name.startswith(_BROKERS_STORE):
+    if parts_within_site(path)[0] == "broker" and path.name.startswith(_BROKERS_STORE):
         return True
     return path.name in _TRANSIENT_NAMES or path.name.endswith(_TRANSIENT_SUFFIXES)

@@ -13,7 +13,7 @@ from roost.manager.core.migrations import MIGRATIONS as MANAGER_MIGRATIONS
 from roost.manager.core.states import TASK
 from roost.proplet.core.migrations import MIGRATIONS as PROPLET_MIGRATIONS
 from roost.protocol.task.release import UPDATE
-from roost.site.backup.file_selection import find_databases
+from roost.site.backup.file_selection import find_databases, parts_within_site
 
 MIGRATIONS: Final[Mapping[str, Sequence[Migration]]] = {
     "manager": MANAGER_MIGRATIONS,
@@ -29,10 +29,8 @@ def check_database_versions(folder: Path) -> None:
         roost.chassis.errors.StateTooNewError: If a database was written by a newer Roost.
     """
     for path in find_databases(folder):
-        parts = path.relative_to(folder).parts
-        check_schema_not_newer(
-            path, MIGRATIONS.get(parts[2] if parts[0] == "teams" else parts[0], ())
-        )
+        service = parts_within_site(path.relative_to(folder))[0]
+        check_schema_not_newer(path, MIGRATIONS.get(service, ()))
 
 
 def cancel_rollouts(folder: Path) -> bool:

@@ -7,6 +7,7 @@ to hard-link the other files. The result is what a power failure at that moment 
 which the services know how to recover from.
 """
 
+import json
 import os
 import shutil
 import sqlite3
@@ -17,6 +18,7 @@ from typing import BinaryIO
 
 from roost.chassis.file_locks import try_lock
 from roost.client.errors import RoostError, UsageError
+from roost.protocol.task.topics import SUM_SERVER
 from roost.site.backup.file_selection import STAGING, find_databases, is_database, scan_state_dir
 from roost.site.secret_files import is_root, lock_folder, make_private_folder
 from roost.site.state_dir import StateDir
@@ -55,8 +57,6 @@ def snapshot(
                 for name in sorted(contents.files):
                     if (file := _link(state.root / name, copy / name)) is not None:
                         unlinked[copy / name] = readers.enter_context(file)
-        for target, file in unlinked.items():
-            _copy_open_file(file, target)
         for name in contents.user_folders:
             (copy / name).mkdir(parents=True, exist_ok=True)
         if skipped is not None:
@@ -64,6 +64,11 @@ def snapshot(
         for reader, name in reading:
             with _translate_errors(state.root / name):
                 _copy(reader, copy / name)
+                if name.parent.name == SUM_SERVER:
+                    _drop_finished_masked_inputs(reader, copy / name.parent)
+        for target, file in unlinked.items():
+            if target.exists():
+                _copy_open_file(file, target)
         _copy_permissions(state.root, copy)
         yield copy
 
@@ -150,6 +155,19 @@ def _copy(reader: sqlite3.Connection, into: Path) -> None:
     into.parent.mkdir(parents=True, exist_ok=True)
     with closing(sqlite3.connect(into)) as copy:
         reader.backup(copy)
+
+
+def _drop_finished_masked_inputs(reader: sqlite3.Connection, folder: Path) -> None:
+    """Remove the masked inputs of finished secure sums from the copy of a sum server's folder.
+
+    They are several times as large as the model, and only `roost round verify` reads them.
+    """
+    query = "SELECT body FROM entities WHERE kind=?"
+    sums = (json.loads(body) for (body,) in reader.execute(query, ("sum",)))
+    finished = {state["id"] for state in sums if state.get("phase") == "ended"}
+    for (body,) in reader.execute(query, ("part",)):
+        if (part := json.loads(body))["sum_id"] in finished:
+            (folder / "parts" / Path(part["file"]).name).unlink(missing_ok=True)
 
 
 def _copy_permissions(root: Path, copy: Path) -> None:
