@@ -98,3 +98,25 @@ def test_a_device_that_was_unplugged_lacks_no_right(tmp_path: Path) -> None:
     assert "--device" in (
         permission_hint(said.replace("0", "1"), plain, sandboxed=True, own_user=True) or ""
     )
+
+
+@pytest.mark.parametrize(
+    ("path", "own_user", "options"),
+    [
+        ("ckpt/model.safetensors", True, ["--user"]),
+        ('"ckpt/model.safetensors"', True, ["--user"]),
+        ("ckpt/model.safetensors", False, ["--read"]),
+        ("../ckpt/model.safetensors", True, ["--read"]),
+        ("link/model.safetensors", True, ["--read"]),
+    ],
+)
+def test_an_unreadable_file_that_is_reported_as_missing(
+    tmp_path: Path, path: str, options: list[str], *, own_user: bool
+) -> None:
+    """The safetensors library reports every failure to open a file as FileNotFoundError."""
+    plain = entry(tmp_path, ["/bin/true"])
+    (tmp_path / "work/link").symlink_to(tmp_path)
+    line = f"FileNotFoundError: No such file or directory: {path}"
+    hint = permission_hint(line, plain, sandboxed=True, own_user=own_user) or ""
+    assert re.findall("--[a-z]+", hint) == options
+    assert ("chmod a+r" in hint) == (options == ["--user"])

@@ -6,7 +6,9 @@ The fix is an option of `roost program allow`.
 
 import errno
 import os
+import re
 import shlex
+from pathlib import Path
 from typing import Final
 
 from roost.proplet.runtimes.program.config import ProgramEntry
@@ -24,6 +26,8 @@ _NO_NETWORK: Final = (
 _NEW_FILE: Final = ("cannot create", "can't create", "cannot touch")
 """Errors from coreutils, dash and busybox. Directories outside the sandbox appear to be missing."""
 _NO_FOLDER: Final = (os.strerror(errno.ENOENT), "nonexistent")
+_NOT_OPENED: Final = re.compile(r'FileNotFoundError: No such file or directory: "?([^"\0]+)')
+"""The error of safetensors, whatever kept it from opening a file. Python's own has an errno."""
 
 
 def permission_hint(
@@ -37,6 +41,11 @@ def permission_hint(
         sandboxed: Whether it runs in a sandbox.
         own_user: Whether it runs as an automatically assigned user.
     """
+    if own_user and _may_be_unreadable(error_line, entry):
+        return (
+            "if the file exists, the program's dedicated user cannot read it; run `chmod a+r` on "
+            "it, or `roost program allow` with --user"
+        )
     if sandboxed:
         if _is_write_error(error_line) and not _may_write_there(error_line, entry):
             return _write_hint(own_user=own_user)
@@ -53,6 +62,16 @@ def permission_hint(
     return (
         _denied_hint(entry, own_user=own_user) if os.strerror(errno.EACCES) in error_line else None
     )
+
+
+def _may_be_unreadable(error_line: str, entry: ProgramEntry) -> bool:
+    """Return whether a file in an allowed path could not be opened, for an unknown reason."""
+    match = _NOT_OPENED.search(error_line)
+    if match is None:
+        return False
+    file = Path(os.path.realpath(Path(entry.folder, match[1])))
+    allowed = (entry.folder, *entry.read, *entry.overlay, *entry.write)
+    return any(file.is_relative_to(os.path.realpath(path)) for path in allowed)
 
 
 def _denied_hint(entry: ProgramEntry, *, own_user: bool) -> str | None:

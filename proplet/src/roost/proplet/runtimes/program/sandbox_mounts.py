@@ -7,12 +7,14 @@ from typing import Final
 
 from roost.proplet.runtimes.program.config import ProgramEntry
 from roost.proplet.runtimes.program.run_as_user import device_files
+from roost.proplet.runtimes.program.sandbox_links import find_mounts, hidden_paths_below
 
 SYSTEM_DIR_NAMES: Final = (
     "bin", "etc", "gnu", "lib", "lib32", "lib64", "libx32", "nix", "opt", "sbin", "sys", "usr",
 )  # fmt: skip
 SYSTEM_FOLDERS: Final = frozenset({Path("/"), *(Path("/", name) for name in SYSTEM_DIR_NAMES)})
 """The system directories that every program needs."""
+_TEMPORARY: Final = Path("/tmp")  # noqa: S108
 _RESOLVER: Final = "/etc/resolv.conf"
 _FOR_NETWORK: Final = (
     "/run/systemd/resolve", "/run/resolvconf", "/run/NetworkManager", "/run/netconfig",
@@ -22,6 +24,8 @@ _FOR_NETWORK: Final = (
 
 Step = tuple[Path, tuple[str, ...]]
 """A path inside the sandbox, and the bubblewrap options that create it."""
+Bind = tuple[str, Path, Path]
+"""A bubblewrap bind option, its source, and its path inside the sandbox."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,11 +61,10 @@ def system_mounts() -> Iterator[Step]:
 
 def program_mounts(entry: ProgramEntry, view: SandboxDirectories) -> Iterator[Step]:
     """Yield sandbox options that mount a program's files and hide the proplet's directories."""
-    binds: list[tuple[str, Path, Path]] = [
-        ("--bind", view.temporary, Path("/tmp")),  # noqa: S108
-        ("--ro-bind", Path(entry.folder), Path(entry.folder)),
-        *(("--ro-bind", path, path) for path in _existing(entry.read)),
-        *(("--bind", path, path) for path in _existing((*entry.overlay, *entry.write))),
+    allowed = _allowed_binds(entry, view.hidden)
+    binds: list[Bind] = [
+        ("--bind", view.temporary, _TEMPORARY),
+        *allowed,
         *(("--dev-bind", Path(path), Path(path)) for path in device_files(entry)),
         ("--ro-bind", view.workspace, view.workspace),
         *(("--bind", folder, folder) for folder in view.writable),
@@ -75,9 +78,28 @@ def program_mounts(entry: ProgramEntry, view: SandboxDirectories) -> Iterator[St
     for option, source, target in binds:
         yield target, (option, str(source), str(target))
     targets = {target for _, _, target in binds}
-    for path in view.hidden:
+    aliases = (
+        path
+        for _, source, target in allowed
+        for path in hidden_paths_below(source, target, view.hidden)
+    )
+    for path in dict.fromkeys((*view.hidden, *aliases)):
         if path not in targets:
             yield path, ("--tmpfs", str(path))
+
+
+def _allowed_binds(entry: ProgramEntry, hidden: Sequence[Path]) -> list[Bind]:
+    """Return the mounts of the paths that the device's owner allowed."""
+    allowed = [
+        *(("--ro-bind", path) for path in (Path(entry.folder), *_existing(entry.read))),
+        *(("--bind", path) for path in _existing((*entry.overlay, *entry.write))),
+    ]
+    others: dict[Path, Path | None] = {
+        **{Path("/", name): Path("/", name) for name in SYSTEM_DIR_NAMES},
+        **dict.fromkeys((Path("/dev"), Path("/proc"), _TEMPORARY, *hidden)),
+    }
+    binds = find_mounts([path for _, path in allowed], others, hidden, entry.write)
+    return [(option, *binds[path]) for option, path in allowed if path in binds]
 
 
 def _existing(paths: Iterable[str]) -> Iterator[Path]:
