@@ -2,6 +2,7 @@
 
 import stat
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -9,7 +10,7 @@ import httpx
 import numpy as np
 import pytest
 from roost.chassis.received_message import ReceivedMessage
-from roost.client import UsageError, connect, model_download, model_submission
+from roost.client import RoostError, UsageError, connect, model_download, model_submission
 from roost.client.checkpoints.model_file import map_model
 from roost.client.formatting.transfers import format_transfer
 from roost.client.modeling.trainable_models import check_guest_can_train
@@ -21,6 +22,7 @@ from roost.protocol.round.messages import ModelIndex, ModelVersion, RefusedPubli
 from roost.protocol.round.model import digest
 from roost.protocol.round.model_label import ModelLabel
 from roost.protocol.round.refusals import BLOB_UNAVAILABLE
+from roost.wire.blob import MANIFEST_CONTENT_TYPE
 from roost.wire.transfers import TransferDirection
 
 from tests.support.checkpoints import language_model_tensors, write_checkpoint
@@ -208,3 +210,11 @@ def test_dashboard_streams_a_version_and_a_range(
         rest = httpx.get(url, headers={"Range": f"bytes={pushed.size - 10}-"}, timeout=60)
         assert (rest.status_code, rest.content) == (206, content[-10:])
     assert "neither linear nor an MLP" in httpx.get(url, params={"format": "onnx"}).text
+
+
+def test_a_huge_blob_is_not_loaded_into_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The refusal comes before any transfer, and names the alternative."""
+    monkeypatch.setattr(connection.Manifest, "decode", lambda _payload: Mock(size=2**32 + 1))
+    received = ReceivedMessage("fl/models/m_v1", b"{}", content_type=MANIFEST_CONTENT_TYPE)
+    with pytest.raises(RoostError, match=r"m_v1 into memory.* 4,294,967,297 .*4 GiB.*model pull"):
+        connection.BrokerConnection.resolve_payload(Mock(_fetching=nullcontext), received, 1.0)

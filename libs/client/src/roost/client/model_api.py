@@ -242,7 +242,7 @@ class Models:
     def pull(self, which: str | int = "latest", name: str = DEFAULT_MODEL_NAME) -> PulledModel:
         """Download a model version into memory, with BF16 tensors converted to float32.
 
-        Use `download` for a large model.
+        Use `download` for a large model. One above 4 GiB is rejected here.
 
         Args:
             which: `latest`, `best`, a version number, or a version's topic.

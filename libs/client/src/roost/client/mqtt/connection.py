@@ -56,6 +56,7 @@ OPERATOR = "operator"
 
 REQUEST_EXPIRY_S = 60.0
 """Requests expire after a minute, so that an undelivered one does not run unexpectedly later."""
+_MAX_IN_MEMORY_GIB = 4
 _CONNECT_TIMEOUT_S = 10.0
 _NOT_AUTHORIZED = "Not authorized"
 _ACK_TIMEOUT_S = 20.0
@@ -325,7 +326,7 @@ class BrokerConnection:
 
         Raises:
             WaitTimeoutError: If the message or a chunk does not arrive in time.
-            RoostError: If the data is corrupt.
+            RoostError: If the data is corrupt, or larger than 4 GiB.
         """
         return self.resolve_payload(self._fetch_message(topic, timeout_s), timeout_s)
 
@@ -342,12 +343,19 @@ class BrokerConnection:
 
         Raises:
             WaitTimeoutError: If a chunk does not arrive in time.
-            RoostError: If the data is corrupt.
+            RoostError: If the data is corrupt, or larger than 4 GiB.
         """
         if received.content_type != MANIFEST_CONTENT_TYPE:
             return received.payload
         with self._fetching(received.topic) as fetcher:
-            return bytes(fetcher.fetch_bytes(Manifest.decode(received.payload), timeout_s))
+            manifest = Manifest.decode(received.payload)
+            if manifest.size > _MAX_IN_MEMORY_GIB * 1024**3:
+                raise RoostError(
+                    f"cannot load {received.topic} into memory: it has {manifest.size:,} bytes, "
+                    f"and the limit is {_MAX_IN_MEMORY_GIB} GiB. If it is a model, save it to a "
+                    "file with `roost model pull` or `models.download()`"
+                )
+            return bytes(fetcher.fetch_bytes(manifest, timeout_s))
 
     def download(
         self,
