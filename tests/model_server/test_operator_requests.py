@@ -170,3 +170,12 @@ def test_a_slow_check_of_a_deleted_file_does_not_affect_a_new_model() -> None:
     core.happen(VersionDamaged(11.0, old.name, 0, "it is missing", old.file))
     core.release()
     assert core.version(0).released
+
+
+def test_only_a_reused_request_id_is_blamed() -> None:
+    """Users of `roost model delete` never see a request id."""
+    core = CoreHarness()
+    core.fill(3)
+    assert "request_id" not in str(request(core, "delete", versions=(0,)).reason)
+    request(core, "delete", versions=(1,))
+    assert "use a new request_id" in core.index.refusals[-1].reason

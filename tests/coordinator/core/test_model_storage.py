@@ -122,3 +122,43 @@ def test_the_strategy_state_of_a_latest_version_is_exempt_from_the_size_limit() 
     outcome = ModelRequestOutcome(request_id="q", action="delete", name="other", versions=1)
     world.happen_index(world.current_index().model_copy(update={"requests": (outcome,)}))
     assert world.of(Tidy)[-1].latest == (world.versions[-1].digest,)
+
+
+def deletion_index(world: World) -> ModelIndex:
+    """Return the current index, with the outcome of a deletion."""
+    outcome = ModelRequestOutcome(request_id="q", action="delete", name="global_model", versions=1)
+    return world.current_index().model_copy(update={"requests": (outcome,)})
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+@pytest.mark.parametrize(("senders", "status"), [("", "open"), ("ab", "publishing")])
+def test_a_round_fails_if_its_base_model_was_deleted(
+    senders: str, status: str, *, is_reused: bool
+) -> None:
+    """The model server may delete a model before it knows of a new round (MODEL-073)."""
+    world = fleet("")
+    world.server_away = True
+    world.order()
+    for sender in senders:
+        world.arrive(sender)
+    assert world.state().state == status
+    sent = world.of(PublishModel)
+    world.versions = [version(0, "cd" * 32)] * is_reused
+    world.happen_index(deletion_index(world))
+    assert world.outcome().reason == "unknown_model"
+    assert f"{BASE} was deleted" in str(world.outcome().message)
+    assert "publish/r" not in world.timers
+    assert (DropOutgoing("r") in world.of(DropOutgoing)) == bool(senders)
+    world.versions = [version(0, "cd" * 32)]
+    world.index()
+    world.pass_time(60.0)
+    assert world.of(PublishModel) == sent
+
+
+def test_a_round_survives_other_deletions_and_an_index_without_its_model() -> None:
+    """A model server that lost its state may get it back (MODEL-073)."""
+    world = fleet("")
+    world.order()
+    world.happen_index(deletion_index(world))
+    world.happen_index(ModelIndex())
+    assert world.state().state == "open"

@@ -272,3 +272,13 @@ def test_a_rule_that_cannot_be_kept_is_refused(order: dict[str, Any], why: str) 
     fleet.begin(**order)
     assert fleet.experiment("e").state is ExperimentStatus.FAILED
     assert why in fleet.message
+
+
+@pytest.mark.parametrize(
+    ("who", "fix"), [("a", "add 2 devices"), ("ab", "add a device"), ("abc", "raise k_of_n to 3")]
+)
+def test_secure_aggregation_with_too_few_devices(who: str, fix: str) -> None:
+    """Raising k_of_n helps only if there are enough participants."""
+    fleet = Fleet()
+    fleet.open("r", who, min(2, len(who)), update_type="sum")
+    assert fix in str(fleet.outcome().message)

@@ -12,17 +12,31 @@ from roost.protocol.round.messages import DEFAULT_MODEL_NAME
 
 
 @click.command("delete")
-@click.argument("name")
+@click.argument("name", required=False)
 @click.argument("versions", nargs=-1, type=click.IntRange(min=0))
+@click.option("--name", "name_option", help="Name of the model, instead of the argument NAME.")
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @with_broker_options
-def delete(call: CommandContext, name: str, versions: tuple[int, ...], *, yes: bool) -> int:
+def delete(
+    call: CommandContext,
+    name: str | None,
+    versions: tuple[int, ...],
+    name_option: str | None,
+    *,
+    yes: bool,
+) -> int:
     """Delete a model, or some of its versions.
 
     Without VERSIONS, deletes all of model NAME, and the name can be used again. Version 0 and the
     latest version can only be deleted that way. Nothing is deleted if a round or an experiment is
     using one of the versions.
     """
+    if name_option is not None:
+        if name is not None and not name.isdecimal():
+            raise UsageError(f"with --name, the arguments must be version numbers, got {name!r}")
+        name, versions = name_option, versions if name is None else (int(name), *versions)
+    if name is None:
+        raise UsageError("specify the model to delete; `roost model list` shows all models")
     with call.connect() as connection:
         for which in versions or ("latest",):
             find_version(connection, name, str(which))

@@ -142,6 +142,14 @@ def _secure_aggregation_problem(policy: RoundStart | ExperimentStart) -> str | N
     if policy.update_type is not UpdateType.SUM:
         return None
     minimum = policy.sum_of or MIN_SUM_DEVICES
+    has_selector = isinstance(policy, ExperimentStart) and policy.among is not None
+    listed = len(policy.participants)
+    if not has_selector and max(listed, policy.k_of_n) < minimum:
+        return (
+            f"secure aggregation needs at least {minimum} participants, got {listed}: the sum of "
+            "fewer devices reveals too much about each; add "
+            + ("a device" if minimum - listed == 1 else f"{minimum - listed} devices")
+        )
     # The sample size comes first, because clients derive k_of_n from it.
     sample_size = policy.participants_per_round if isinstance(policy, ExperimentStart) else None
     counts = {

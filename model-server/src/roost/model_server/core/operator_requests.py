@@ -31,7 +31,10 @@ def on_request(changes: PendingChanges, event: OperatorRequestReceived) -> None:
     others = [entry for entry in answered if entry.outcome.request_id != request.request_id]
     earlier = next((entry for entry in answered if entry not in others), None)
     if earlier is not None and earlier.request != request:
-        detail = f"request_id '{request.request_id}' was already used for a different request"
+        detail = (
+            f"request_id '{request.request_id}' was already used for a different request; use a "
+            "new request_id"
+        )
         broker_reconciliation.refuse(
             changes, (BAD_MODEL_REQUEST, detail), publish_id=request.request_id
         )
@@ -87,7 +90,7 @@ def _delete(
             if number in request.versions:
                 return BAD_MODEL_REQUEST, (
                     f"version {number} is the {role} version of {request.name} and can only be "
-                    "deleted together with the whole model"
+                    "deleted together with the whole model, by specifying no versions"
                 )
     if problem := _in_use(chosen, changes):
         return problem

@@ -1,7 +1,8 @@
-"""The coordinator's part in deleting a model: finding the files that it no longer needs."""
+"""The coordinator's part in deleting a model: finding the affected rounds and files."""
 
 from collections.abc import Iterable
 
+from roost.coordinator.core.model.versioning import model_name
 from roost.coordinator.core.states import Round
 from roost.protocol.round.messages import ModelAction, ModelIndex
 
@@ -14,6 +15,19 @@ def find_new_deletions(before: ModelIndex | None, index: ModelIndex) -> set[str]
         for outcome in index.requests or ()
         if outcome.action is ModelAction.DELETE and outcome.versions and outcome not in known
     }
+
+
+def is_base_deleted(round_: Round, index: ModelIndex | None) -> bool:
+    """Return whether a deletion removed a round's base model, whose name may be in use again.
+
+    The model server protects a base model only once it has received the round's state.
+    """
+    if round_.base is None or index is None:
+        return False
+    if model_name(round_.model_uri) not in find_new_deletions(None, index):
+        return False
+    listed = index.find(round_.model_uri)
+    return listed is None or listed.digest != round_.base.digest
 
 
 def rounds_with_listed_model(rounds: Iterable[Round], index: ModelIndex) -> list[Round]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final, TypeAlias
 
-from roost.coordinator.core.model import ownership, versioning
+from roost.coordinator.core.model import deletion, ownership, versioning
 from roost.coordinator.core.round import secure_aggregation_limits
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
@@ -61,6 +61,7 @@ class TransitionTrigger(StrEnum):
     MEASURED = "evaluation finished"
     NOT_MEASURED = "no evaluation samples"
     NO_AVERAGE = "aggregation failed"
+    DELETED = "base model deleted"
     LISTED = "index lists version and digest, or the evaluation"
 
 
@@ -80,14 +81,16 @@ TRANSITIONS: Final[Mapping[RoundStatus, Mapping[TransitionTrigger, RoundStatus]]
         TransitionTrigger.NO_SUM: _S.FAILED,
         TransitionTrigger.NOT_LAUNCHED: _S.FAILED,
         TransitionTrigger.TIME_UP: _S.FAILED,
+        TransitionTrigger.DELETED: _S.FAILED,
     },
     _S.AGGREGATING: {
         TransitionTrigger.AVERAGED: _S.PUBLISHING,
         TransitionTrigger.MEASURED: _S.PUBLISHING,
         TransitionTrigger.NO_AVERAGE: _S.FAILED,
         TransitionTrigger.NOT_MEASURED: _S.FAILED,
+        TransitionTrigger.DELETED: _S.FAILED,
     },
-    _S.PUBLISHING: {TransitionTrigger.LISTED: _S.COMPLETED},
+    _S.PUBLISHING: {TransitionTrigger.LISTED: _S.COMPLETED, TransitionTrigger.DELETED: _S.FAILED},
     _S.COMPLETED: {},
     _S.FAILED: {},
 }
@@ -377,6 +380,15 @@ def _guard_publishing(context: RoundContext) -> Transition | None:
     if publication is None or index is None or versioning.find_in_index(publication, index) is None:
         return None
     return Transition(TransitionTrigger.LISTED)
+
+
+def check_base_exists(context: RoundContext) -> Transition | None:
+    """Return a failure if a running round's base model was deleted."""
+    round_ = context.round
+    if round_.status.final or not deletion.is_base_deleted(round_, context.index):
+        return None
+    message = f"{round_.model_uri} was deleted as the round started"
+    return Transition(TransitionTrigger.DELETED, UNKNOWN_MODEL, message)
 
 
 def _guard_final(_context: RoundContext) -> Transition | None:

@@ -41,6 +41,7 @@ from roost.coordinator.core.round.lifecycle import (
     TRANSITIONS,
     Transition,
     TransitionTrigger,
+    check_base_exists,
 )
 from roost.coordinator.core.round.reports import base_evaluation, mean_metrics
 from roost.coordinator.core.round.status_entry_actions import ENTRY_ACTIONS, fetch_base_model
@@ -301,7 +302,7 @@ def _advance(context: RoundContext) -> list[Transition]:
     transitions: list[Transition] = []
     while True:
         _watch_quorum(context)
-        transition = GUARDS[context.round.status](context)
+        transition = GUARDS[context.round.status](context) or check_base_exists(context)
         if transition is None:
             break
         apply_transition(context, transition)

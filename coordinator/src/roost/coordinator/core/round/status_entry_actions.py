@@ -127,7 +127,11 @@ def _completed(context: RoundContext) -> None:
 
 
 def _failed(context: RoundContext) -> None:
-    context.update_round(max_staleness=0)
+    if (publication := context.round.publication) is not None:
+        context.emit(
+            versioning.clear_retry_timer(publication), DropOutgoing(publication.publish_id)
+        )
+    context.update_round(max_staleness=0, publication=None)
     privacy_accounting.record_spend(context)
     _close(context)
     context.update_round(ended_at=context.at)

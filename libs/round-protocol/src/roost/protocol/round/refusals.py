@@ -94,8 +94,6 @@ MODEL_IN_USE: Final = Refusal(
 NO_DISK_SPACE: Final = Refusal(
     347, "no_disk_space", "Free up space on the server, for example with `roost model delete`."
 )
-BAD_MODEL_REQUEST: Final = Refusal(
-    348, "bad_model_request", "Fix the request and use a new request_id."
-)
+BAD_MODEL_REQUEST: Final = Refusal(348, "bad_model_request", "Change the request.")
 
 ROUND_REFUSALS: Final = collect_refusals(globals())
