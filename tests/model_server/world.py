@@ -21,7 +21,7 @@ from roost.model_server.core.events import (
     VersionsCleared,
 )
 from roost.model_server.core.handle import ModelServerCore
-from roost.model_server.core.retention import RetentionLimits
+from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.states import Version
 from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model_label import ModelLabel

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from pydantic import Field
 from roost.chassis.settings import ServiceSettings
-from roost.model_server.core.retention import RetentionLimits
+from roost.model_server.core.limits import RetentionLimits
 
 
 class ModelServerSettings(ServiceSettings):

@@ -6,8 +6,7 @@ from pathlib import Path
 
 from roost.cli.doctor import disk_space, log_parser
 from roost.cli.doctor.finding import WARNING, Finding, fault_finding, modified_at
-from roost.model_server.core.chunk_retention import RETAIN_ALL_MAX_BYTES
-from roost.model_server.core.retention import RetentionLimits
+from roost.model_server.core.limits import RETAIN_ALL_MAX_BYTES, RetentionLimits
 from roost.protocol.round.messages import ModelIndex
 from roost.site.backup import model_integrity, rotation
 from roost.site.state_dir import StateDir, lock_holder_pid

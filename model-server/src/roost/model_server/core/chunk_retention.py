@@ -14,14 +14,13 @@ from typing import Final
 from roost.chassis.core import StateView
 from roost.chassis.pending_changes import PendingChanges
 from roost.model_server.core.effects import OfferBlob, PublishManifest, WithdrawBlob
+from roost.model_server.core.limits import RETAIN_ALL_MAX_BYTES
 from roost.model_server.core.model_index import released_versions, retains_all
 from roost.model_server.core.retention import held_topics
 from roost.model_server.core.states import RetainedChunks, Version
 from roost.protocol.round.topics import quantized_topic
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
-RETAIN_ALL_MAX_BYTES: Final = 64 * 1024**2 + 1024**2
-"""The largest file that is always retained on an upgraded site: 64 MiB of tensors and a header."""
 MAX_RETAINED_BYTES: Final = 4 * 1024**3
 """The largest blob that readers without on-demand transfers accept."""
 BUDGET: Final = ("budget", "")

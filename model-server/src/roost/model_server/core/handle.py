@@ -53,6 +53,7 @@ from roost.model_server.core.events import (
     VersionReleased,
     VersionsCleared,
 )
+from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import released_versions, versions_of
 from roost.model_server.core.publish_validation import (
     Problem,
@@ -105,7 +106,7 @@ class ModelServerCore:
     volatile = frozenset({"link", "fetching", "budget"})
     effects: tuple[type[Any], ...] = SERVICE_EFFECTS
 
-    def __init__(self, limits: retention.RetentionLimits) -> None:
+    def __init__(self, limits: RetentionLimits) -> None:
         """Initialize the core with the limits on stored versions and retained chunks."""
         self._handlers: _Handlers = {
             **_HANDLERS,
@@ -120,7 +121,7 @@ class ModelServerCore:
         return changes.decision()
 
 
-def _started(changes: PendingChanges, event: Started, limits: retention.RetentionLimits) -> None:
+def _started(changes: PendingChanges, event: Started, limits: RetentionLimits) -> None:
     """Apply the settings. Versions without a stored mode come from an earlier release."""
     changes.put(*chunk_retention.BUDGET, limits.broker_bytes)
     if limits.retain_all is not None:
@@ -185,9 +186,7 @@ def _fetched(changes: PendingChanges, sha256: str | None) -> None:
         changes.put("fetching", sha256, None)
 
 
-def _released(
-    changes: PendingChanges, event: VersionReleased, limits: retention.RetentionLimits
-) -> None:
+def _released(changes: PendingChanges, event: VersionReleased, limits: RetentionLimits) -> None:
     """Add a published version to the model index, and evict versions past the retention limit."""
     version: Version | None = changes.get("version", f"{event.name}/{event.version}")
     if version is None or version.released:

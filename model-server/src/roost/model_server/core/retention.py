@@ -13,12 +13,13 @@ The versions in use are learned from the retained states of rounds and experimen
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Final
 
 from roost.chassis.core import StateView
 from roost.chassis.pending_changes import PendingChanges
 from roost.model_server.core.events import ExperimentStateReceived, RoundStateReceived
+from roost.model_server.core.limits import RetentionLimits
 from roost.model_server.core.model_index import best_version
 from roost.model_server.core.states import PinnedVersions, Version
 from roost.protocol.round.model_label import is_rollback_publish_id
@@ -36,24 +37,6 @@ MIN_NEWEST_VERSIONS: Final = 3
 
 _KIND: Final = "round"
 _EXPERIMENT: Final = "experiment/"
-
-
-@dataclass(frozen=True, slots=True)
-class RetentionLimits:
-    """The limits on stored versions and on retained chunks.
-
-    Attributes:
-        versions: The number of newest versions to store per model.
-        disk_bytes: The size that one model's versions may have together.
-        broker_bytes: The size that the newest blobs may have together in the broker.
-        retain_all: Whether the broker retains every version up to 64 MiB. None keeps the last
-            choice, which starts as True only if an earlier release stored models.
-    """
-
-    versions: int = 50
-    disk_bytes: int = 10 * 10**9
-    broker_bytes: int = 100 * 10**6
-    retain_all: bool | None = None
 
 
 def pin_round_base_model(changes: PendingChanges, event: RoundStateReceived) -> None:
