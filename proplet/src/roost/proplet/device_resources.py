@@ -24,7 +24,7 @@ def total_memory_mb(root: Path = Path("/")) -> int:
     else:
         import psutil  # noqa: PLC0415 - not installed on Linux
 
-        memory = psutil.virtual_memory().total
+        memory = int(psutil.virtual_memory().total)
     return max(1, min(memory, cgroup.memory_limit(root) or memory) // _MB)
 
 
