@@ -129,11 +129,11 @@ def test_a_released_proplet_trains_and_the_model_can_be_deleted(
                 assert peak_retained(connection, blobs=1) == 1
 
         sha256 = find_version(connection, "global_model", "2").sha256
+        last_chunk = f"blobs/model-server/{sha256}/4"
+        connection.subscribe(last_chunk)
         run("model", "retain", "2")
         connection.await_message(
-            lambda message: sha256 in message.topic and b'"retained":true' in message.payload,
-            60.0,
-            "not retained",
+            lambda message: message.topic == last_chunk and bool(message.payload), 60.0, "no chunks"
         )
         assert retained_topics(url) == [*"01234", "manifest"]
 

@@ -71,7 +71,9 @@ def test_the_demos_digits_get_a_warning(roost: Roost, site: RunningRoost) -> Non
         float(each) for each in re.findall(r"^round .*epsilon ([\d.]+)$", done.out, re.MULTILINE)
     ]
     assert (len(spent), spent) == (5, sorted(set(spent)))
-    assert 2.95 < spent[-1] <= 3
+    # If the noisy row count is high, rows are held out and a final evaluation takes a share.
+    evaluated = re.findall(r"held out, epsilon ([\d.]+)$", done.out, re.MULTILINE)
+    assert 2.95 < max([*spent, *map(float, evaluated)]) <= 3, done.out
     assert "while training" not in done.out
     again = roost("round", "start", "--epsilon", 3, *site.at)
     assert (again.code, "leaves nothing of 3" in again.err) == (2, True)

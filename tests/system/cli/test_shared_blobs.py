@@ -22,7 +22,7 @@ def test_a_round_needs_no_chunk_of_the_broker(running: RunningRoost, roost: Roos
     here = connect(state=running.state.root)
     (version,) = here.models()["large"]
     owner, sha256 = "model-server", version.sha256
-    linked = running.state.blobs / f"{owner}.{sha256}"
+    linked = running.state.blobs / f"{owner}.{sha256}.trusted"
     assert linked.stat().st_size == version.size
     instance = running.state.read_instance()
     assert instance is not None

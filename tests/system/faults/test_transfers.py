@@ -153,7 +153,10 @@ def test_a_transfer_resumes_after_a_kill(on_demand: Rounds, case: Case) -> None:
     on_demand.restart_victim(case)
     received = on_demand.finish(case.name)
     assert {(owner, reader) for reader, owner, _ in received} >= set(TRANSFERS.values())
-    assert max(received.values()) <= MODEL_BYTES + MAX_REPEATED_BYTES, received
+    for (reader, owner, _), size in received.items():
+        # Another device's update may be complete but uncommitted when the coordinator is killed.
+        may_repeat = reader == case.victim == COORDINATOR and owner in PROPLETS[1:]
+        assert size <= (2 if may_repeat else 1) * MODEL_BYTES + MAX_REPEATED_BYTES, received
     assert not any(map(on_demand.chunks, on_demand.fleet.services))
 
 
