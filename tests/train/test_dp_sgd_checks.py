@@ -112,6 +112,13 @@ def mixup(m: Any, x: Any, y: Any) -> Any:
     return plain(m, 0.7 * x + 0.3 * x[torch.randperm(len(x))], y)
 
 
+def partial_mixup(m: Any, x: Any, y: Any) -> Any:
+    """Blend all rows but the first and the middle one, as dead ReLUs can make mixup appear."""
+    share = torch.full((len(x), 1), 0.3)
+    share[[0, len(x) // 2 - 1]] = 0
+    return F.cross_entropy(m.head(torch.lerp(x, x[torch.randperm(len(x))], share)), y)
+
+
 def numpy_noise(x: Any) -> Any:
     """Add noise that PyTorch does not draw."""
     return x + torch.as_tensor(np.random.randn(*x.shape), dtype=x.dtype)  # noqa: NPY002
@@ -153,6 +160,7 @@ REJECTED: dict[str, tuple[Any, Loss, str]] = {
     "not repeatable": (
         table, lambda m, x, y: plain(m, x * (os.getpid() % 97), y), "same batch gave different"),
     "mixup": (table, mixup, DEPENDS),
+    "mixup of some rows": (table, partial_mixup, DEPENDS),
     "an undeclared sum": (
         table, lambda m, x, y: plain(m, F.dropout(x), y, reduction="sum"), 'loss_reduction="sum"'),
     "shared positions": (

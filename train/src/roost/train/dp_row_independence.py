@@ -92,8 +92,9 @@ class RowIndependenceCheck:
                 yield from self._check_reduction(tensor, seed)
                 self._fail(_dependence_message(tensor))
             # Gradients depend on the position, as with noise from NumPy. Keep the position and
-            # the batch size, and replace only the rows that follow.
-            for kept in (1, everything // 2):
+            # the batch size, and replace only the rows that follow. That may affect only the last
+            # kept row, whose gradient a dead ReLU can hide, so try several.
+            for kept in sorted({1, *(everything * quarter // 4 for quarter in (1, 2, 3))}):
                 batch_with_others = (*self._all[:kept], *[0] * (everything - kept))
                 tensor = yield from self._difference(batch_with_others, self._all, kept, seed)
                 if tensor is not None:
