@@ -201,9 +201,10 @@ def watch_effects(points: Failpoints) -> None:
 
     def around(performer: Any) -> Any:
         def performed(effect: Any) -> Any:
-            points.reach("before effect", [thing_of(effect)], undone=[type(effect).__name__])
+            lost = {"undone": [type(effect).__name__], "ahead": getattr(effect, "ahead", False)}
+            points.reach("before effect", [thing_of(effect)], **lost)
             events = performer(effect)
-            points.reach("after effect", [thing_of(effect)], undone=[type(effect).__name__])
+            points.reach("after effect", [thing_of(effect)], **lost)
             return events
 
         return performed

@@ -135,7 +135,8 @@ def check_in_flight(evidence: dict[str, Any], undone: list[str]) -> None:
     """
     in_flight = evidence["in_flight"]
     if evidence["order"]["victim"] == SELF:
-        assert in_flight.get("unacknowledged") or undone, evidence
+        # An effect that runs ahead of its commit may not be in the stored outbox yet.
+        assert in_flight.get("unacknowledged") or in_flight.get("ahead") or undone, evidence
     else:
         assert any(in_flight.values()), evidence
 
