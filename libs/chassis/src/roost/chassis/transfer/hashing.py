@@ -27,11 +27,6 @@ def _load_blake3() -> Callable[[], _Hash] | None:
     return blake3
 
 
-def has_blake3() -> bool:
-    """Return whether this process can verify a blob that has only a BLAKE3 digest."""
-    return _load_blake3() is not None
-
-
 def read_blocks(file: BinaryIO) -> Iterator[memoryview]:
     """Yield the rest of a file in blocks, which share one buffer."""
     buffer = memoryview(bytearray(_BLOCK_BYTES))
