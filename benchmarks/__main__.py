@@ -100,7 +100,7 @@ def main(argv: list[str]) -> int:
         print(text)
         if options == Options():
             sections = {**read_sections(), topic: text}
-            known = [sections[each] for each in TOPICS if each in sections]
+            known = [sections[name] for name in TOPICS if name in sections]
             RESULTS.write_text(HEADER + "\n".join(known))
             print(f"wrote {RESULTS}")
     return 1 if missed else 0

@@ -439,5 +439,5 @@ def test_a_copy_is_made_of_a_version_that_there_is() -> None:
     core = CoreHarness()
     core.fill(1)
     told = core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v0")).effects
-    assert [each.version.version for each in told if isinstance(each, Quantize)] == [0]
+    assert [effect.version.version for effect in told if isinstance(effect, Quantize)] == [0]
     assert core.happen(QuantizedCopyRequested(1.0, "fl/models/global_model_v9")).effects == ()

@@ -83,10 +83,10 @@ def text(schema: dict[str, Any]) -> str:
     """Return a text that matches the schema's pattern; there are few patterns."""
     constraints = StringConstraints(pattern=schema.get("pattern"))
     adapter = TypeAdapter(Annotated[str, constraints])
-    for each in ("x1", "a" * 64, "a" * 22, "a" * 16, "file:x", "fl/models/m_v1", f"o/{'a' * 64}",
+    for text in ("x1", "a" * 64, "a" * 22, "a" * 16, "file:x", "fl/models/m_v1", f"o/{'a' * 64}",
                  "04" + "a" * 128, "a" * 128, ""):  # fmt: skip
         with contextlib.suppress(ValidationError):
-            return str(adapter.validate_python(each))
+            return str(adapter.validate_python(text))
     raise AssertionError(f"no sample for {schema}")
 
 

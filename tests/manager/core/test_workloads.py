@@ -205,7 +205,7 @@ def test_a_timer_that_comes_early_is_set_again(world: World) -> None:
 def test_fixed_size_limits_are_published(
     world: World, limits: str, expected: dict[str, Any] | None
 ) -> None:
-    """Senders can then tell whether their inputs and outputs fit (TASK-050)."""
+    """Senders can then check whether their inputs and outputs fit (TASK-050)."""
     text = EACH_BINDING.replace("[launch.task.env]", f"limits = {limits}\n[launch.task.env]")
     world.handle(BindingsRead(world.at, bindings_of(text), "x1"))
     world.handle(BindingsApplied(world.at, "x1"))

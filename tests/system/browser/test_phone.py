@@ -100,7 +100,7 @@ def test_a_graph_model_gives_the_bytes_of_wasmtime(phone: Phone) -> None:
     received = site.operator.hear_until(f"fl/rounds/{round_id}/complete")
     outcome = json.loads(received[f"fl/rounds/{round_id}/complete"][0])
     assert outcome["verdicts"] == dict.fromkeys(devices, "accepted"), outcome
-    wasmtime, browser = (received[f"fl/rounds/{round_id}/updates/{each}"][0] for each in devices)
+    wasmtime, browser = (received[f"fl/rounds/{round_id}/updates/{name}"][0] for name in devices)
     assert browser == wasmtime
 
 

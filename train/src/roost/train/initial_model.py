@@ -24,7 +24,7 @@ class InitialModel:
     def save(self, tensors: Views, folder: Path, *, expects_more_tasks: bool) -> None:
         """Copy the parameters to a temporary file before the first round overwrites them.
 
-        A script with a single ``with`` block runs anew for each round, so saving a large model
+        A script with a single ``with`` block restarts for every round, so saving a large model
         would cost every round a file that is never read.
 
         Args:

@@ -2,7 +2,7 @@
 
 They are stored in the model's metadata, which every later version inherits. A script attaches text
 files as `roost.file.NAME`, and `roost model push` attaches a ZIP archive. An archive that would
-noticeably enlarge each round's download is stored once, as a model of its own.
+noticeably enlarge each round's download is stored once, as a separate model.
 """
 
 import base64

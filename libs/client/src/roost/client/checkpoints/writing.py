@@ -99,7 +99,7 @@ def write_directory(weights: Path, files: Mapping[str, bytes], folder: Path) -> 
     if ADAPTER_CONFIG in contents:
         name = ADAPTER_WEIGHTS
         model = replace(model, tensors={to_file_name(n): a for n, a in model.tensors.items()})
-    elif buffers is not None:  # A shard of their own saves copying the weights.
+    elif buffers is not None:  # A separate shard saves copying the weights.
         name = _WEIGHTS_SHARD
         shards = dict.fromkeys(_tensor_names(buffers), _BUFFERS_SHARD)
         shards |= dict.fromkeys(model.tensors, _WEIGHTS_SHARD)
