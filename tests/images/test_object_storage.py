@@ -7,15 +7,19 @@ from roost.images.registry_options import RegistryOptions
 from roost.manager.adapters import image_cache
 from roost.manager.core.effects import OfferImage, WithdrawImage
 
-from tests.support.memory_objects import SharedBucket
+from tests.support.memory_objects import shared_bucket
+from tests.support.seaweedfs import s3_bucket
 
+__all__ = ["s3_bucket", "shared_bucket"]
 WASM = b"\0asm\x01\0\0\0" + b"stored" * 100
 
 
-def test_an_image_is_offered_and_withdrawn_without_its_registry(tmp_path, registry, monkeypatch):
+def test_an_image_is_offered_and_withdrawn_without_its_registry(
+    tmp_path, shared_bucket, registry, monkeypatch
+):
     """OBJ-003, OBJ-009."""
     monkeypatch.setattr(image_cache, "_PROBE_TIMEOUT_S", 0.01)
-    bucket, broker = SharedBucket(), MemoryBroker()
+    bucket, broker = shared_bucket, MemoryBroker()
     image = f"oci://{registry.host}/app@sha256:{registry.push('app', 'v1', WASM)}"
 
     def on_machine(name, method, effect):

@@ -7,17 +7,19 @@ from roost.ios_bridge.adapters.file_stores import FileCache, UploadStore
 from roost.ios_bridge.adapters.http_server import WebServer, bind
 from roost.ios_bridge.settings import BridgeSettings
 
-from tests.support.memory_objects import SharedBucket
+from tests.support.memory_objects import shared_bucket
+from tests.support.seaweedfs import s3_bucket
 
 from .test_http_api import House
 from .world import told
 
+__all__ = ["s3_bucket", "shared_bucket"]
 pytestmark = pytest.mark.not_quick
 
 
-def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path):
+def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path, shared_bucket):
     """OBJ-003, OBJ-009."""
-    bucket, house = SharedBucket(), House(tmp_path / "a")
+    bucket, house = shared_bucket, House(tmp_path / "a")
     files = bucket.take_over(tmp_path / "a")
 
     def commit_and_answer(effect, answer=house.questions.answer):
@@ -54,9 +56,9 @@ def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path):
     assert bucket.index == {}
 
 
-def test_prepared_files_are_found_and_evicted_on_another_machine(tmp_path):
+def test_prepared_files_are_found_and_evicted_on_another_machine(tmp_path, shared_bucket):
     """OBJ-005, OBJ-009."""
-    bucket = SharedBucket()
+    bucket = shared_bucket
 
     def add_on(machine, content):
         files = bucket.take_over(tmp_path / machine)

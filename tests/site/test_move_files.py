@@ -8,6 +8,8 @@ from contextlib import closing
 import pytest
 from roost.chassis.objects.file_storage import create_file_storage
 from roost.chassis.objects.index import KINDS
+from roost.chassis.objects.ownership import publish_marker
+from roost.chassis.objects.url import parse_blob_url
 from roost.chassis.storage.state_lock import lock_state
 from roost.chassis.storage.store import Store
 from roost.coordinator.settings import CoordinatorSettings
@@ -101,6 +103,16 @@ def test_a_service_reads_what_was_moved(site, s3_bucket, roost):
         storage.open(store)
     storage.files.fetch(site.root / FILES[0])
     assert (site.root / FILES[0]).read_text() == FILES[0]
+
+
+def test_an_outdated_copy_leaves_the_objects_to_their_owner(site, s3_bucket, roost, monkeypatch):
+    """OBJ-012, OBJ-015."""
+    move(roost, s3_bucket.url())
+    location = FileIndex.from_sqlite(site.service("manager") / "state.sqlite").location
+    publish_marker(parse_blob_url(s3_bucket.url()).connect(), "manager", location.next_generation())
+    monkeypatch.setenv("ROOST_BLOB_URL", s3_bucket.url())
+    move(roost, "local")
+    assert sorted(key.partition("/")[0] for key in s3_bucket.sizes()) == ["manager", "owners"]
 
 
 def test_an_interrupted_move_is_completed_without_orphans(site, s3_bucket, roost, monkeypatch):

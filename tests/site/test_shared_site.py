@@ -16,10 +16,12 @@ from roost.chassis.storage.postgres import parse_store_url
 from roost.cli.doctor.standby import check_machines
 from roost.client.errors import RoostError, UsageError
 from roost.dashboard.adapters.credentials import AccessTokens, Credentials
+from roost.ios_bridge.invitation import local_invite_marker
 from roost.site import device_admin
 from roost.site.certificate_renewal import ca_fingerprints
 from roost.site.enrollment import JOIN_PATH, JoinRequest, redeem_invitation_token
 from roost.site.invitations import EnrollmentError
+from roost.site.phone_invitations import record_invited_phone
 from roost.site.shared import status
 from roost.site.shared.assets import sync_assets
 from roost.site.shared.database import SETTINGS, SiteDatabase
@@ -143,6 +145,14 @@ def test_an_invitation_enrolls_one_device_across_servers(first: Host, second: Ho
             token = invite(first, f"device-{number}")
             assert sorted(pool.map(redeem, (first, second), (token, token))) == [False, True]
     assert len(first.folder.current_users().names_with_role(Role.DEVICE)) == 5
+
+
+def test_either_bridge_can_certify_an_invited_phone(first: Host, second: Host) -> None:
+    """BROKER-101. Regression: after a takeover, phones lost their keys' certificates."""
+    record_invited_phone(first.state.broker, "a" * 64, "iphone-1")
+    for host in (first, second):
+        host.sync()
+        assert local_invite_marker(host.folder.paths.registrar, "a" * 64).read_text() == "iphone-1"
 
 
 def test_an_uncommitted_change_is_undone(first: Host, second: Host) -> None:

@@ -1,14 +1,21 @@
-"""An object store in memory, for quick tests of the code above the port."""
+"""An object store in memory, and fixtures that run a test on it and on SeaweedFS."""
 
 import hashlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+import pytest
 from roost.chassis.objects.availability import Availability
 from roost.chassis.objects.bucket_files import BucketFiles
 from roost.chassis.objects.index import StoredFile
-from roost.chassis.objects.port import Checksum, ObjectMissingError, ObjectStoreUnavailableError
+from roost.chassis.objects.port import (
+    Checksum,
+    ObjectMissingError,
+    ObjectStore,
+    ObjectStoreUnavailableError,
+)
+from roost.chassis.objects.url import parse_blob_url
 
 OUTAGE = "the object store s3://bucket/site is unavailable"
 
@@ -76,8 +83,8 @@ class MemoryObjects:
 class SharedBucket:
     """A bucket and a committed file index, for adapters that move between machines."""
 
-    def __init__(self) -> None:
-        self.objects = MemoryObjects()
+    def __init__(self, objects: ObjectStore | None = None) -> None:
+        self.objects = objects or MemoryObjects()
         self.index: dict[str, StoredFile] = {}
 
     def take_over(self, folder: Path) -> BucketFiles:
@@ -91,3 +98,17 @@ class SharedBucket:
         with files.committing() as changes:
             merged = {**self.index, **changes}
             self.index = {name: stored for name, stored in merged.items() if stored is not None}
+
+
+# Each test process that needs SeaweedFS waits 15 s for it to start, which is too slow for CI.
+_SEAWEEDFS = pytest.param(
+    "seaweedfs", marks=[pytest.mark.system, pytest.mark.extra, pytest.mark.thorough]
+)
+
+
+@pytest.fixture(params=["memory", _SEAWEEDFS])
+def shared_bucket(request: pytest.FixtureRequest) -> SharedBucket:
+    """Return an empty bucket on each store. The module must also import `s3_bucket`."""
+    if request.param == "memory":
+        return SharedBucket()
+    return SharedBucket(parse_blob_url(request.getfixturevalue("s3_bucket").url()).connect())

@@ -5,17 +5,10 @@ tests need no load balancer.
 """
 
 import json
-import os
-import signal
-import subprocess
 import sys
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, TypeVar
 from urllib.parse import urljoin
 
 import pytest
@@ -28,6 +21,7 @@ from roost.site.mosquitto import find_mosquitto
 
 from tests.support.cli import GREETER, Roost, roost, wasm
 from tests.support.enrolled_devices import proplet
+from tests.support.loopback_site import DEADLINE_S, SERVICES, Machine, eventually, machine
 from tests.support.ports import free_port
 from tests.support.postgresql import Server, postgresql
 from tests.support.seaweedfs import Bucket, s3_bucket
@@ -38,67 +32,6 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses"),
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: needs mosquitto"),
 ]
-
-SERVICES = ["manager", "coordinator", "model-server", "sum-server"]
-DEADLINE_S = 180.0
-T = TypeVar("T")
-
-
-def eventually(condition: Callable[[], T | None]) -> T:
-    deadline = time.monotonic() + DEADLINE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "the condition was never met"
-        time.sleep(0.2)
-    return result
-
-
-@dataclass
-class Machine:
-    """A running `roost up` or `roost broker serve`."""
-
-    state: Path
-    process: subprocess.Popen[bytes]
-
-    @property
-    def at(self) -> tuple[object, ...]:
-        return "--state", self.state
-
-    def events(self, name: str) -> list[dict[str, Any]]:
-        lines = self.state.with_suffix(".out").read_text().split("\n")[:-1]
-        return [event for event in map(json.loads, lines) if event.get("event") == name]
-
-    def wait_for(self, name: str, **fields: object) -> dict[str, Any]:
-        def find() -> dict[str, Any] | None:
-            assert self.process.poll() is None, self.state.with_suffix(".out").read_text()
-            return next((e for e in self.events(name) if fields.items() <= e.items()), None)
-
-        return eventually(find)
-
-    def kill(self) -> None:
-        """Kill the supervisor and its children, as a power failure does."""
-        if self.process.poll() is None:
-            self.process.send_signal(signal.SIGSTOP)
-            ended = [event["service"] for event in self.events("ended")]
-            for event in self.events("started"):
-                if event["service"] in ended:
-                    ended.remove(event["service"])
-                    continue
-                with suppress(ProcessLookupError):
-                    os.kill(event["pid"], signal.SIGKILL)
-            self.process.kill()
-            self.process.wait(DEADLINE_S)
-
-
-@contextmanager
-def machine(state: Path, env: dict[str, str], *args: object) -> Iterator[Machine]:
-    argv = [sys.executable, "-m", "roost.cli", *map(str, args), "--json", "--state", str(state)]
-    with state.with_suffix(".out").open("wb") as out:
-        process = subprocess.Popen(argv, env={**os.environ, **env}, stdout=out, cwd=state.parent)
-    running = Machine(state, process)
-    try:
-        yield running
-    finally:
-        running.kill()
 
 
 def retained(server: Machine, topic_filter: str) -> str:

@@ -1,6 +1,6 @@
 """The layout of the bucket, and the file index that refers to it.
 
-``python -m tests.upgrade.test_object_storage 1`` records them. Recorded files stay.
+``python -m tests.upgrade.test_object_storage 2`` records them. Recorded files stay.
 """
 
 import json
@@ -34,6 +34,7 @@ def record(folder: Path) -> dict:
     objects = MemoryObjects()
     with closing(Store(folder / "state.sqlite", KINDS, ())) as store:
         storage = open_storage(folder, store, objects)
+        storage.mark_owner()
         for name in FILES:
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(name)
@@ -41,13 +42,14 @@ def record(folder: Path) -> dict:
         with storage.committing() as entities:
             dump = store.bodies.dump_state
             rows = [[*key, json.loads(dump(key, entity))] for key, entity in entities.items()]
+        storage.mark_owner()
     contents = {key: content.decode() for key, content in objects.contents.items()}
     return {"entities": sorted(rows), "objects": contents}
 
 
 @pytest.mark.parametrize("file", sorted(FOLDER.glob("*.json")), ids=lambda file: file.stem)
 def test_recorded_files_are_read_and_survive_a_sweep(file, tmp_path):
-    """OBJ-003, OBJ-004."""
+    """OBJ-003, OBJ-004, OBJ-015."""
     recorded, objects = json.loads(file.read_text()), MemoryObjects()
     objects.contents = {key: text.encode() for key, text in recorded["objects"].items()}
     objects.contents[f"{next(iter(objects.contents))}-orphan"] = b""
@@ -56,6 +58,7 @@ def test_recorded_files_are_read_and_survive_a_sweep(file, tmp_path):
             for kind, id_, body in recorded["entities"]:
                 store.put((kind, id_), SerializedState(json.dumps(body).encode()))
         storage = open_storage(tmp_path, store, objects)
+    storage.mark_owner()
     sweeper = storage.create_sweeper(lambda: True)
     for now in (0, 300):
         sweeper.sweep(now)

@@ -4,7 +4,7 @@ import random
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 from roost.chassis.errors import FilesNotStoredError, StateElsewhereError, SyncFailedError
@@ -12,6 +12,8 @@ from roost.chassis.objects import bucket_files
 from roost.chassis.objects.durable_files import FileLostError
 from roost.chassis.objects.file_storage import BucketStorage, FileStorage, read_index
 from roost.chassis.objects.index import KINDS
+from roost.chassis.objects.ownership import OutdatedCopyError
+from roost.chassis.objects.port import ObjectStoreUnavailableError
 from roost.chassis.objects.sweeper import Sweeper
 from roost.chassis.storage.disk_faults import describe_disk_error, is_storage_error
 from roost.chassis.storage.store import Store
@@ -56,6 +58,13 @@ class Process:
         with self.storage.committing() as entities, self._store as store:
             for key, entity in entities.items():
                 store.put(key, entity)
+
+    def change(self, name):
+        """Commit a new file, and write the owner markers as the background thread does."""
+        self.storage.mark_owner()
+        self.write(name, name.encode())
+        self.commit()
+        self.storage.mark_owner()
 
     def collect_garbage(self):
         """Sweep before and after the grace period."""
@@ -167,6 +176,22 @@ def test_a_read_waits_for_the_store(start, objects):
         objects.is_down = False
         second.files.availability.probe()
         assert reading.result(DEADLINE_S) == b"one"
+
+
+def test_an_object_on_a_restarting_node_is_not_lost(start, objects, monkeypatch):
+    """OBJ-008. Regression: it counted as lost after ten failures while the probes succeeded."""
+    first = start("a")
+    first.write("1", b"one")
+    first.commit()
+    second, failures = start("b"), iter(range(120))
+
+    def fail(operation, _key):
+        if operation == "get" and next(failures, None) is not None:
+            raise ObjectStoreUnavailableError(OUTAGE)
+
+    objects.on_request = fail
+    monkeypatch.setattr(second.files.availability, "wait", second.files.availability.probe)
+    assert second.read("1") == b"one"
 
 
 def test_nothing_is_committed_after_the_cache_was_deleted(start):
@@ -326,3 +351,85 @@ def test_a_standby_without_the_files_is_refused(start, tmp_path, store):
         Process(tmp_path / "b", store)
     with pytest.raises(StateElsewhereError, match="roost store move --blob-url"):
         start("b")
+
+
+@pytest.fixture
+def copy_state(tmp_path, store):
+    """Return a function that copies the committed state, as a disk snapshot does."""
+    with ExitStack() as stack:
+
+        def copy():
+            snapshot = stack.enter_context(closing(Store(tmp_path / "copy.sqlite", KINDS, ())))
+            store._db.backup(snapshot._db)
+            return snapshot
+
+        yield copy
+
+
+def test_an_outdated_copy_of_the_state_is_refused(start, copy_state, tmp_path, objects):
+    """OBJ-015."""
+    original = start("a")
+    original.change("1")
+    copy = copy_state()
+    original.change("2")
+    with pytest.raises(
+        OutdatedCopyError, match="delete the objects below s3://bucket/site/owners/"
+    ):
+        Process(tmp_path / "copy", copy, objects)
+    assert start("a").read("2") == b"2"
+
+    (marker,) = objects.keys("owners/")
+    objects.delete(marker)
+    assert Process(tmp_path / "copy", copy, objects).read("1") == b"1"
+
+
+@pytest.mark.parametrize("has_diverged", [False, True])
+def test_a_running_copy_stops_before_it_deletes_anything(
+    start, copy_state, tmp_path, objects, has_diverged
+):
+    """OBJ-015."""
+    original = start("a")
+    original.change("1")
+    copy = Process(tmp_path / "copy", copy_state(), objects)
+    copy.storage.mark_owner()
+    original.change("2")
+    if has_diverged:
+        copy.write("3", b"3")
+        copy.commit()
+    before, stopped = dict(objects.contents), threading.Event()
+    copy.storage._grace_s = 0
+    threading.Thread(
+        target=copy.storage._maintain, args=[lambda: True, stopped.set], daemon=True
+    ).start()
+    assert stopped.wait(DEADLINE_S)
+    assert objects.contents == before
+    original.change("4")
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_crashes_and_late_requests_never_lock_out_the_only_state(start, objects, seed):
+    """OBJ-015."""
+    rng, process, written = random.Random(seed), start("a"), set()
+
+    def fail_sometimes(operation, key):
+        if key.startswith("owners/") and operation != "keys":
+            written.add(key)
+            if rng.random() < 0.3:
+                raise ObjectStoreUnavailableError(OUTAGE)
+
+    objects.on_request = fail_sometimes
+    for step in range(60):
+        match rng.choice(["write", "write", "mark", "mark", "late", "switch"]):
+            case "write":
+                process.write(str(step), b"")
+                process.commit()
+            case "mark":
+                with suppress(ObjectStoreUnavailableError):
+                    process.storage.mark_owner()
+            case "late" if written:
+                objects.contents[rng.choice(sorted(written))] = b""
+            case "switch":
+                process = start(rng.choice("ab"))
+    objects.on_request = lambda _operation, _key: None
+    process.change("last")
+    assert len([*objects.keys("owners/")]) == 1

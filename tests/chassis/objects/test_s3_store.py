@@ -1,12 +1,15 @@
-"""The contract of the object store port, against a real SeaweedFS."""
+"""The contract of the object store port, on a real SeaweedFS and on the in-memory store."""
 
 import hashlib
 import io
 import random
+import re
 import socket
 import tracemalloc
 
 import pytest
+from roost.chassis.objects.index import FileLocation
+from roost.chassis.objects.ownership import OutdatedCopyError, publish_marker
 from roost.chassis.objects.port import (
     Checksum,
     ObjectMissingError,
@@ -14,7 +17,10 @@ from roost.chassis.objects.port import (
     ObjectStoreUnavailableError,
 )
 from roost.chassis.objects.url import parse_blob_url
+from roost.cli.doctor.object_store import check_object_store
+from roost.site.state_dir import StateDir
 
+from tests.support.memory_objects import MemoryObjects
 from tests.support.seaweedfs import ACCESS_KEY, SECRET_KEY
 
 pytestmark = [pytest.mark.system, pytest.mark.extra]
@@ -26,8 +32,14 @@ def store(s3_bucket):
     return parse_blob_url(s3_bucket.url()).connect()
 
 
+@pytest.fixture(params=["seaweedfs", "memory"])
+def either_store(request, store):
+    return store if request.param == "seaweedfs" else MemoryObjects()
+
+
 @pytest.mark.parametrize("size", [0, 1, PART, PART + 1, 2 * PART])
-def test_an_object_is_read_back_unchanged(store, size):
+def test_an_object_is_read_back_unchanged(either_store, size):
+    store = either_store
     content, copy = random.Random(size).randbytes(size), io.BytesIO()
     checksum = Checksum(size, hashlib.sha256(content).hexdigest())
     assert store.put("a/b", io.BytesIO(content)) == checksum
@@ -51,7 +63,8 @@ def test_memory_does_not_grow_with_the_object(store, tmp_path):
     assert peak < 4 * PART
 
 
-def test_keys_are_listed_by_prefix_and_deleted_idempotently(store, s3_bucket):
+def test_keys_are_listed_by_prefix_and_deleted_idempotently(either_store, s3_bucket):
+    store = either_store
     neighbour = parse_blob_url(s3_bucket.url().replace("?", "-other?")).connect()
     neighbour.put("a/1", io.BytesIO(b"x"))
     for key in ("a/1", "a/2", "ab/3"):
@@ -85,6 +98,31 @@ def test_unfinished_uploads_are_listed_and_aborted(store, s3_bucket):
     store.abort_upload("a/1", upload_id)
     store.abort_upload("a/1", upload_id)
     assert list(store.unfinished_uploads("")) == []
+
+
+def test_the_latest_owner_marker_replaces_the_earlier_ones(either_store):
+    """OBJ-015."""
+    first = FileLocation("set").next_generation()
+    for location in (first, second := first.next_generation()):
+        publish_marker(either_store, "service", location)
+    assert list(either_store.keys("")) == [second.marker_key("service")]
+    with pytest.raises(OutdatedCopyError):
+        publish_marker(either_store, "service", first)
+
+
+def test_the_doctor_checks_the_store(s3_bucket, monkeypatch, tmp_path):
+    """OBJ-016."""
+
+    def check(url):
+        monkeypatch.setenv("ROOST_BLOB_URL", url)
+        (finding,) = check_object_store(StateDir(tmp_path))
+        return f"{finding.level}: {finding.found}"
+
+    assert check(s3_bucket.url()).startswith(f"ok: s3://roost/{s3_bucket.prefix} is reachable")
+    assert s3_bucket.sizes() == {}
+    assert "create the bucket" in check(s3_bucket.url().replace("//roost/", "//absent/"))
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong-secret")
+    assert re.match("problem: .* check AWS_ACCESS_KEY_ID", check(s3_bucket.url()))
 
 
 def test_a_check_leaves_nothing(store):

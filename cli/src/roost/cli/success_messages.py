@@ -48,6 +48,9 @@ BROKER_FEATURES = SuccessMessage("{features}: all supported")
 PORT = SuccessMessage("held by {holder}")
 SERVICE = SuccessMessage("running, and has reported its state")
 MACHINE = SuccessMessage("{role}, with the latest users and certificates")
+OBJECT_STORE = SuccessMessage(
+    "{location} is reachable, and allows listing, writing, reading and deleting"
+)
 LAST_REFUSAL = SuccessMessage("{reason}")
 PROPLETS = SuccessMessage("{names}")
 DEVICE_RUNNING = SuccessMessage("running with pid {pid}")

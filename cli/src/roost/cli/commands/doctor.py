@@ -13,6 +13,7 @@ from roost.cli.doctor import (
     enrolled_device,
     host_checks,
     models_and_backups,
+    object_store,
     programs_and_mounts,
     service_health,
     service_logs,
@@ -108,6 +109,7 @@ def _check_site(call: CommandContext) -> Iterator[Finding]:
         broker.check_key_certificates(call),
         broker.check_local_network(),
         standby.check_machines(call.state),
+        object_store.check_object_store(call.state),
         service_health.check_services(call),
         broker.check_upstream(call),
     )

@@ -41,7 +41,7 @@ _CRASHES: Final = {"-4": "SIGILL", "-6": "SIGABRT", "-7": "SIGBUS", "-11": "SIGS
 _MAX_FINDINGS: Final = 5
 _COMPARED_CHARS: Final = 40
 _TAIL_BYTES: Final = 500_000
-_PERSISTENT_PREFIXES: Final = frozenset({"alert", "backup", "broker", "state"})
+_PERSISTENT_PREFIXES: Final = frozenset({"alert", "backup", "broker", "objects", "state"})
 """Event prefixes for which one error counts, however old, until a success event clears it."""
 _IGNORED_PREFIXES: Final = frozenset(
     {"average", "experiment", "image", "member", "order", "outputs", "process", "programs",

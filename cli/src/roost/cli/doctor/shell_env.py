@@ -23,6 +23,11 @@ _LOGIN = tuple(
     f"ROOST_{name}" for name in ("USERNAME", "PASSWORD", "CA_FILE", "CERT_FILE", "KEY_FILE", "SITE")
 )
 _SECRET = "ROOST_PASSWORD"  # noqa: S105 - its name
+# Not the paths of AWS configuration files, with which the site's user could run commands as root.
+_OBJECT_STORE = (
+    *("ROOST_BLOB_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"),
+    *("AWS_PROFILE", "AWS_DEFAULT_REGION", "AWS_CA_BUNDLE"),
+)
 
 
 @contextmanager
@@ -39,6 +44,16 @@ def use_site_environment(call: CommandContext) -> Iterator[list[Finding]]:
     findings += [_finding(name, os.environ.get(name), expected) for name, expected in wrong.items()]
     with _override_environment(wrong):
         yield findings
+
+
+@contextmanager
+def use_site_object_store(state: StateDir) -> Iterator[None]:
+    """Temporarily use the object store settings of the running `roost up`, if they are readable."""
+    pid = state.running_pid()
+    site_env = None if pid is None else _process_environment(pid)
+    settings = {} if site_env is None else {name: site_env.get(name) for name in _OBJECT_STORE}
+    with _override_environment(settings):
+        yield
 
 
 def _check_state_variable(call: CommandContext) -> list[Finding]:

@@ -20,6 +20,7 @@ from roost.protocol.phone.messages import BridgeCard, BridgeStatus, PhonesState
 from roost.protocol.phone.topics import CARD, INVITE, PHONES
 from roost.site.paths import SitePaths
 from roost.site.secret_files import write_private
+from roost.site.shared.membership import Membership
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -141,7 +142,7 @@ def invite_phone(
     token = make_token()
     request = build_invite(token, device, minutes * _MINUTE_S)
     if site is not None and os.access(SitePaths(site).invites, os.W_OK):
-        write_private(local_invite_marker(SitePaths(site).registrar, request.token_sha256), device)
+        record_invited_phone(site, request.token_sha256, device)
     connection.subscribe(PHONES.template)
     connection.publish(INVITE.template, request)
 
@@ -159,6 +160,26 @@ def invite_phone(
         connection.unsubscribe(PHONES.template)
     assert card.url is not None
     return PhoneInvitation(device, card.url, token, minutes, card.trust_url, card.trust_sha256)
+
+
+def record_invited_phone(site: Path, token_sha256: str, device: str) -> None:
+    """Record in a broker directory that the bridge may certify an invited phone's keys.
+
+    In a site with a standby, the record reaches both servers, since either may run the bridge.
+
+    Raises:
+        RoostError: If the database of such a site is unreachable.
+    """
+    marker = local_invite_marker(SitePaths(site).registrar, token_sha256)
+    if (member := Membership.read(site)) is None:
+        write_private(marker, device)
+        return
+    from roost.site.broker_folder import BrokerFolder  # noqa: PLC0415 - only for a shared site
+    from roost.site.shared.status import wait_for_machines  # noqa: PLC0415 - a driver
+
+    with BrokerFolder(site).locked():
+        write_private(marker, device)
+    wait_for_machines(member)
 
 
 def get_phones_state(connection: BrokerConnection) -> PhonesState:

@@ -21,8 +21,11 @@ DOWNLOADS: Final = ".downloads"
 """The folder for downloads in progress, within the service's folder."""
 _THREADS: Final = 8
 _LONG_UPLOAD_BYTES: Final = 8 * 1024**2
-_DOWNLOAD_ATTEMPTS: Final = 10
-"""The failed downloads from an otherwise working store after which an object counts as lost."""
+_DOWNLOAD_ATTEMPTS: Final = 300
+"""The failed downloads from an otherwise working store after which an object counts as lost.
+
+Attempts are about a second apart. They must outlast the restart of the node that has the object.
+"""
 
 
 class BucketFiles(DurableFiles):

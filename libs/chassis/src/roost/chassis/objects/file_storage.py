@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,6 +17,7 @@ from roost.chassis.objects.availability import Availability
 from roost.chassis.objects.bucket_files import BucketFiles
 from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles
 from roost.chassis.objects.index import FILE, LOCATION, FileLocation, StoredFile, find_files, new_id
+from roost.chassis.objects.ownership import OutdatedCopyError, publish_marker, require_owner
 from roost.chassis.objects.port import ObjectStore, ObjectStoreError, ObjectStoreUnavailableError
 from roost.chassis.objects.sweeper import Sweeper
 from roost.chassis.objects.url import parse_blob_url
@@ -25,6 +27,7 @@ from roost.chassis.storage.port import StateStore
 FOLDER_ID: Final = "files.id"
 """The file that identifies the folder with a service's files, if its state is elsewhere."""
 _TICK_S: Final = 1.0
+_MARKER_INTERVAL_S: Final = 5.0
 _SWEEPS_PER_GRACE: Final = 2
 _LONGEST_SWEEP_INTERVAL_S: Final = 600.0
 
@@ -128,7 +131,8 @@ class BucketStorage(FileStorage):
         """
         super().__init__(folder, patterns, is_state_shared=True)
         self._service, self._objects, self._grace_s = service, objects, grace_s
-        self._prefix = ""
+        self._location = FileLocation("")
+        self._marked: FileLocation | None = None  # The last one whose owner marker was written.
         self._availability = Availability(self._check)
         self.files = self._files = BucketFiles(folder, objects, self._availability)
         try:
@@ -143,7 +147,7 @@ class BucketStorage(FileStorage):
         """Check that the files are in this bucket, and load their index.
 
         Raises:
-            StateElsewhereError: If they are elsewhere.
+            StateElsewhereError: If they are elsewhere, or belong to another copy of the state.
             ObjectStoreError: If the bucket differs from the recorded one and cannot be listed.
         """
         location: FileLocation | None = store.get((LOCATION, ""))
@@ -164,26 +168,47 @@ class BucketStorage(FileStorage):
                     f"this service's files are in {location.bucket}, not in {bucket}: correct "
                     "ROOST_BLOB_URL, or move them with `roost store move --blob-url URL`"
                 )
-            self._new_location = FileLocation(location.id, bucket)
-        self._prefix = location.key_prefix(self._service)
-        self._files.load(self._prefix, index, cached)
+            location = self._new_location = replace(location, bucket=bucket)
+        self._location = location
+        if self._availability.problem is None:  # Otherwise the first sweep checks it.
+            try:
+                require_owner(self._objects, self._service, location)
+            except ObjectStoreUnavailableError as error:
+                self._availability.failed(error)
+        self._files.load(location.key_prefix(self._service), index, cached)
 
     @contextmanager
     def committing(self) -> Iterator[Mapping[Key, Any]]:
         """Store the new files, and yield the entities that the block must commit with its batch."""
-        with super().committing() as location, self._files.committing() as changes:
-            yield {**location, **{(FILE, name): stored for name, stored in changes.items()}}
+        with self._files.committing() as changes:
+            if changes and self._marked == self._location:
+                self._new_location = self._location.next_generation()
+            location = self._new_location or self._location
+            with super().committing() as entities:
+                yield {**entities, **{(FILE, name): stored for name, stored in changes.items()}}
+            self._location = location
+
+    def mark_owner(self) -> None:
+        """Record in the bucket that the objects belong to the committed state.
+
+        Raises:
+            OutdatedCopyError: If another copy of the state has taken them over.
+            ObjectStoreError: If a request fails.
+        """
+        location = self._location
+        publish_marker(self._objects, self._service, location)
+        self._marked = location
 
     def start(self, is_leader: Callable[[], bool], restart: Callable[[], None]) -> None:
         """Start watching the store and the cache, and deleting unused objects."""
-        sweeper = self.create_sweeper(is_leader)
         threading.Thread(target=self._watch, args=[restart], name="objects", daemon=True).start()
-        threading.Thread(target=self._sweep, args=[sweeper], name="sweeper", daemon=True).start()
+        arguments = (is_leader, restart)
+        threading.Thread(target=self._maintain, args=arguments, name="sweeper", daemon=True).start()
 
     def create_sweeper(self, is_leader: Callable[[], bool]) -> Sweeper:
         """Return a garbage collector for the service's objects."""
-        in_use = self._files.keys_in_use
-        return Sweeper(self._objects, self._prefix, in_use, is_leader, self._grace_s)
+        prefix, in_use = self._location.key_prefix(self._service), self._files.keys_in_use
+        return Sweeper(self._objects, prefix, in_use, is_leader, self._grace_s)
 
     def _watch(self, restart: Callable[[], None]) -> None:
         while (folder := self._files.find_deleted_folder()) is None:
@@ -192,17 +217,29 @@ class BucketStorage(FileStorage):
         get_logger().warning("cache.deleted", folder=str(folder))
         restart()
 
-    def _sweep(self, sweeper: Sweeper) -> None:
+    def _maintain(self, is_leader: Callable[[], bool], restart: Callable[[], None]) -> None:
+        """Write owner markers and sweep, until another copy of the state takes over the objects."""
+        sweeper, sweep_at = self.create_sweeper(is_leader), time.monotonic()
         interval_s = min(self._grace_s / _SWEEPS_PER_GRACE, _LONGEST_SWEEP_INTERVAL_S)
         while True:
             self._availability.wait()
+            now = time.monotonic()
             try:
-                sweeper.sweep(time.monotonic())
+                if is_leader() and (now >= sweep_at or self._marked != self._location):
+                    self.mark_owner()
+                    if now >= sweep_at:
+                        sweep_at = now + interval_s
+                        sweeper.sweep(now)
+            except OutdatedCopyError as error:
+                get_logger().error("service.refused", why=str(error))
+                restart()
+                return
             except ObjectStoreUnavailableError as error:
                 self._availability.failed(error)
             except ObjectStoreError as error:
-                get_logger().error("objects.sweep_failed", why=str(error))
-            time.sleep(interval_s)
+                get_logger().error("sweep.failed", why=str(error))
+                time.sleep(interval_s)
+            time.sleep(min(interval_s, _MARKER_INTERVAL_S))
 
     def problem(self) -> str | None:
         """Return the object store's current outage, or None."""

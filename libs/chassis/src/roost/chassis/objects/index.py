@@ -6,7 +6,7 @@ change it either. Every upload gets a new random key, so no object is ever overw
 
 import secrets
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,6 +17,8 @@ FILE: Final = "chassis.file"
 """The kind of a `StoredFile`. Its ID is the file's path within the service's folder."""
 LOCATION: Final = "chassis.location"
 """The kind of the one `FileLocation`. Its ID is empty."""
+MARKERS: Final = "owners/"
+"""The prefix of all services' owner markers. See `roost.chassis.objects.ownership`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,15 +47,31 @@ class FileLocation:
             states that were given the same prefix never delete each other's objects.
         bucket: The bucket and prefix, as ``s3://bucket/prefix``, or None for a local folder.
         folder: The host name and path of the local folder, for error messages.
+        generation: A counter that advances as the files in the bucket change.
+        nonce: A random ID of the generation, which differs between diverged copies of a state.
     """
 
     id: str
     bucket: str | None = None
     folder: str | None = None
+    generation: int = 0
+    nonce: str = ""
 
     def key_prefix(self, service: str) -> str:
         """Return the prefix of the service's keys."""
         return f"{service}/{self.id}/"
+
+    def marker_prefix(self, service: str) -> str:
+        """Return the prefix of the keys of the service's owner markers."""
+        return MARKERS + self.key_prefix(service)
+
+    def marker_key(self, service: str) -> str:
+        """Return the key of this generation's owner marker."""
+        return f"{self.marker_prefix(service)}{self.generation}-{self.nonce}"
+
+    def next_generation(self) -> "FileLocation":
+        """Return this location with a new generation."""
+        return replace(self, generation=self.generation + 1, nonce=new_id())
 
 
 KINDS: Final[Mapping[str, type[Any]]] = {FILE: StoredFile, LOCATION: FileLocation}

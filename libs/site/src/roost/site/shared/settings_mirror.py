@@ -24,7 +24,7 @@ from roost.site.users import RESERVED_NAMES
 _PATTERNS: Final = (
     *("site.json", "users.json", "user-changes.jsonl", "acl", "*.passwd"),
     *("ca.pem", "ca-key.pem", "authority/ca-key.pem", "links.pem", "ancestors.pem"),
-    *("server.pem", "server-key.pem", "invites/*.json", "invites/registrar"),
+    *("server.pem", "server-key.pem", "invites/*.json", "invites/registrar", "invites/phone-*"),
     *(f"{WORKLOADS}/*.toml", f"people/{OPERATOR}.env"),
     *(f"services/{name}.env" for name in RESERVED_NAMES),
 )

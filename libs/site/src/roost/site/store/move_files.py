@@ -20,6 +20,7 @@ from roost.chassis.objects.index import (
     new_id,
     upload,
 )
+from roost.chassis.objects.ownership import OutdatedCopyError, require_owner
 from roost.chassis.objects.port import ObjectStore, ObjectStoreError
 from roost.chassis.objects.url import parse_blob_url
 from roost.client.errors import RoostError, UsageError
@@ -162,7 +163,10 @@ def _move(
     else:
         save(_upload(folder, patterns, target))
     if source is not None and index.location is not None:
-        _delete_objects(source, index.location.key_prefix(folder.name))
+        with suppress(OutdatedCopyError):  # The objects then stay with the other copy.
+            require_owner(source, folder.name, index.location)
+            _delete_objects(source, index.location.key_prefix(folder.name))
+            _delete_objects(source, index.location.marker_prefix(folder.name))
 
 
 def _upload(folder: Path, patterns: Sequence[str], target: ObjectStore) -> FileIndex:

@@ -1,0 +1,80 @@
+"""The servers and brokers of a site with a standby, as processes on loopback."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+SERVICES = ["manager", "coordinator", "model-server", "sum-server"]
+DEADLINE_S = 180.0
+T = TypeVar("T")
+
+
+def eventually(condition: Callable[[], T | None]) -> T:
+    """Wait for a condition, and return its value."""
+    deadline = time.monotonic() + DEADLINE_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "the condition was never met"
+        time.sleep(0.2)
+    return result
+
+
+@dataclass
+class Machine:
+    """A running `roost up` or `roost broker serve`."""
+
+    state: Path
+    process: subprocess.Popen[bytes]
+
+    @property
+    def at(self) -> tuple[object, ...]:
+        """The options that direct a command to this machine."""
+        return "--state", self.state
+
+    def events(self, name: str) -> list[dict[str, Any]]:
+        """Return the events of a kind that the command has printed."""
+        lines = self.state.with_suffix(".out").read_text().split("\n")[:-1]
+        return [event for event in map(json.loads, lines) if event.get("event") == name]
+
+    def wait_for(self, name: str, **fields: object) -> dict[str, Any]:
+        """Wait for an event with the given fields, and return it."""
+
+        def find() -> dict[str, Any] | None:
+            assert self.process.poll() is None, self.state.with_suffix(".out").read_text()
+            return next((e for e in self.events(name) if fields.items() <= e.items()), None)
+
+        return eventually(find)
+
+    def kill(self) -> None:
+        """Kill the supervisor and its children, as a power failure does."""
+        if self.process.poll() is None:
+            self.process.send_signal(signal.SIGSTOP)
+            ended = [event["service"] for event in self.events("ended")]
+            for event in self.events("started"):
+                if event["service"] in ended:
+                    ended.remove(event["service"])
+                    continue
+                with suppress(ProcessLookupError):
+                    os.kill(event["pid"], signal.SIGKILL)
+            self.process.kill()
+            self.process.wait(DEADLINE_S)
+
+
+@contextmanager
+def machine(state: Path, env: dict[str, str], *args: object) -> Iterator[Machine]:
+    """Run a `roost` command on a state folder, and kill it afterwards."""
+    argv = [sys.executable, "-m", "roost.cli", *map(str, args), "--json", "--state", str(state)]
+    with state.with_suffix(".out").open("wb") as out:
+        process = subprocess.Popen(argv, env={**os.environ, **env}, stdout=out, cwd=state.parent)
+    running = Machine(state, process)
+    try:
+        yield running
+    finally:
+        running.kill()
