@@ -263,9 +263,14 @@ def test_javascript(args: "list[str]") -> None:
 
 
 def test_failover(args: "list[str]") -> None:
-    """Test the standby server and the broker pair, on hosts in network namespaces."""
+    """Test the standby server and the broker pair, on loopback and in network namespaces."""
     developer_tools()
-    run_tests("-rs", "tests/system/failover", *args)
+    on_loopback = [
+        *sorted((ROOT / "tests" / "system").glob("test_standby_*.py")),
+        *(ROOT / "tests" / name / "test_object_storage.py" for name in ("images", "ios_bridge")),
+        ROOT / "tests" / "site" / "test_move_files.py",
+    ]
+    run_tests("-rs", "tests/system/failover", *map(str, on_loopback), *args)
 
 
 def test_helm(args: "list[str]") -> None:
