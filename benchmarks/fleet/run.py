@@ -27,11 +27,14 @@ from benchmarks.rounds.run import free_port
 
 METHOD = (
     "Recovery time after the coordinator is killed in a round of 300 real proplets, each with "
-    "its own connection: from `kill -9` until the next update is accepted."
+    "its own connection: from `kill -9` until the next update is accepted. The proplets share "
+    "an image cache, so the guest is compiled once."
 )
 PROPLETS, STARTED_BY_UP = 300, 100
 RECOVERY_S = 5.0
 _TIMEOUT_S = 900.0
+_ROUND_ID = "measured"
+_SHARED_CACHE = "image-cache"
 #: The proplets' niceness: services get the CPU first, as if they had a dedicated machine.
 _NICENESS = 19
 #: Less than a coordinator takes to start.
@@ -52,11 +55,17 @@ def measure() -> list[dict[str, Any]]:
         with BrokerConnection.connect(f"mqtt://127.0.0.1:{port}") as wire:
             await_all(wire)
             roost("model", "init", "--arch", "mlp", "--layers", "2,2", "--state", state)
-            wire.subscribe(ROUND_STATE.filter, ROUND_COMPLETE.filter)
-            order = ["--participants", ",".join(names), "-k", PROPLETS, "--timeout", _TIMEOUT_S]
-            roost("round", "start", "--detach", *order, "--state", state)
+            # Compile the guest once: 300 concurrent compilations would starve the proplets.
+            roost("round", "start", "--participants", names[-1], "--state", state)
+            wire.subscribe(
+                ROUND_STATE.format(round_id=_ROUND_ID), ROUND_COMPLETE.format(round_id=_ROUND_ID)
+            )
+            order = ["--participants", ",".join(names), "-k", PROPLETS, "--time", _TIMEOUT_S]
+            roost("round", "start", "--detach", "--id", _ROUND_ID, *order, "--state", state)
             seconds, outcome = kill_in_the_middle(wire, pids["coordinator"])
     done = outcome.outcome == "completed" and outcome.updates == PROPLETS
+    if not done:
+        print(f"the round failed ({outcome.reason}): {outcome.message}", file=sys.stderr)
     return [
         {
             "row": f"{PROPLETS} proplets, coordinator killed; {outcome.outcome} with "
@@ -98,7 +107,11 @@ def up(state: Path, port: int) -> Iterator[dict[str, int]]:
         str(state),
     ]
     argv = [sys.executable, "-m", "roost.cli", "up", *options]
-    env = {**os.environ, "ROOST_MDNS": "off"}
+    env = {
+        **os.environ,
+        "ROOST_MDNS": "off",
+        "ROOST_IMAGES_DIR": str(state.with_name(_SHARED_CACHE)),
+    }
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=env) as process:
         assert process.stdout is not None
         pids: dict[str, int] = {}
@@ -129,6 +142,7 @@ def others(state: Path, port: int, names: list[str]) -> Iterator[None]:
                 "ROOST_PROPLET_ID": name,
                 "ROOST_STATE_DIR": str(home / "state"),
                 "ROOST_DATA_DIR": str(home / "data"),
+                "ROOST_IMAGES_DIR": str(state.with_name(_SHARED_CACHE)),
                 "ROOST_THREADS": "1",
                 "ROOST_SLOTS": "1",
                 "ROOST_LOG_LEVEL": "error",
