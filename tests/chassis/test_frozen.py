@@ -56,6 +56,11 @@ def test_result_equals_the_standard_function(cls, data):
     assert state == cls(**first)
 
 
+def test_result_is_frozen():
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        replace(_Slotted(), a=1).a = 2
+
+
 def test_invalid_fields_are_rejected():
     with pytest.raises(TypeError, match="unknown"):
         replace(_Slotted(), unknown=1)

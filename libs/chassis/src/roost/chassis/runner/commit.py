@@ -12,7 +12,7 @@ from roost.chassis.ports import AckToken
 from roost.chassis.runner.poison_messages import PoisonMessageGuard
 from roost.chassis.storage.disk_faults import STORE_ERRORS, DiskHealth, is_storage_error
 from roost.chassis.storage.port import StateStore
-from roost.chassis.storage.serialization import OutboxRow, SerializedState
+from roost.chassis.storage.serialization import CheckedState, OutboxRow, StorableState
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class CommitBatch:
         stops: Whether the runner should stop.
     """
 
-    puts: dict[Key, SerializedState | None] = field(default_factory=dict)
+    puts: dict[Key, StorableState | None] = field(default_factory=dict)
     effects: list[Any] = field(default_factory=list)
     rows: list[OutboxRow | None] = field(default_factory=list)
     entries: list[int | None] = field(default_factory=list)
@@ -113,7 +113,7 @@ class BatchCommitter:
     @staticmethod
     def _put(store: StateStore, batch: CommitBatch) -> None:
         for key, body in batch.puts.items():
-            store.put(key, body)
+            store.put(key, body.serialize() if isinstance(body, CheckedState) else body)
         for timer, at in batch.timers.items():
             store.set_timer(timer, at)
         for dead_letter in batch.dead_letters:

@@ -1,7 +1,7 @@
 """Event intake: decodes messages, calls the core, and collects the changes in a batch.
 
-A decision is atomic, because it is serialized in full before any of it is applied. An event that
-cannot be decoded, makes the core raise, or cannot be serialized changes nothing and is
+A decision is atomic, because all of it is checked for storage before any of it is applied. An event
+that cannot be decoded, makes the core raise, or cannot be serialized changes nothing and is
 dead-lettered.
 """
 
@@ -30,7 +30,7 @@ from roost.chassis.runner.commit import CommitBatch
 from roost.chassis.runner.queue import EffectResult, InternalEvent, QueuedMessage, StopRequest
 from roost.chassis.runner.states import EntityStates, Timers
 from roost.chassis.storage.disk_faults import is_storage_error
-from roost.chassis.storage.serialization import OutboxRow, SerializedState, Serializer
+from roost.chassis.storage.serialization import OutboxRow, Serializer, StorableState
 from roost.wire.refusal import SET_ASIDE, RejectedError, sanitize_text
 
 _MAX_EVENT_CHARS: Final = 10_000
@@ -39,7 +39,7 @@ _MAX_REASON_CHARS: Final = 300
 Decode: TypeAlias = Callable[[ReceivedMessage, float], Any]
 """A function from a message and its time to an event, or None to skip it. May raise Refused."""
 
-_Serialized: TypeAlias = tuple[dict[Key, SerializedState | None], list[OutboxRow | None]]
+_Serialized: TypeAlias = tuple[dict[Key, StorableState | None], list[OutboxRow | None]]
 """A decision's serialized states and effects."""
 
 
@@ -179,8 +179,9 @@ class EventIntake:
             SerializationError: If any part cannot be serialized. The whole decision is then
                 discarded.
         """
+        in_memory = self._states.in_memory
         bodies = {
-            key: None if state is None else self._bodies.dump_state(key, state)
+            key: None if state is None else self._bodies.check_state(key, state, in_memory(key))
             for key, state in decision.puts.items()
             if key[0] not in self._core.volatile
         }

@@ -36,6 +36,10 @@ class EntityStates:
         key = (kind, id_)
         return self._uncommitted[key] if key in self._uncommitted else self._look_up(key)
 
+    def in_memory(self, key: Key) -> Any:
+        """Return the state of one entity, or None if it does not exist or is only on disk."""
+        return self._kinds.get(key[0], {}).get(key[1])
+
     def all(self, kind: str, /) -> Mapping[str, Any]:
         """Return all entities of a kind by id, oldest first."""
         assert kind not in self._cold, f"'{kind}' is not kept in memory"

@@ -2,20 +2,22 @@
 
 A core's decision is serialized and parsed back before it is applied. A state that cannot be stored,
 or could not be loaded at the next start, therefore fails one event instead of the whole service.
+Of a state that replaces an earlier one, only the fields that changed are parsed back.
 """
 
 import json
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from itertools import chain
 from math import isfinite
-from typing import Any, Final
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from pydantic import TypeAdapter
 from roost.chassis.core import Key
 from roost.chassis.effects import ClearTimer, Publish, SetTimer
 from roost.chassis.errors import SerializationError
 from roost.chassis.mqtt.packets import publish_properties
+from roost.chassis.storage.changed_fields import check_changed_fields
 from roost.wire.topic import find_mqtt_string_error, find_topic_error
 
 PUBLISH: Final = "Publish"
@@ -25,6 +27,20 @@ _ADAPTERS: Final[dict[type[Any], TypeAdapter[Any]]] = {}
 
 class SerializedState(bytes):
     """A serialized state."""
+
+
+class CheckedState(NamedTuple):
+    """A state that is known to be storable. Only its last version in a batch is serialized."""
+
+    adapter: TypeAdapter[Any]
+    state: Any
+
+    def serialize(self) -> SerializedState:
+        """Serialize the state."""
+        return SerializedState(self.adapter.dump_json(self.state))
+
+
+StorableState: TypeAlias = SerializedState | CheckedState
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +57,7 @@ class Serializer:
 
     def __init__(self, kinds: Mapping[str, type[Any]], effects: Iterable[type[Any]]) -> None:
         """Register the state type of each kind, and the service's own effect types."""
+        self._types = kinds
         self._states = {kind: _adapter(type_) for kind, type_ in kinds.items()}
         self._effects = {type_.__name__: _adapter(type_) for type_ in effects}
 
@@ -56,11 +73,32 @@ class Serializer:
             SerializationError: If the state cannot be serialized or parsed back.
         """
         kind, id_ = key
-        with _wrap_errors(state):
+        try:
             id_.encode()
             body = SerializedState(self._states[kind].dump_json(state))
             self.load_state(kind, body)
+        except Exception as error:  # A decision may hold any untrusted input.
+            raise _unserializable(state, error) from error
         return body
+
+    def check_state(self, key: Key, state: Any, before: Any) -> StorableState:
+        """Check that a state can be stored and loaded, postponing its serialization if possible.
+
+        Args:
+            key: The state's kind and id.
+            state: The new state.
+            before: The stored or checked state that it replaces, or None if that is unknown.
+
+        Raises:
+            SerializationError: If the state cannot be serialized or parsed back.
+        """
+        kind = key[0]
+        try:
+            if before is not None and check_changed_fields(self._types[kind], state, before):
+                return CheckedState(self._states[kind], state)
+        except Exception as error:
+            raise _unserializable(state, error) from error
+        return self.dump_state(key, state)
 
     def dump_effect(self, effect: Any) -> OutboxRow | None:
         """Validate an effect and serialize it for the outbox; None if it is not to be stored.
@@ -68,24 +106,29 @@ class Serializer:
         Raises:
             SerializationError: If the effect cannot be stored, sent or scheduled.
         """
-        with _wrap_errors(effect):
-            match effect:
-                case Publish():
-                    _check_publish(effect)
-                    return dump_publish(effect) if effect.durable else None
-                case SetTimer(key=key, at=at):
-                    key.encode()
-                    if not isfinite(at):
-                        raise ValueError(f"the timer's due time must be finite, got {at}")
-                    return None
-                case ClearTimer(key=key):
-                    key.encode()
-                    return None
-                case _:
-                    name = type(effect).__name__
-                    row = OutboxRow(name, self._effects[name].dump_json(effect))
-                    self.load_effect(row)
-                    return row
+        try:
+            return self._dump_effect(effect)
+        except Exception as error:
+            raise _unserializable(effect, error) from error
+
+    def _dump_effect(self, effect: Any) -> OutboxRow | None:
+        match effect:
+            case Publish():
+                _check_publish(effect)
+                return dump_publish(effect) if effect.durable else None
+            case SetTimer(key=key, at=at):
+                key.encode()
+                if not isfinite(at):
+                    raise ValueError(f"the timer's due time must be finite, got {at}")
+                return None
+            case ClearTimer(key=key):
+                key.encode()
+                return None
+            case _:
+                name = type(effect).__name__
+                row = OutboxRow(name, self._effects[name].dump_json(effect))
+                self.load_effect(row)
+                return row
 
     def load_state(self, kind: str, body: bytes) -> Any:
         """Deserialize a state.
@@ -107,22 +150,17 @@ class Serializer:
         return self._effects[row.kind].validate_json(row.body)
 
 
-@contextmanager
-def _wrap_errors(what: object) -> Iterator[None]:
-    """Convert any exception to ``SerializationError``: a decision may hold untrusted input."""
-    try:
-        yield
-    except Exception as error:
-        name = type(what).__name__
-        raise SerializationError(f"cannot serialize {name}: {error!r:.300}") from error
+def _unserializable(value: object, error: Exception) -> SerializationError:
+    return SerializationError(f"cannot serialize {type(value).__name__}: {error!r:.300}")
 
 
 def _check_publish(message: Publish) -> None:
     """Reject an outgoing message that would crash the process or drop every new connection."""
-    texts = [message.content_type or "", *(text for pair in message.properties for text in pair)]
     problem = find_topic_error(message.topic)
-    problem = problem or next(filter(None, map(find_mqtt_string_error, texts)), None)
-    if problem is None and {"+", "#"} & set(message.topic):
+    if problem is None and (message.content_type or message.properties):
+        texts = chain([message.content_type or ""], *message.properties)
+        problem = next(filter(None, map(find_mqtt_string_error, texts)), None)
+    if problem is None and ("+" in message.topic or "#" in message.topic):
         problem = "the topic contains a wildcard"
     if problem is None and len(message.payload) > _MAX_PAYLOAD:
         problem = f"the payload is too large ({len(message.payload)} bytes)"
