@@ -107,7 +107,7 @@ class Message(MessagePart):
 
     def encode(self) -> bytes:
         """Serialize to compact JSON, omitting fields that are None."""
-        return self.model_dump_json(exclude_none=True).encode()
+        return self.__pydantic_serializer__.to_json(self, exclude_none=True)
 
 
 def summarize_validation_error(error: ValidationError) -> str:

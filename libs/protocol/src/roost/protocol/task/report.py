@@ -1,6 +1,7 @@
 """The reports that a proplet sends about an attempt."""
 
 from enum import StrEnum
+from functools import cached_property
 from typing import ClassVar, Final
 
 from pydantic import Field
@@ -72,7 +73,7 @@ class ReportStatus(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
 
-    @property
+    @cached_property
     def final(self) -> bool:
         """Whether the attempt has ended."""
         return self in (ReportStatus.SUCCEEDED, ReportStatus.FAILED)

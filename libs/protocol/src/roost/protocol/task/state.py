@@ -1,6 +1,7 @@
 """The task state that the manager publishes."""
 
 from enum import StrEnum
+from functools import cached_property
 
 from pydantic import Field
 from roost.protocol.task.field_types import Attempt, Images, ShortText, TopicName
@@ -23,7 +24,7 @@ class TaskStatus(StrEnum):
     CANCELLED = "cancelled"
     EXPIRED = "expired"
 
-    @property
+    @cached_property
     def final(self) -> bool:
         """Whether the task has ended."""
         return self not in (TaskStatus.QUEUED, TaskStatus.DISPATCHED, TaskStatus.RUNNING)

@@ -7,13 +7,8 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from pydantic import ValidationError
-from roost.manager.core.bindings.model import (
-    LaunchRule,
-    Node,
-    TemplateList,
-    TemplateObject,
-    TemplateScalar,
-)
+from roost.chassis.frozen import replace
+from roost.manager.core.bindings.model import LaunchRule, Node, TemplateObject, TemplateScalar
 from roost.manager.core.bindings.string_templates import (
     Template,
     TemplateContext,
@@ -95,12 +90,12 @@ def _requests(rule: LaunchRule, key: str, message: dict[str, Any]) -> Iterator[T
     for rejection in rule.rejections:
         if all(_matches(message, name, patterns) for name, patterns in rejection.when):
             raise RejectedError(LAUNCH_TASK, f"{rejection.reason} ({rule.where})")
-    defaults = dict(rule.defaults)
+    context = TemplateContext(message, dict(rule.defaults))
     if rule.for_each is None:
-        yield _request(rule, key, TemplateContext(message, defaults))
+        yield _request(rule, key, context)
         return
     for element in _elements(rule, message):
-        yield _request(rule, derive_id(key, element), TemplateContext(message, defaults, element))
+        yield _request(rule, derive_id(key, element), replace(context, each=element))
 
 
 def _matches(message: dict[str, Any], name: str, patterns: tuple[str, ...]) -> bool:
@@ -179,13 +174,11 @@ def render(node: Node, source: TemplateContext) -> Any:
     Raises:
         RejectedError: If a field is missing (launch_field) or is not a number (launch_task).
     """
-    match node:
-        case TemplateObject(items=pairs):
-            return {name: render(item, source) for name, item in pairs}
-        case TemplateList(items=items):
-            return tuple(render(item, source) for item in items if _meets_conditions(item, source))
-        case _:
-            return _render_leaf(node, source)
+    if isinstance(node, TemplateScalar):
+        return _render_leaf(node, source)
+    if isinstance(node, TemplateObject):
+        return {name: render(item, source) for name, item in node.items}
+    return tuple(render(item, source) for item in node.items if _meets_conditions(item, source))
 
 
 def _meets_conditions(item: Node, source: TemplateContext) -> bool:

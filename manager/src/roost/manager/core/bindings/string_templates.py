@@ -6,6 +6,7 @@ fields that the message has, or else the default of ``a``. Doubled braces are li
 is rejected when the binding is read, and a missing field when the message arrives.
 """
 
+import dataclasses
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -67,11 +68,20 @@ class Template:
 
 @dataclass(frozen=True, slots=True)
 class TemplateContext:
-    """The values that fill a template: message fields, defaults and the ``for_each`` element."""
+    """The values that fill a template.
+
+    Attributes:
+        message: The fields of the message.
+        defaults: The values of fields that the message lacks.
+        each: The current ``for_each`` element, or None if there is no list.
+        texts: The text of each field rendered so far that is the same for every element. Contexts
+            of one message share it.
+    """
 
     message: Mapping[str, Json]
     defaults: Mapping[str, str]
     each: str | None = None
+    texts: dict[str, str] = dataclasses.field(default_factory=dict)
 
 
 def parse(text: str, where: str) -> Template:
@@ -117,12 +127,18 @@ def render_template(template: Template, source: TemplateContext) -> str:
         RejectedError: If a field is missing or invalid (``launch_field``); names the field and
             line.
     """
-    texts = [
-        part
-        if isinstance(part, str)
-        else _text_of(part.select_field(source.message), template, source)
-        for part in template.parts
-    ]
+    texts = []
+    for part in template.parts:
+        if isinstance(part, str):
+            texts.append(part)
+            continue
+        field = part.select_field(source.message)
+        text = source.texts.get(field)
+        if text is None:
+            text = _text_of(field, template, source)
+            if field != EACH and not field.endswith(_OF_EACH):
+                source.texts[field] = text
+        texts.append(text)
     return "".join(texts)
 
 

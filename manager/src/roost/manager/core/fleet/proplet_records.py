@@ -10,7 +10,12 @@ from roost.chassis.effects import Publish, SetTimer
 from roost.chassis.frozen import replace
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.legacy_messages import offline_code
-from roost.manager.core.placement.proplet import Proplet, quiet_since
+from roost.manager.core.placement.proplet import (
+    NO_TASKS,
+    Proplet,
+    differ_only_in_tasks,
+    quiet_since,
+)
 from roost.manager.core.rolling_update_planning import RollingUpdate
 from roost.manager.core.states import HEARD, KNOWN_PROPLET, SINGLETON_ID, UPDATE, KnownProplet
 from roost.protocol.task.cron import format_time
@@ -45,6 +50,8 @@ def update_record(changes: ManagerChanges, proplet: Proplet, before: Proplet, at
     if presence is None or is_same:
         return  # the common case for heartbeats
     known: KnownProplet | None = changes.get(KNOWN_PROPLET, proplet.id)
+    if known is not None and _is_recorded(known, presence):
+        return  # the common case for a task that starts or ends
     after = _detect_duplicate_id(
         known or KnownProplet(_without_tasks(presence), since=at), presence, at
     )
@@ -55,6 +62,21 @@ def update_record(changes: ManagerChanges, proplet: Proplet, before: Proplet, at
         if offline_code(after) == OfflineCode.STOPPED and _is_updating(changes, proplet.id):
             after = replace(after, why=_UPDATING, why_code=OfflineCode.UPDATING)
     _store(changes, after, known)
+
+
+def _is_recorded(known: KnownProplet, card: Presence) -> bool:
+    """Return whether a record already holds everything that an online presence shows."""
+    return (
+        card.status is PresenceStatus.ONLINE
+        and not card.draining
+        and (known.drained_since, known.lost) == (None, ())
+        and _boot_ids(card) in known.starts[-1:]
+        and differ_only_in_tasks(card, known.card)
+    )
+
+
+def _boot_ids(card: Presence) -> tuple[str, str]:
+    return card.device_boot_id or card.boot_id, card.boot_id
 
 
 def _is_updating(changes: ManagerChanges, proplet_id: str) -> bool:
@@ -151,7 +173,7 @@ def _detect_duplicate_id(known: KnownProplet, card: Presence, at: float) -> Know
     A restarted device never reuses an earlier boot id, whereas duplicates alternate because the
     broker admits only one of them at a time.
     """
-    start = (card.device_boot_id or card.boot_id, card.boot_id)
+    start = _boot_ids(card)
     if card.status is PresenceStatus.OFFLINE or start in known.starts[-1:]:
         return known
     is_rival = any(
@@ -243,7 +265,7 @@ def _offline(card: Presence) -> Presence:
 def _without_tasks(card: Presence) -> Presence:
     """Return a presence without its lists of running and served tasks, which change constantly."""
     has_tasks = card.running or card.serving
-    return card.model_copy(update={"running": (), "serving": None}) if has_tasks else card
+    return card.model_copy(update=NO_TASKS) if has_tasks else card
 
 
 def _store(changes: ManagerChanges, after: KnownProplet, before: KnownProplet | None) -> None:

@@ -8,7 +8,7 @@ start requests are repeated, but not to select it for an unpinned task.
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from roost.chassis.frozen import replace
 from roost.manager.core.placement.node_pressure import NodePressure
@@ -21,6 +21,8 @@ from roost.protocol.task.runtimes import COMPONENTS, can_run_image
 from roost.wire.refusal import RejectedError
 
 ONLINE_S: Final = LEASE_S
+NO_TASKS: Final[Mapping[str, Any]] = {"running": (), "serving": None}
+"""The fields of a presence that list tasks, with their empty values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,7 +141,9 @@ class Proplet:
     def is_only_refresh_of(self, before: "Proplet", at: float) -> bool:
         """Return whether the proplet stayed online and changed nothing that placement uses."""
         return (
-            self.presence is before.presence is not None
+            self.presence is not None
+            and before.presence is not None
+            and differ_only_in_tasks(self.presence, before.presence)
             and (self.rests, self.strain) == (before.rests, before.strain)
             and before.online(at)
             and self.online(at)
@@ -200,6 +204,11 @@ class Proplet:
     def matches_selector(self, selector: Mapping[str, str]) -> bool:
         """Return whether the proplet's labels match a label selector."""
         return not selector or (self.presence is not None and self.presence.has_labels(selector))
+
+
+def differ_only_in_tasks(first: Presence, second: Presence) -> bool:
+    """Return whether two presences are equal apart from the tasks that they list."""
+    return first is second or {**vars(first), **NO_TASKS} == {**vars(second), **NO_TASKS}
 
 
 def _recent(moment: float | None, at: float) -> bool:

@@ -21,7 +21,7 @@ from roost.manager.core.task.group import (
 )
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Report, Usage
-from roost.protocol.task.request import Limits, TaskOutput, TaskRequest, TaskStream
+from roost.protocol.task.request import TaskOutput, TaskRequest, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
 from roost.protocol.task.state import FailedAttempt, Launch, Tally, TaskStatus
 from roost.protocol.task.timeouts import FOREVER_S
@@ -388,7 +388,7 @@ def new_task(
 MAX_STORED_REQUEST_BYTES: Final = 32 * 1024
 _KEPT: Final = ("task_id", "image", "proplet")
 _KEPT_OF_SERVICES: Final = (*_KEPT, "proplets", "restart")
-_EMPTY: Final[dict[str, Any]] = {"limits": Limits(), "env": {}, "selector": {}}
+_EMPTY_REQUEST: Final = TaskRequest.model_construct(task_id="", image="")
 
 
 def request_for_rerun(task: Task) -> str | None:
@@ -407,7 +407,7 @@ def compact_ended_task(task: Task) -> Task:
     names = _KEPT_OF_SERVICES if task.request.is_service else _KEPT
     kept = {name: getattr(task.request, name) for name in names}
     # Thousands of these stay in memory, so share the empty values.
-    request = TaskRequest.model_construct(set(names), **_EMPTY, **kept)
+    request = _EMPTY_REQUEST.model_copy(update=kept)
     return replace(
         task,
         request=request,
