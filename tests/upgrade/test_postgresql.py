@@ -7,6 +7,7 @@ import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import StateElsewhereError
 from roost.chassis.storage.postgres import parse_store_url
+from roost.chassis.storage.postgres.schema import SCHEMA_VERSION
 from roost.chassis.storage.state_lock import require_local_state
 from roost.site.store.location import ServiceState
 
@@ -18,11 +19,14 @@ RECORDED = Path(__file__).with_name("postgresql")
 
 
 @pytest.mark.system
-def test_recorded_tables_are_read_and_written(tmp_path: Path, postgresql: Server) -> None:
+@pytest.mark.parametrize("version", range(1, SCHEMA_VERSION + 1))
+def test_recorded_tables_are_read_and_written(
+    tmp_path: Path, postgresql: Server, version: int
+) -> None:
     url = postgresql.new_store_url()
     location = Location(tmp_path / "notes", url)
     create = f"CREATE SCHEMA {parse_store_url(url).schema('notes')};"
-    location.execute(create + (RECORDED / "tables-1.sql").read_text())
+    location.execute(create + (RECORDED / f"tables-{version}.sql").read_text())
     with location.open() as store:
         assert list(store.load_states()) == [(("note", "a"), Note("state"))]
         assert [entry.effect for entry in store.outbox()] == [Note("effect")]
@@ -33,6 +37,7 @@ def test_recorded_tables_are_read_and_written(tmp_path: Path, postgresql: Server
         assert location.rows()["audit_tasks"] == [(1, "task", "device", "failed", "reason")]
         fill(store)
         assert store.get(("note", "a")) == Note("a")
+    assert location.execute("SELECT tables_version FROM meta") == [[SCHEMA_VERSION]]
 
 
 def test_recorded_marker_names_its_server_and_schema(tmp_path: Path) -> None:

@@ -79,6 +79,23 @@ def test_odd_and_long_text_is_stored_exactly(location):
     ]
 
 
+def test_long_keys_with_a_common_prefix_are_distinct(location):
+    """STORE-003."""
+    keys = ["k" * length + end for length in (255, 256, 3000) for end in ("a", "b")]
+    kept = keys[::2]
+    with location.open() as store:
+        for written in (keys, kept):
+            with store:
+                for key in keys:
+                    is_written = key in written
+                    store.put(("note", key), Note(key) if is_written else None)
+                    store.set_timer(key, 1.0 if is_written else None)
+                    store.save_retained(Publish(key, b"1" * is_written, retain=True), 0.0)
+        assert [key for key in keys if store.get(("note", key)) == Note(key)] == kept
+        assert sorted(store.timers()) == sorted(kept)
+        assert [message.topic for message in store.retained(0.0)] == kept
+
+
 def test_failed_transaction_changes_nothing(location):
     def write_and_fail(store: StateStore) -> None:
         with store:

@@ -20,7 +20,7 @@ def test_commit_with_unknown_outcome_ends_the_lease(postgresql, tmp_path):
         Location(tmp_path, link.route(url)).backend() as backend,
         closing(backend.open_store(KINDS, (Note,), (), lambda: 0.0)) as store,
     ):
-        link.cut_after = text.encode().hex().encode()
+        link.cut_after = text.encode()
         for _ in range(2):  # The second commit must not reach the server.
             with pytest.raises(LeaseLostError), store:
                 store.add_to_outbox(Note(text))

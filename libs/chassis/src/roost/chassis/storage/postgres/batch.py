@@ -4,7 +4,7 @@ A statement for each change would cost a network exchange each. Instead, the bat
 for each column to a function in the service's schema, which every leader defines when it starts.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -12,7 +12,9 @@ from roost.chassis.audit import ACCEPTED
 from roost.chassis.core import Key
 from roost.chassis.storage.audit_trail import ENTRY_FIELDS
 from roost.chassis.storage.port import MAX_CRASH_RECORDS, MAX_DEAD_LETTERS, PROCESS, RetainedRow
+from roost.chassis.storage.postgres.arrays import array_type, encode_array
 from roost.chassis.storage.postgres.database import Database
+from roost.chassis.storage.postgres.schema import index_key
 
 INSERT_ENTRY, COUNT_ENTRY, SET_OUTCOME, SET_TASK, EXPIRE_ENTRIES = range(5)
 """The operations on the audit trail."""
@@ -34,33 +36,22 @@ _ARRAYS: Final = {
     "deaths": {"name": "text", "started": "bigint"},
     "audit": {"operation": "bigint", "at": "float8", **dict.fromkeys(ENTRY_FIELDS, "text")},
 }
-"""The columns of each kind of change. Each is a parameter, such as `entities_body`."""
+"""The columns of each kind of change. Each is a parameter, such as `entities_body`, or NULL."""
 _AUDIT_COLUMNS: Final = ", ".join(f'"{name}"' for name in ENTRY_FIELDS)
 
 
-def array_sql(parameter: str, type_: str) -> str:
-    """Return the SQL for a parameter that `encode_column` produced."""
-    return f"string_to_array({parameter}, ',', '')::{'bytea' if type_ == 'text' else type_}[]"
-
-
-def encode_column(values: Iterable[Any], type_: str) -> str:
-    """Encode values as one string, which is much faster for both sides than an array literal."""
-    if type_ == "text":
-        return ",".join(["" if item is None else "\\x" + item.encode().hex() for item in values])
-    if type_ == "bytea":
-        return ",".join(["" if item is None else "\\x" + item.hex() for item in values])
-    return ",".join(["" if item is None else str(item) for item in values])
-
-
 def _rows(name: str) -> str:
-    """Return the SQL for one kind of change as a table named `c`, with its row number `n`."""
-    columns = _ARRAYS[name]
-    arrays = ", ".join(array_sql(f"{name}_{column}", type_) for column, type_ in columns.items())
-    names = ", ".join(f'"{column}"' for column in columns)
-    return f"unnest({arrays}) WITH ORDINALITY AS c ({names}, n)"
+    """Return the SQL for one kind of change as a table named `c`."""
+    # In a select list, `unnest` streams its rows. In a FROM clause, it would copy each array.
+    columns = ", ".join(f'unnest({name}_{column}) AS "{column}"' for column in _ARRAYS[name])
+    return f"(SELECT {columns}) AS c"
 
 
-_PARAMETERS: Final = [f"{name}_{column}" for name, columns in _ARRAYS.items() for column in columns]
+_PARAMETERS: Final = {
+    f"{name}_{column}": array_type(type_)
+    for name, columns in _ARRAYS.items()
+    for column, type_ in columns.items()
+}
 _CALL: Final = (
     f"SELECT commit_batch(:term, :clock, {', '.join(f':{name}' for name in _PARAMETERS)})"
 )
@@ -68,7 +59,8 @@ _CALL: Final = (
 _FUNCTION: Final = f"""
 DROP FUNCTION IF EXISTS commit_batch;
 CREATE FUNCTION commit_batch(
-    leader_term bigint, leader_clock float8, {", ".join(f"{name} text" for name in _PARAMETERS)}
+    leader_term bigint, leader_clock float8,
+    {", ".join(f"{name} {type_}" for name, type_ in _PARAMETERS.items())}
 ) RETURNS void LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
 AS $$
 DECLARE
@@ -80,45 +72,48 @@ BEGIN
     IF NOT FOUND THEN
         RAISE 'another process has taken over this service';
     END IF;
-    IF removed_id != '' THEN
+    IF removed_id IS NOT NULL THEN
         FOR r IN SELECT * FROM {_rows("removed")} LOOP
-            DELETE FROM entities WHERE kind = r.kind AND sha256(id) = sha256(r.id);
+            DELETE FROM entities WHERE kind = r.kind AND {index_key("id")} = {index_key("r.id")};
         END LOOP;
     END IF;
-    IF entities_id != '' THEN
+    IF entities_id IS NOT NULL THEN
         INSERT INTO entities SELECT position, kind, id, body FROM {_rows("entities")}
-            ON CONFLICT (kind, sha256(id)) DO UPDATE SET body = excluded.body;
+            ON CONFLICT (kind, {index_key("id")}) DO UPDATE SET body = excluded.body;
     END IF;
-    IF outbox_id != '' THEN
+    IF outbox_id IS NOT NULL THEN
         INSERT INTO outbox SELECT id, kind, body, payload FROM {_rows("outbox")};
     END IF;
-    IF done_id != '' THEN
-        DELETE FROM outbox WHERE id = ANY ({array_sql("done_id", "bigint")});
+    IF done_id IS NOT NULL THEN
+        DELETE FROM outbox WHERE id = ANY (done_id);
     END IF;
-    IF timers_key != '' THEN
+    IF timers_key IS NOT NULL THEN
         WITH changes AS (SELECT * FROM {_rows("timers")}), cleared AS (
             DELETE FROM timers
-            WHERE sha256(key) = ANY (ARRAY(SELECT sha256(key) FROM changes WHERE at IS NULL))
+            WHERE {index_key("key")} =
+                ANY (ARRAY(SELECT {index_key("key")} FROM changes WHERE at IS NULL))
         )
         INSERT INTO timers SELECT key, at FROM changes WHERE at IS NOT NULL
-            ON CONFLICT (sha256(key)) DO UPDATE SET at = excluded.at;
+            ON CONFLICT ({index_key("key")}) DO UPDATE SET at = excluded.at;
     END IF;
-    IF retained_topic != '' THEN
+    IF retained_topic IS NOT NULL THEN
         WITH changes AS (SELECT * FROM {_rows("retained")}), cleared AS (
             DELETE FROM retained
-            WHERE sha256(topic) = ANY (ARRAY(SELECT sha256(topic) FROM changes WHERE body IS NULL))
+            WHERE {index_key("topic")} =
+                ANY (ARRAY(SELECT {index_key("topic")} FROM changes WHERE body IS NULL))
         )
         INSERT INTO retained
             SELECT position, topic, body, payload, expires FROM changes WHERE body IS NOT NULL
-            ON CONFLICT (sha256(topic)) DO UPDATE SET position = excluded.position,
+            ON CONFLICT ({index_key("topic")}) DO UPDATE SET position = excluded.position,
                 body = excluded.body, payload = excluded.payload, expires_at = excluded.expires_at;
     END IF;
-    IF letters_at != '' THEN
-        INSERT INTO set_aside SELECT (SELECT coalesce(max(id), 0) FROM set_aside) + n,
-            at, event, error FROM {_rows("letters")};
+    IF letters_at IS NOT NULL THEN
+        INSERT INTO set_aside
+            SELECT (SELECT coalesce(max(id), 0) FROM set_aside) + row_number() OVER (),
+                at, event, error FROM {_rows("letters")};
         DELETE FROM set_aside WHERE id <= (SELECT max(id) FROM set_aside) - {MAX_DEAD_LETTERS};
     END IF;
-    IF deaths_name != '' THEN
+    IF deaths_name IS NOT NULL THEN
         FOR r IN SELECT * FROM {_rows("deaths")} LOOP
             IF r.started = 1 THEN
                 INSERT INTO deaths VALUES ((SELECT coalesce(max(id), 0) + 1 FROM deaths), r.name, 1)
@@ -130,7 +125,7 @@ BEGIN
         DELETE FROM deaths
             WHERE name != '{PROCESS}' AND id <= (SELECT max(id) FROM deaths) - {MAX_CRASH_RECORDS};
     END IF;
-    IF audit_operation = '' THEN
+    IF audit_operation IS NULL THEN
         RETURN;
     END IF;
     FOR r IN SELECT * FROM {_rows("audit")} LOOP
@@ -224,9 +219,9 @@ class Batch:
             "deaths": self.deaths,
             "audit": self.audit,
         }
-        values = dict.fromkeys(_PARAMETERS, "")
+        values = dict[str, object].fromkeys(_PARAMETERS)
         for name, rows in changes.items():
             columns = zip(*rows, strict=True)
             for (column, type_), items in zip(_ARRAYS[name].items(), columns, strict=False):
-                values[f"{name}_{column}"] = encode_column(items, type_)
+                values[f"{name}_{column}"] = encode_array(items, type_)
         database.run(_CALL, term=term, clock=now, **values)

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from roost.chassis.errors import InvalidSettingError, StoreError, StoreUnavailableError
 from roost.chassis.storage.postgres import pg8000_options
+from roost.chassis.storage.postgres.arrays import enable_binary_arrays
 from roost.chassis.storage.postgres.libpq import describe_error
 from roost.chassis.storage.postgres.url import StoreUrl, parse_store_url
 
@@ -109,6 +110,7 @@ class Database:
         self.url, self.is_broken = url, False
         self.on_broken: Callable[[str], None] = lambda _why: None
         self._connection = connect(url, timeout_s)
+        enable_binary_arrays(self._connection)
         self._errors = (_load_driver().Error, OSError)
         self._lock = threading.RLock()
         self._prepared: dict[str, Any] = {}

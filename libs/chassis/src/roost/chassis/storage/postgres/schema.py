@@ -1,7 +1,7 @@
 """The tables of one service's schema.
 
 They mirror those of a SQLite state file, with two differences. Strings are stored as UTF-8 in
-``bytea``, because ``text`` cannot hold NUL. Keys are indexed by their digest, because an index
+``bytea``, because ``text`` cannot hold NUL. Long keys are indexed by their digest, because an index
 entry is limited to 2,700 bytes. The single row of ``meta`` has no counterpart in SQLite.
 """
 
@@ -12,7 +12,30 @@ from roost.chassis.storage.audit_trail import ENTRY_FIELDS
 from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.schema import require_supported
 
-SCHEMA_VERSION: Final = 1
+SCHEMA_VERSION: Final = 2
+_MAX_PLAIN_KEY_BYTES: Final = 256
+
+
+def index_key(key: str) -> str:
+    """Return the SQL for a key as the indexes of entities, timers and retained messages hold it.
+
+    Hashing every key would cost a fifth of the server's time in a commit. The prefix makes a hashed
+    key longer than any plain one, so the two cannot collide.
+    """
+    hashed = f"substr({key}, 1, {_MAX_PLAIN_KEY_BYTES}) || sha256({key})"
+    return f"(CASE WHEN length({key}) <= {_MAX_PLAIN_KEY_BYTES} THEN {key} ELSE {hashed} END)"
+
+
+_KEY_INDEXES: Final = f"""
+CREATE UNIQUE INDEX entities_key ON entities (kind, {index_key("id")});
+CREATE UNIQUE INDEX timers_key ON timers ({index_key("key")});
+CREATE UNIQUE INDEX retained_key ON retained ({index_key("topic")});
+"""
+_UPGRADE_FROM_1: Final = f"""
+UPDATE meta SET tables_version = 2;
+DROP INDEX entities_key, timers_key, retained_key;
+{_KEY_INDEXES}
+"""  # noqa: S608 - constants
 _UNCOMPRESSED: Final = {
     "entities": ("body",),
     "outbox": ("body", "payload"),
@@ -28,17 +51,15 @@ INSERT INTO meta VALUES ({SCHEMA_VERSION});
 CREATE TABLE entities (
     position bigint NOT NULL, kind bytea NOT NULL, id bytea NOT NULL, body bytea NOT NULL
 ) WITH (fillfactor = 70);
-CREATE UNIQUE INDEX entities_key ON entities (kind, sha256(id));
 CREATE TABLE outbox (
     id bigint PRIMARY KEY, kind bytea NOT NULL, body bytea NOT NULL, payload bytea
 );
 CREATE TABLE timers (key bytea NOT NULL, at float8 NOT NULL) WITH (fillfactor = 70);
-CREATE UNIQUE INDEX timers_key ON timers (sha256(key));
 CREATE TABLE retained (
     position bigint NOT NULL, topic bytea NOT NULL, body bytea NOT NULL, payload bytea NOT NULL,
     expires_at float8
 ) WITH (fillfactor = 70);
-CREATE UNIQUE INDEX retained_key ON retained (sha256(topic));
+{_KEY_INDEXES}
 CREATE TABLE set_aside (
     id bigint PRIMARY KEY, at float8 NOT NULL, event bytea NOT NULL, error bytea NOT NULL
 );
@@ -107,9 +128,11 @@ def read_schema_info(database: Database, schema: str) -> SchemaInfo:
 
 
 def use_schema(database: Database, schema: str) -> None:
-    """Make a schema the connection's default, and create it and its tables if they are missing."""
+    """Make a schema the connection's default, and create or upgrade it and its tables."""
     database.script(f"SET search_path = {schema}")
     if _exists(database, schema):
+        if database.script("SELECT 1 FROM meta WHERE tables_version = 1"):
+            database.script(_UPGRADE_FROM_1)
         return
     # `IF NOT EXISTS` needs the privilege to create a schema even if an administrator has made it.
     ((is_missing,),) = database.run("SELECT to_regnamespace(:name) IS NULL", name=schema)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Final, Self
 
 from roost.chassis.audit import AuditEntry, AuditOutcome, AuditTask
 from roost.chassis.core import Key, Migration
@@ -24,12 +24,18 @@ from roost.chassis.errors import (
 from roost.chassis.storage.audit_trail import ENTRY_FIELDS, AuditWriter
 from roost.chassis.storage.port import RetainedRow, StateStore
 from roost.chassis.storage.postgres import batch
-from roost.chassis.storage.postgres.batch import Batch, array_sql, encode_column
+from roost.chassis.storage.postgres.arrays import encode_array
+from roost.chassis.storage.postgres.batch import Batch
 from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.lease import PostgresLease
-from roost.chassis.storage.postgres.schema import describe_schema
+from roost.chassis.storage.postgres.schema import describe_schema, index_key
 from roost.chassis.storage.schema import plan_rewrites, require_supported
 from roost.chassis.storage.serialization import OutboxRow
+
+_READ_ENTITY: Final = (
+    "SELECT body FROM entities "  # noqa: S608 - constants
+    f"WHERE kind = :kind AND {index_key('id')} = {index_key(':id::bytea')}"
+)
 
 
 class PostgresStore(StateStore):
@@ -143,15 +149,13 @@ class PostgresStore(StateStore):
         return CorruptStateError(f"{self._name} cannot be read ({reason}): restore a backup")
 
     def _read_entity(self, key: Key) -> bytes | None:
-        query = "SELECT body FROM entities WHERE kind = :kind AND sha256(id) = sha256(:id)"
-        rows = self._read(query, kind=key[0].encode(), id=key[1].encode())
+        rows = self._read(_READ_ENTITY, kind=key[0].encode(), id=key[1].encode())
         return rows[0][0] if rows else None
 
     def _read_entities(self, kinds: Sequence[str]) -> Iterable[tuple[str, str, bytes]]:
         rows = self._read(
-            f"SELECT kind, id, body FROM entities WHERE kind = ANY ({array_sql(':kinds', 'text')}) "  # noqa: S608 - constants
-            "ORDER BY position",
-            kinds=encode_column(kinds, "text"),
+            "SELECT kind, id, body FROM entities WHERE kind = ANY (:kinds) ORDER BY position",
+            kinds=encode_array(kinds, "text"),
         )
         return ((kind.decode(), id_.decode(), body) for kind, id_, body in rows)
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from roost.chassis.errors import CorruptStateError
 from roost.chassis.storage.audit_trail import ENTRY_FIELDS, create_audit_tables
-from roost.chassis.storage.postgres.batch import array_sql, encode_column
+from roost.chassis.storage.postgres.arrays import array_type, encode_array
 from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.schema import describe_schema, read_schema_info
 from roost.chassis.storage.schema import migrate, read_versions
@@ -145,14 +145,14 @@ def import_state(file: sqlite3.Connection, database: Database, schema: str) -> N
     """Copy a file's state into the tables of an empty schema. Call this inside a transaction."""
     for table in _TABLES:
         columns, position = table.columns, 0
-        arrays = ", ".join(array_sql(f":c{i}", type_) for i, type_ in enumerate(columns.values()))
+        arrays = ", ".join(f":c{i}::{array_type(t)}" for i, t in enumerate(columns.values()))
         first = ":start::bigint + n, " if table.order == "position" else ""
         insert = (
             f"INSERT INTO {schema}.{table.name} SELECT {first}{table.names} "  # noqa: S608 - validated names
             f"FROM unnest({arrays}) WITH ORDINALITY AS c ({table.names}, n)"
         )
         for chunk in _chunks(_sqlite_rows(file, table)):
-            encoded = map(encode_column, zip(*chunk, strict=True), columns.values())
+            encoded = map(encode_array, zip(*chunk, strict=True), columns.values())
             database.run(insert, start=position, **{f"c{i}": c for i, c in enumerate(encoded)})
             position += len(chunk)
     update = f"UPDATE {schema}.meta SET states_version = :version, moved_to = NULL"  # noqa: S608
