@@ -18,9 +18,11 @@ class CountingSession(SessionBase):
     def __init__(self) -> None:
         super().__init__(self._on_subscribe, self._on_unsubscribe)
         self.held: set[str] = set()
+        self.subscribes = 0
 
     def _on_subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> None:
         assert 0 < len(filters) <= FILTERS_PER_PACKET
+        self.subscribes += 1
         self.held.update(name for name, _ in filters)
 
     def _on_unsubscribe(self, names: list[str]) -> None:
@@ -34,9 +36,9 @@ class CountingSession(SessionBase):
         self.held.clear()
         self._resubscribe()
 
-    def accepts(self, payload: bytes, *, retain: bool) -> bool:
-        """Return whether a message on `a/1` would reach its handler."""
-        return not self._subscriptions.is_stale(ReceivedMessage("a/1", payload, retain=retain))
+    def accepts(self, payload: bytes, *, retain: bool, topic: str = "a/1") -> bool:
+        """Return whether a message would reach its handler."""
+        return not self._subscriptions.is_stale(ReceivedMessage(topic, payload, retain=retain))
 
 
 def ignore(*_args: object) -> None:
@@ -76,6 +78,21 @@ def test_an_overtaken_retained_message_is_dropped() -> None:
     assert session.accepts(b"online", retain=False)
     session.reconnect()
     assert session.accepts(b"offline", retain=True)
+
+
+def test_a_state_that_a_full_queue_lost_is_requested_again() -> None:
+    """The second copy counts, unless a live message has arrived since the request (WIRE-026)."""
+    session, topics = CountingSession(), ("a/1", "a/2", "a/3")
+    session.subscribe("a/+", ignore)
+    for connection in (1, 2):
+        session.reconnect()
+        assert all(session.accepts(b"queued", retain=False, topic=topic) for topic in topics)
+        assert not session.accepts(b"newer", retain=True)
+        assert session.accepts(b"newest", retain=False, topic="a/3")
+        assert not any(session.accepts(b"newer", retain=True, topic=topic) for topic in topics[1:])
+        second = [session.accepts(b"newer", retain=True, topic=topic) for topic in topics]
+        assert second == [True, True, False]
+        assert session.subscribes == 2 * connection
 
 
 @pytest.mark.parametrize("option", ["as_published", "once"])

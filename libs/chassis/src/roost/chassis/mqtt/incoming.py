@@ -51,6 +51,7 @@ class Subscriptions:
         self._open = False
         self._stale = StaleRetainedFilter()
         self._awaiting_retained: set[str] = set()
+        self._rechecked: set[str] = set()
         self._opened_at = 0.0
 
     def add(self, names: Sequence[str], handler: Handler, options: SubscribeOptions) -> None:
@@ -92,6 +93,7 @@ class Subscriptions:
             self._leaving.clear()
             self._strays.clear()
             self._stale.clear()
+            self._rechecked.clear()
             self._opened_at = time.monotonic()
             self._awaiting_retained = {
                 name
@@ -154,7 +156,10 @@ class Subscriptions:
             return None if entry is None else entry[0]
 
     def is_stale(self, received: ReceivedMessage) -> bool:
-        """Return whether a live message overtook this retained one after connecting (WIRE-026)."""
+        """Return whether a live message overtook this retained one after connecting (WIRE-026).
+
+        The first time that happens for a filter, its retained messages are requested again.
+        """
         if not self._awaiting_retained:
             return False
         with self._lock:
@@ -164,7 +169,13 @@ class Subscriptions:
                 return False
             topic = received.topic
             name = topic if topic in self._wanted else self._wild.find(topic)
-            return name in self._awaiting_retained and self._stale.is_stale(received)
+            if name not in self._awaiting_retained or not self._stale.is_stale(received):
+                return False
+            if name not in self._rechecked:
+                self._rechecked.add(name)
+                self._stale.recheck(name, topic)
+                self._send([name])
+            return True
 
     def _find_wild(self, changed: Iterable[str]) -> None:
         if any(map(_has_wildcard, changed)):
