@@ -46,7 +46,7 @@ from roost.model_server.core.events import (
     VersionReleased,
 )
 from roost.model_server.core.handle import ModelServerCore
-from roost.model_server.core.states import Version
+from roost.model_server.core.states import Version, recovered_file_name
 from roost.protocol.round.messages import (
     ExperimentState,
     ExperimentStatus,
@@ -563,10 +563,43 @@ def test_what_a_killed_process_left_is_deleted(bench: Bench) -> None:
     old = bench.folder / "incoming" / "old"
     old.write_bytes(b"x")
     os.utime(old, (1.0, 1.0))
+    bench = bench.restarted()
     bench.perform(Tidy(("old",), 2.0))
     assert bench.incoming() == [event.file, "old"]
     bench.perform(Tidy((), 2.0))
     assert bench.incoming() == [event.file]
+
+
+def test_cleanup_spares_a_download_that_arrives_with_an_old_time(bench: Bench) -> None:
+    """A partial file that was complete before a restart keeps its time when it is moved."""
+    path = bench.files.download_path(bench.blob(LARGE))
+    path.write_bytes(LARGE)
+    os.utime(path, (1.0, 1.0))
+    bench.perform(Tidy((), 2.0))
+    assert path.exists()
+
+
+@pytest.mark.parametrize("is_cleanup_first", [True, False])
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_an_uncommitted_download_is_reused_if_intact(
+    bench: Bench, is_damaged: bool, is_cleanup_first: bool
+) -> None:
+    """MODEL-039."""
+    manifest = bench.blob(LARGE)
+    (lost,) = bench.perform(FetchSubmission(manifest))
+    path = (bench.folder / "incoming" / lost.file).rename(
+        bench.folder / "incoming" / f"earlier-{lost.file}"
+    )
+    if is_damaged:
+        path.write_bytes(LARGE[:-1] + b"\xff")
+    else:
+        bench.broker.retained.clear()
+    os.utime(path, (1.0, 1.0))
+    bench, cleanup = bench.restarted(), Tidy((recovered_file_name(manifest.digest),), 2.0)
+    effects = [cleanup, FetchSubmission(manifest)][:: 1 if is_cleanup_first else -1]
+    (event,) = [event for effect in effects for event in bench.perform(effect)]
+    assert bench.incoming() == [event.file]
+    assert (bench.folder / "incoming" / event.file).read_bytes() == LARGE
 
 
 @pytest.mark.parametrize("payload", [JSON, BINARY, LARGE])

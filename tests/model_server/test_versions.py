@@ -15,6 +15,7 @@ from roost.model_server.core.effects import (
     PublishIndex,
     Quantize,
     Release,
+    Tidy,
 )
 from roost.model_server.core.events import (
     ExperimentStateReceived,
@@ -364,6 +365,15 @@ def test_a_blob_is_fetched_once() -> None:
     core.release()
     after_release = core.happen(ModelManifestArrived(4.0, manifest)).effects
     assert [type(each) for each in after_release] == [Note, PublishIndex]
+
+
+def test_a_blob_is_fetched_once_across_a_restart() -> None:
+    """The outbox repeats the download while the broker redelivers its request (MODEL-039)."""
+    core, manifest = CoreHarness(), Manifest(owner="a", sha256=A, size=100)
+    core.restart(DropIncoming("other"), FetchSubmission(manifest))
+    assert core.effects[-1] == Tidy((f"recovered.{A}",), 1.0)
+    redelivered = core.happen(ModelManifestArrived(2.0, manifest)).effects
+    assert [type(effect) for effect in redelivered] == [Note]
 
 
 def test_a_blob_that_could_not_be_fetched_may_be_offered_again() -> None:

@@ -58,7 +58,7 @@ class CoreHarness:
         told = self.happen(event).effects
         return [each for each in told if not isinstance(each, ClearTimer)]
 
-    def restart(self, **limits: Any) -> None:
+    def restart(self, *unfinished: Any, **limits: Any) -> None:
         """Lose what is in memory only, as a process that ends."""
         self.core = ModelServerCore(RetentionLimits(**{"versions": self.keep, **limits}))
         kept = EntityStates()
@@ -66,7 +66,7 @@ class CoreHarness:
             for id_, state in self.states.all(kind).items():
                 kept.put((kind, id_), state)
         self.states = kept
-        self.happen(Started(1.0))
+        self.happen(Started(1.0, unfinished))
 
     def happen(self, event: Any) -> Decision:
         """Let one event happen, and what it brings about, unless that is held."""

@@ -141,6 +141,17 @@ def test_what_was_left_comes_before_what_the_start_says(shell: Shell) -> None:
     assert len(shell.jobs.waiting) == 1
 
 
+def test_the_core_receives_the_unfinished_effects(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    events: list[Any] = []
+    monkeypatch.setattr(BellCore, "handle", lambda _c, event, _v: events.append(event) or NOTHING)
+    with shell.store as store:
+        store.add_to_outbox(Ring("left"))
+    shell.runner.begin()
+    assert events == [Started(shell.now, (Ring("left"),))]
+
+
 def test_nothing_that_was_left_is_done_before_the_start_is_written(
     shell: Shell, monkeypatch: pytest.MonkeyPatch
 ) -> None:

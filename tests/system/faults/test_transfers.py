@@ -51,6 +51,7 @@ IN_CI: Final = {
     "update-piece-proplet-1",
     "update-piece-coordinator",
     "version-piece-broker",
+    "version-downloaded-model-server",
     "clearing-version-model-server",
 }
 
@@ -72,8 +73,12 @@ DURING_TRANSFER: Final = [
 BEFORE_COMMIT: Final = [
     kill("stored-model", COORDINATOR, Order("after effect", "effect", "FetchModel"), COORDINATOR),
     kill("stored-update", COORDINATOR, Order("after effect", "effect", "FetchUpdate"), COORDINATOR),
+]
+AROUND_SUBMISSION: Final = [
+    kill("offered-version", SERVER, Order("after commit", "effect", "FetchSubmission"), SERVER),
     kill("stored-version", SERVER, Order("after effect", "effect", "FetchSubmission"), SERVER),
 ]
+"""The first leaves a download in the outbox and its request unacknowledged."""
 WHILE_CLEARING: Final = [
     kill(f"clearing-{name}", owner, Order("puback", "clear", f"blobs/{owner}/+/1"), victim)
     for name, owner in (("version", SERVER), ("update", DEVICE))
@@ -145,7 +150,7 @@ def retaining(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rounds]:
         yield rounds
 
 
-@pytest.mark.parametrize("case", DURING_TRANSFER)
+@pytest.mark.parametrize("case", [*DURING_TRANSFER, *AROUND_SUBMISSION])
 def test_a_transfer_resumes_after_a_kill(on_demand: Rounds, case: Case) -> None:
     """No reader receives much more than one copy of any blob (BLOB-020, TASK-241, TASK-243)."""
     on_demand.begin(case.name, case)
@@ -161,7 +166,7 @@ def test_a_transfer_resumes_after_a_kill(on_demand: Rounds, case: Case) -> None:
 
 @pytest.mark.parametrize("case", BEFORE_COMMIT)
 def test_an_uncommitted_download_is_repeated_at_most_once(on_demand: Rounds, case: Case) -> None:
-    """Its file is no longer partial and nothing refers to it yet, so it is deleted."""
+    """The coordinator deletes a file that is no longer partial if nothing refers to it yet."""
     on_demand.begin(case.name, case)
     on_demand.restart_victim(case)
     received = on_demand.finish(case.name)

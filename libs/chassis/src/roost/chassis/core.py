@@ -19,7 +19,13 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class Started(Event):
-    """The process started; states and timers are loaded, the broker is not connected yet."""
+    """The process started; states and timers are loaded, the broker is not connected yet.
+
+    Attributes:
+        unfinished: The effects that earlier processes left in the outbox. They run again next.
+    """
+
+    unfinished: tuple[Any, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,10 +8,16 @@ from pathlib import Path
 
 from roost.chassis.files import map_readonly, sync
 from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles, FileLostError
-from roost.chassis.transfer.blobs import file_sha256
+from roost.chassis.transfer.blobs import file_sha256, hard_link
 from roost.chassis.transfer.hashing import BlobHasher, BlobVerifier, read_blocks
 from roost.model_server.core.events import ModelSubmitted
-from roost.model_server.core.states import OWNER, Version, file_name, served_manifest
+from roost.model_server.core.states import (
+    OWNER,
+    Version,
+    file_name,
+    recovered_file_name,
+    served_manifest,
+)
 from roost.protocol.round.model import ModelFormat, digest, is_json, parse_model
 from roost.protocol.round.model_label import ModelLabel, read_label
 from roost.protocol.round.quantization import iter_quantized
@@ -47,10 +53,28 @@ class ModelFiles:
         self._syncing = ThreadPoolExecutor(2, thread_name_prefix="sync")
         self._examined: set[str] = set()
         self._verified: set[str] = set()
+        # Cleanup runs concurrently with downloads, and may delete an uncommitted one at any time.
+        for path in list(self._incoming.glob("?*.*")):
+            hard_link(path, self._incoming / recovered_file_name(path.suffix[1:]))
+        self._leftovers = {path: path.stat().st_mtime for path in self._incoming.iterdir()}
 
     def temporary_path(self) -> Path:
         """Return a new path in the incoming folder."""
         return self._incoming / self._nonce()
+
+    def download_path(self, manifest: Manifest) -> Path:
+        """Return a new path in the incoming folder, by which a later process can find the blob."""
+        return self._incoming / f"{self._nonce()}.{manifest.digest}"
+
+    def recover_download(self, manifest: Manifest, into: Path) -> bool:
+        """Move an earlier process's download of a blob to `into`; return whether it is intact."""
+        try:
+            (self._incoming / recovered_file_name(manifest.digest)).replace(into)
+        except FileNotFoundError:
+            return False
+        if not (is_intact := _matches(into, manifest)):
+            into.unlink()
+        return is_intact
 
     def store_submission(self, payload: bytes, at: float) -> ModelSubmitted:
         """Store a publish request's payload as an incoming file, and return its event.
@@ -241,10 +265,16 @@ class ModelFiles:
         self._examined.discard(file)
 
     def clean_up(self, keep: Iterable[str], before: float) -> None:
-        """Delete the incoming files older than `before`, except those in `keep`."""
-        kept = set(keep)
+        """Delete earlier processes' incoming files older than `before`, except those in `keep`.
+
+        Age alone is not enough: a resumed or hard-linked download arrives with an old time.
+        """
+        kept, stored = set(keep), set(self._files.inherited(self._incoming))
         for path in self._files.children(self._incoming):
-            if path.name not in kept and self._files.status(path).mtime < before:
+            if path.name in kept:
+                continue
+            mtime = self._files.status(path).mtime if path in stored else self._leftovers.get(path)
+            if mtime is not None and mtime < before:
                 self._files.delete(path)
 
 

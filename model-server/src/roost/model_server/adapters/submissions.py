@@ -31,11 +31,12 @@ class SubmissionFetcher:
         The coordinator has already checked and hashed its models, so they are only verified in
         transit, or hard-linked from the shared folder. Other senders' digests are not trusted.
         """
-        manifest, into = effect.manifest, self._files.temporary_path()
+        manifest, into = effect.manifest, self._files.download_path(effect.manifest)
         trusted = manifest.owner == COORDINATOR and None not in (manifest.sha256, manifest.blake3)
         source = manifest if trusted else manifest.pinned()
         try:
-            self._fetcher.fetch_blob(source, FETCH_TIMEOUT_S, into, link=trusted)
+            if not self._files.recover_download(source, into):
+                self._fetcher.fetch_blob(source, FETCH_TIMEOUT_S, into, link=trusted)
             return [self._files.read(into, self._clock(), source, trusted=trusted)]
         except (ChassisError, OSError) as error:
             refusal, detail = BLOB_UNAVAILABLE, str(error)

@@ -35,6 +35,7 @@ from roost.model_server.core.states import (
     PendingBlobRepublish,
     RejectedPublishRequests,
     Version,
+    recovered_file_name,
 )
 from roost.protocol.round.messages import RefusedPublish
 from roost.protocol.round.topics import quantized_topic
@@ -101,8 +102,10 @@ def is_in_sync(view: StateView) -> bool:
 
 
 def on_started(changes: PendingChanges, event: Started) -> None:
-    """Delete the incoming files that an earlier process left behind."""
-    changes.emit(Tidy(tuple(version.file for version in unreleased_versions(changes)), event.at))
+    """Delete the incoming files that an earlier process left behind, unless they are needed."""
+    unreleased = (version.file for version in unreleased_versions(changes))
+    downloads = map(recovered_file_name, changes.all("fetching"))
+    changes.emit(Tidy((*unreleased, *downloads), event.at))
 
 
 def on_connected(changes: PendingChanges, event: Connected) -> None:

@@ -128,6 +128,9 @@ def _started(changes: PendingChanges, event: Started, limits: RetentionLimits) -
         changes.put("mode", "", RetentionMode(limits.retain_all))
     elif changes.get("mode", "") is None:
         changes.put("mode", "", RetentionMode(bool(changes.all("version"))))
+    for effect in event.unfinished:
+        if isinstance(effect, FetchSubmission):  # Its sender may repeat the request meanwhile.
+            changes.put("fetching", effect.manifest.digest, event.at)
     broker_reconciliation.on_started(changes, event)
 
 

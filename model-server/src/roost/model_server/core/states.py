@@ -91,6 +91,11 @@ def served_manifest(sha256: str, blake3: str | None, size: int) -> Manifest:
     )
 
 
+def recovered_file_name(digest: str) -> str:
+    """Return the name of an incoming file that an earlier process downloaded but did not commit."""
+    return f"recovered.{digest}"
+
+
 def file_name(name: str, version: int, form: str) -> str:
     """Return the file name of a released version."""
     return f"{name}_v{version}.{form}"

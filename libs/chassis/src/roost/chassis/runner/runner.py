@@ -197,7 +197,8 @@ class Runner:
         # Leftover effects run before the newer effects of ``Started``, but after its commit,
         # because that decision may make some of them obsolete.
         self._left = [(entry.id, entry.effect) for entry in self._store.outbox()]
-        self.process([InternalEvent(Started(self._clock()))], begins=True)
+        started = Started(self._clock(), tuple(effect for _, effect in self._left))
+        self.process([InternalEvent(started)], begins=True)
 
     def step(self, wait_s: float = 0.0) -> bool:
         """Process one batch of queued items and due timers, if there are any.
