@@ -1,5 +1,6 @@
 """Weighted means: of metrics, of blocks, and of whole files."""
 
+import errno
 import itertools
 from pathlib import Path
 from typing import Any
@@ -140,3 +141,33 @@ def test_a_file_that_was_cut_short_is_an_error(tmp_path: Path) -> None:
     path.write_bytes(path.read_bytes()[:-4])
     with updates, pytest.raises(OSError, match="truncated before"):
         next(updates.read(0, 0, 10))
+
+
+@pytest.mark.parametrize("failing_block", [0, 8, 11])
+def test_a_failed_write_fails_the_aggregation(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing_block: int
+) -> None:
+    """Blocks are written on a second thread, whose errors must reach the caller."""
+    started: list[int] = []
+
+    def write_block(_writer: object, _tensor: int, start: int, _data: memoryview) -> None:
+        started.append(start // BLOCK_SIZE)
+        if started[-1] == failing_block:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(tensor_files.TensorWriter, "write", write_block)
+    tensors = {"w": np.zeros(11 * BLOCK_SIZE + 1, "<f4")}
+    with pytest.raises(OSError, match="No space"):
+        run(tmp_path, tensors, [tensors], [1])
+    assert started == list(range(failing_block + 1))
+
+
+def test_a_model_of_many_blocks_is_written_and_hashed_in_order(tmp_path: Path) -> None:
+    """Each tensor spans several batches of the second thread."""
+    rng = np.random.default_rng(1)
+    tensors = {
+        name: rng.standard_normal(9 * BLOCK_SIZE + 5).astype(dtype)
+        for name, dtype in zip("abc", DTYPES, strict=True)
+    }
+    mean = parse_safetensors(run(tmp_path, tensors, [tensors], [1]))
+    assert digest(mean.tensors) == digest(tensors)

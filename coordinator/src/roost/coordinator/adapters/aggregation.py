@@ -6,6 +6,7 @@ written in name order, so the model's digest is computed in the same pass.
 """
 
 import functools
+import hashlib
 import inspect
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -15,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import numpy as np
-from roost.coordinator.adapters.background_hash import BackgroundHash
+from roost.coordinator.adapters.background_steps import BackgroundSteps
 from roost.coordinator.adapters.tensor_files import (
     BLOCK_SIZE,
     StaleUpdateStep,
@@ -184,7 +185,6 @@ def aggregate_updates(
     """
     entries = base.entries
     with ExitStack() as stack:
-        sha = stack.enter_context(closing(BackgroundHash()))
         stack.enter_context(np.errstate(all="ignore"))  # Non-finite results are rejected.
         pieces = _BlockSource(recipe, paths, weights, origin, stale_steps, stack)
         declared = pieces.updates.non_trainable
@@ -211,13 +211,19 @@ def aggregate_updates(
             stack.enter_context(TensorWriter(path, wide, rounds, subject))
             for path in recipe.next_states
         ]
+        sha = hashlib.sha256()
+        background = stack.enter_context(closing(BackgroundSteps()))  # It stops before files close.
         for tensor, entry in enumerate(entries):
-            sha.update(digest_entry_header(entry.name, entry.dtype, entry.shape))
+            header = digest_entry_header(entry.name, entry.dtype, entry.shape)
+            background.add(functools.partial(sha.update, header))
             for start, block in pieces.iter_blocks(tensor, entries):
                 make = strategy.average_non_trainable if entry.name in fixed else strategy.average
-                sha.update(model.write(tensor, start, _apply_strategy(strategy, make, block)))
+                data = model.encode(tensor, _apply_strategy(strategy, make, block))
+                background.add(functools.partial(model.write, tensor, start, data))
+                background.add(functools.partial(sha.update, data), len(data))
                 for file, values in zip(states, block.state.values(), strict=True):
-                    file.write(tensor, start, values)
+                    file.write(tensor, start, file.encode(tensor, values))
+        background.finish()
         unchanged = pieces.updates.unchanged if len(fixed) < len(names) else ()
         return AggregationResult(sha.hexdigest(), len(fixed), tuple(sorted(unchanged)))
 

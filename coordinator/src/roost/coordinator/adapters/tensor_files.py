@@ -262,8 +262,8 @@ class TensorWriter:
         """Close the file."""
         self._file.close()
 
-    def write(self, tensor: int, start: int, values: Floats) -> memoryview:
-        """Write a tensor's next block, which begins at element `start`, and return its bytes.
+    def encode(self, tensor: int, values: Floats) -> memoryview:
+        """Return a copy of a block in the type of its tensor.
 
         Raises:
             RejectedError: If a value is not finite in the tensor's type (not_finite).
@@ -277,8 +277,10 @@ class TensorWriter:
             raise RejectedError(
                 NOT_FINITE, problem + (overflow if np.isfinite(values).all() else "")
             )
+        return block.view(np.uint8).data
+
+    def write(self, tensor: int, start: int, data: memoryview) -> None:
+        """Write a tensor's next encoded block, which begins at element `start`."""
         if start == 0:
-            self._file.seek(entry.start)
-        data = block.view(np.uint8).data
+            self._file.seek(self.entries[tensor].start)
         self._file.write(data)
-        return data
