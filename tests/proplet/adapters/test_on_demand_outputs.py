@@ -1,7 +1,6 @@
 """Large outputs that are served from the device: rules, restarts, progress and disk use."""
 
 import random
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -96,22 +95,6 @@ class Device:
 def device(tmp_path: Path) -> Device:
     """Return a device without data rules."""
     return Device(tmp_path)
-
-
-@pytest.mark.parametrize("on_demand", [True, False])
-def test_a_retained_output_has_sha256_only_if_its_receiver_may_need_it(
-    device: Device, *, on_demand: bool
-) -> None:
-    """An output below the size limit is not served from the device (TASK-243, BLOB-018)."""
-    offers = replace(device.outputs.offers, on_demand_above=len(BODY))
-    output = TaskOutput(file="f", topic="to", on_demand=on_demand)
-    effect = replace(EFFECT, spec=TaskSpec(image="program:x", outputs=(output,)))
-    replace(device.outputs, offers=offers).send(effect)
-    *chunks, _, message = device.transport.sent
-    manifest = Manifest.decode(message.payload)
-    assert (manifest.sha256 is None, manifest.on_demand) == (on_demand, False)
-    assert b"".join(chunk.payload for chunk in chunks) == BODY
-    assert (device.server.offered(), device.stored.has_unread) == ([], False)
 
 
 def test_an_output_is_served_without_a_copy_until_discarded(device: Device) -> None:

@@ -141,8 +141,8 @@ class OutputPublisher:
                 sent = self._as_masked_input(sent, output.sum, partnership)
                 _delete_unmasked(folder, effect.spec)
             size = source.stat().st_size
-            on_demand = size > INLINE_LIMIT and self._accepts_on_demand(output)
-            if on_demand and self.offers.can_serve(size):
+            on_demand = self._is_on_demand(output, size)
+            if on_demand:
                 is_writable = output.sum is None and self.stays_loaded(access.image)
                 if guard.mounts and is_writable:
                     source = _seal_output(folder, output, source)
@@ -180,7 +180,10 @@ class OutputPublisher:
             partners=partnership.names_except(self.proplet_id) or None,
         )
 
-    def _accepts_on_demand(self, output: TaskOutput) -> bool:
+    def _is_on_demand(self, output: TaskOutput, size: int) -> bool:
+        is_large = size > max(INLINE_LIMIT, self.offers.on_demand_above)
+        if not is_large or self.offers.server is None:
+            return False
         if output.sum is not None:
             return self.sums.accepts_on_demand(output.sum)
         return bool(output.on_demand)

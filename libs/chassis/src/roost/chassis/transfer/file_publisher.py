@@ -79,7 +79,6 @@ class FilePublisher:
                 only current subscribers receive it.
             on_demand: Whether the receiver can request blobs. A large blob is then served until it
                 is withdrawn, from a hard link beside the list, and this returns before it is read.
-                Such a receiver also accepts manifests without SHA-256, so none is computed.
             progress: Called as the receiver reads a blob that is served on demand.
 
         Raises:
@@ -96,10 +95,9 @@ class FilePublisher:
             )
             self.transport.send([message], SEND_TIMEOUT_S)
             return
-        server = self.server if on_demand and self.can_serve(size) else None
+        server = self.server if on_demand and size > self.on_demand_above else None
         if server is None:
-            chunk_bytes = self.folder.chunk_size(max_packet_bytes)
-            manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes, sha256=not on_demand)
+            manifest = self.folder.build_manifest(owner, source, max_packet_bytes)
             check(blob_topics(manifest))
         else:
             manifest = _find_served(source, listed) or build_manifest(
@@ -119,10 +117,6 @@ class FilePublisher:
             steps.reverse()
         for messages in steps:
             self.transport.send(messages, SEND_TIMEOUT_S)
-
-    def can_serve(self, size: int) -> bool:
-        """Return whether a blob of this size is served on demand if its receiver can request it."""
-        return self.server is not None and size > self.on_demand_above
 
     def resume(self, progress_for: Callable[[Path], Progress | None] = lambda _list: None) -> None:
         """Serve the on-demand blobs of all lists again, as is necessary after a restart.
