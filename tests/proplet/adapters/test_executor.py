@@ -118,6 +118,15 @@ def test_a_guest_runs_and_its_start_is_told(bench: Bench) -> None:
     assert bench.stdout == "hi"
 
 
+def test_a_stream_is_subscribed_before_the_task_is_reported_as_running(bench: Bench) -> None:
+    """A message sent in response to the `running` state must not be lost (STREAM-001)."""
+    events = bench.posted
+    bench.session.subscribe = lambda topics, *_args, **_options: events.append(topics)
+    stream = {"topics": ["sensors/+"], "to": "alarms"}
+    assert bench.outcome(bench.order(guests.say("hi"), stream=stream)).reason is None
+    assert events[:2] == [["sensors/+"], GuestStarted(NOW, "t:1", 2)]
+
+
 def test_a_task_that_is_ready_waits_for_a_slot(bench: Bench) -> None:
     """And can be stopped there (TASK-038)."""
     bench.executor.slots.acquire()

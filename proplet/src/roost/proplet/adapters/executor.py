@@ -402,7 +402,6 @@ class Executor:
     def _run_prepared(
         self, effect: Execute, ready: "_Ready", stopper: Stopper
     ) -> AttemptOutcome | None:
-        self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))
         record_egress = cache(
             lambda: self.record_egress(
                 self._egress_record("progress", effect, ready, self._report_topic(effect))
@@ -433,6 +432,8 @@ class Executor:
                 on_progress = None
             elif effect.spec.is_service:  # a service's unbounded output cannot go to a file
                 run = replace(run, piped=StdioPipes())
+            # Report this after subscribing, or a message sent in response to it could be lost.
+            self.post(GuestStarted(self.clock(), effect.task_id, effect.attempt))
             run, watch = self._watch_health(effect, run, stopper, stack)
             if budgets := ready.guard.budgets:
                 ended = PrivacyBudgetedProgram(ready.runnable, budgets, self.mounts.ledgers).run(
