@@ -76,7 +76,7 @@ def test_what_is_not_whole_comes_from_the_broker(
 def test_an_output_is_there_until_it_is_withdrawn(folder: BlobFolder, tmp_path: Path) -> None:
     """It is offered by the number of its open file: its name may lead elsewhere by now."""
     file = blob(tmp_path, INLINE_LIMIT + 1)[0]
-    manifest = folder.build_manifest("owner-1", file)
+    manifest = build_manifest("owner-1", file, chunk_bytes=folder.chunk_size(None))
     listed, transport = tmp_path / "offered", MemoryTransport()
     offers = FilePublisher(transport, lambda: [listed], folder)
     with file.open("rb") as opened:

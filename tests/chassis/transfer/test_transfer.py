@@ -21,6 +21,7 @@ from roost.chassis.transfer.blobs import (
     manifest_message,
 )
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
+from roost.chassis.transfer.hashing import BlobHasher
 from roost.wire.blob import CHUNK_BYTES, MANIFEST_CONTENT_TYPE
 from roost.wire.refusal import RejectedError
 
@@ -203,3 +204,13 @@ def test_who_fetched_the_same_side_by_side_leaves_no_subscription(
     assert opened[1 - first]["model"].get_nowait().payload == b"1"
     tasks[1 - first]._close(opened[1 - first])
     assert session._filters == {}
+
+
+def test_one_large_update_gives_the_same_digests_as_many_small_ones(tmp_path: Path) -> None:
+    """A large update computes each digest on its own thread."""
+    content, file = random.Random(1).randbytes(3_000_000), tmp_path / "file"
+    file.write_bytes(content)
+    hasher = BlobHasher()
+    hasher.update(content[:-1])
+    hasher.update(content[-1:])
+    assert hasher.manifest("owner") == build_manifest("owner", file)

@@ -94,15 +94,15 @@ def test_a_large_model_is_read_whole_once(
     """Regression: each try cost seconds for each GB, twice; so did a dropped one at its end."""
     content = safetensors_model({"w": np.zeros(300_000, "<f4")})
     harness.retain(BASE, content, "model-server")
-    known, read = model_digest(content), list[Path]()
+    known, read = model_digest(content), list[int]()
 
-    update_from = BlobHasher.update_from
+    update = BlobHasher.update
 
-    def counted(hasher: BlobHasher, path: Path) -> None:
-        read.append(path)
-        update_from(hasher, path)
+    def counted(hasher: BlobHasher, data: memoryview) -> None:
+        read.append(len(data))
+        update(hasher, data)
 
-    monkeypatch.setattr(BlobHasher, "update_from", counted)
+    monkeypatch.setattr(BlobHasher, "update", counted)
     harness.perform(FetchModel("r", BASE, known))
     for _ in range(3):
         harness.perform(

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.errors import ChassisError
-from roost.chassis.files import sync
+from roost.chassis.files import map_readonly, sync
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
 from roost.chassis.transfer.blobs import (
@@ -17,6 +17,7 @@ from roost.chassis.transfer.blobs import (
     manifest_message,
 )
 from roost.chassis.transfer.fetcher import packet_limit, publish_all
+from roost.chassis.transfer.hashing import BlobHasher
 from roost.chassis.transfer.server import BlobServer
 from roost.coordinator.adapters.model_cache import ModelCache
 from roost.coordinator.core.effects import DropOutgoing, PublishModel
@@ -90,8 +91,12 @@ class ModelPublisher:
         if not path.exists():
             return None
         max_packet_bytes = packet_limit(self._session, SEND_TIMEOUT_S)
-        is_large = path.stat().st_size > inline_limit(max_packet_bytes)
-        return self._blobs.build_manifest(OWNER, path, max_packet_bytes) if is_large else None
+        if path.stat().st_size <= inline_limit(max_packet_bytes):
+            return None
+        hasher = BlobHasher()
+        with map_readonly(path) as content:  # One update computes both digests concurrently.
+            hasher.update(content)
+        return hasher.manifest(OWNER, chunk_bytes=self._blobs.chunk_size(max_packet_bytes))
 
     def _stage(self, effect: PublishModel) -> _StagedModel:
         """Label and hash a model, unless it is already staged with this label."""

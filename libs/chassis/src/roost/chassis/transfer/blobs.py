@@ -110,12 +110,9 @@ class BlobFolder:
             with contextlib.suppress(OSError):
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
 
-    def build_manifest(
-        self, owner: str, file: Path, max_packet_bytes: int | None = None
-    ) -> Manifest:
-        """Return a file's manifest, with larger chunks if local readers can use the folder."""
-        preferred = CHUNK_BYTES if self._folder is None else INLINE_LIMIT
-        return build_manifest(owner, file, chunk_bytes=chunk_size(max_packet_bytes, preferred))
+    def chunk_size(self, max_packet_bytes: int | None) -> int:
+        """Return the chunk size for new blobs, which is larger if readers can use the folder."""
+        return chunk_size(max_packet_bytes, CHUNK_BYTES if self._folder is None else INLINE_LIMIT)
 
     def put(self, manifest: Manifest, file: Path, *, trusted: bool = False) -> bool:
         """Hard-link a blob's file into the folder, and return whether that was possible."""

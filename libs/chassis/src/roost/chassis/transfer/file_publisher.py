@@ -97,7 +97,8 @@ class FilePublisher:
             return
         server = self.server if on_demand and size > self.on_demand_above else None
         if server is None:
-            manifest = self.folder.build_manifest(owner, source, max_packet_bytes)
+            chunk_bytes = self.folder.chunk_size(max_packet_bytes)
+            manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
             check(blob_topics(manifest))
         else:
             manifest = _find_served(source, listed) or build_manifest(

@@ -2,6 +2,7 @@
 
 import hashlib
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol
@@ -10,6 +11,8 @@ from roost.chassis.errors import UnsupportedDigestError
 from roost.wire.blob import BLAKE3_ONLY_VERSION, CHUNK_BYTES, Manifest
 
 _BLOCK_BYTES: Final = 262_144
+_CONCURRENT_BYTES: Final = 2 * 1024**2
+"""The size of one update from which a thread for each digest pays off."""
 
 
 class _Hash(Protocol):
@@ -57,10 +60,16 @@ class BlobHasher:
     def update(self, data: bytes | memoryview) -> None:
         """Hash the next bytes. A memoryview must be contiguous."""
         view = memoryview(data)
-        if view.nbytes:
-            for hash_ in self._hashes.values():
-                hash_.update(view.cast("B"))
-            self.size += view.nbytes
+        if not view.nbytes:
+            return
+        view, hashes = view.cast("B"), self._hashes.values()
+        if len(view) >= _CONCURRENT_BYTES and len(hashes) > 1:
+            with ThreadPoolExecutor(len(hashes), thread_name_prefix="hash") as threads:
+                list(threads.map(lambda hash_: hash_.update(view), hashes))
+        else:
+            for hash_ in hashes:
+                hash_.update(view)
+        self.size += len(view)
 
     def update_from(self, path: Path) -> None:
         """Hash the content of a file."""
