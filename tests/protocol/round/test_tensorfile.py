@@ -221,3 +221,12 @@ def test_bf16_is_widened_beside_other_types() -> None:
     layout = read_layout(made)
     found = {each.name: view(made, each).tolist() for each in layout.entries}
     assert found == {"a": [1.5], "b": [float(np.float32(0.1))]}
+
+
+def test_a_cached_header_is_checked_against_each_file_and_its_allowed_types() -> None:
+    content = encode_safetensors({"w": np.ones(4, "<f2")}, {})
+    assert read_layout(content) is read_layout(bytes(content))
+    with pytest.raises(RejectedError, match="invalid safetensors file"):
+        read_layout(content[:-1])
+    with pytest.raises(RejectedError, match="F16"):
+        read_layout(content, {"F32": "<f4"})

@@ -1,6 +1,7 @@
 """Blockwise reading and writing of safetensors files."""
 
 import math
+import os
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,16 +25,18 @@ from roost.protocol.round.tensorfile import (
     Array,
     SafetensorsLayout,
     TensorEntry,
+    has_whole_header,
     make_header,
     quantization_scale_of,
     read_layout,
 )
 from roost.protocol.round.update import MAX_MAGNITUDE
-from roost.protocol.round.update_envelope import locate_tensors
+from roost.protocol.round.update_envelope import is_safetensors, locate_tensors
 from roost.wire.refusal import RejectedError
 
 BLOCK_SIZE: Final = 65_536
 _MAX_OPEN: Final = 256
+_HEAD_BYTES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +95,7 @@ class UpdateBlockReader:
         self.unchanged = set(range(len(paths))) if base is not None else set[int]()
         self._older = {step.base: UpdateBlockReader([step.base]) for step in self._late.values()}
         self._handles: dict[Path, FileIO] = {}
+        self._last_block: tuple[tuple[int, int, int], Array] | None = None
         self._bytes = bytearray(BLOCK_SIZE * 8 if paths else 0)
         self._sparse = {
             source.path: SparseBlockReader(source.sparse, partial(self._fill, source.path))
@@ -144,7 +148,7 @@ class UpdateBlockReader:
         Most updates differ in their first block.
         """
         assert self._base is not None
-        base = next(self._base.read(*where))
+        base = self._base.read_block(where)
         if not np.array_equal(values, base.astype(values.dtype, copy=False)):
             self.unchanged.discard(index)
 
@@ -156,11 +160,11 @@ class UpdateBlockReader:
         if where[0] in self.non_trainable_indices and self._base is not None:
             # Applying the old step to a different starting value could push a statistic below 0.
             now = older.add_delta(where, numbers) if is_step else numbers
-            step = np.subtract(now, next(self._base.read(*where)), dtype=np.float64)
+            step = np.subtract(now, self._base.read_block(where), dtype=np.float64)
         elif is_step:
             step = numbers
         else:
-            step = np.subtract(numbers, next(older.read(*where)), dtype=np.float64)
+            step = np.subtract(numbers, older.read_block(where), dtype=np.float64)
         return np.multiply(step, late.share, dtype=np.float64)
 
     def _read_values(self, source: _Source, tensor: int, start: int, stop: int) -> Array:
@@ -172,10 +176,16 @@ class UpdateBlockReader:
         values, scale = np.frombuffer(view, dtype), source.scales.get(tensor)
         return to_floats(values) if scale is None else values * scale
 
+    def read_block(self, where: tuple[int, int, int]) -> Array:
+        """Return a block of the only file, reading it once for all the updates that need it."""
+        if self._last_block is None or self._last_block[0] != where:
+            self._last_block = where, next(self.read(*where))
+        return self._last_block[1]
+
     def add_delta(self, where: tuple[int, int, int], delta: Array) -> Floats:
         """Add a delta to a block of the only file, clipping the result to the range of its type."""
         limit = min(max_finite(self._sources[0].dtypes[where[0]]), MAX_MAGNITUDE)
-        total: Floats = np.add(next(self.read(*where)), delta, dtype=np.float64)
+        total: Floats = np.add(self.read_block(where), delta, dtype=np.float64)
         return np.clip(total, -limit, limit, out=total)
 
     def _fill(self, path: Path, view: memoryview, offset: int) -> None:
@@ -221,6 +231,10 @@ def file_layout(path: Path) -> SafetensorsLayout:
 
     Offsets count from the start of the file at `path`.
     """
+    with FileIO(path) as file:
+        head, size = file.read(_HEAD_BYTES), os.fstat(file.fileno()).st_size
+    if is_safetensors(head) and has_whole_header(head):  # This is faster than mapping the file.
+        return read_layout(head, UPDATE_DTYPES, file_size=size)
     with map_readonly(path) as content:
         span = locate_tensors(content)
         layout = read_layout(content[span], UPDATE_DTYPES)

@@ -16,6 +16,8 @@ import shutil
 import threading
 import time
 from collections.abc import Callable, Iterable
+from functools import lru_cache
+from io import FileIO
 from pathlib import Path
 from typing import Final
 
@@ -40,6 +42,7 @@ _TOTAL: Final = "total"
 # The smallest value that rounds to infinity in binary16: half a step above the maximum, 65,504.
 _F16_OVERFLOWS: Final = 65_520.0
 _BF16_OVERFLOWS: Final = (2 - 2.0**-8) * 2.0**127
+_shapes_digest: Final = lru_cache(maxsize=1)(shapes_digest)  # A round's updates share their shapes.
 
 
 def summarize_update(sender: str, name: str, update: Update, size: int) -> ReceivedUpdate:
@@ -52,7 +55,7 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         num_samples=update.num_samples,
         metrics=update.metrics,
         spool=name,
-        shapes=shapes_digest(tensors),
+        shapes=_shapes_digest(tensors),
         beyond_f16=_tensors_reaching(update, _F16_OVERFLOWS),
         beyond_bf16=_tensors_reaching(update, _BF16_OVERFLOWS),
         evaluation=update.base,
@@ -166,10 +169,12 @@ class UpdateSpool:
 
         Nothing refers to it until it is synced.
         """
-        self._create(path)
         at = self._clock()
         try:
-            path.write_bytes(content)
+            with self._create(path) as file:
+                written = file.write(content)
+                while written < len(content):
+                    written += file.write(memoryview(content)[written:])
             os.utime(path, (at, at))
         except OSError:
             # The disk is full. Remove the partial file to free its space for the retry.
@@ -178,10 +183,14 @@ class UpdateSpool:
         self.unsynced.add(path)
         self._files.add(path)
 
-    def _create(self, path: Path) -> None:
+    def _create(self, path: Path) -> FileIO:
+        """Open a new file for writing, and create its round's directory if necessary."""
         with self._folders:  # `drop` may remove the directory while it is empty.
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.touch()
+            try:
+                return FileIO(path, "w")
+            except FileNotFoundError:
+                path.parent.mkdir(parents=True, exist_ok=True)
+                return FileIO(path, "w")
 
     def store_update_file(self, round_id: str, sender: str, path: Path) -> ReceivedUpdate:
         """Spool a downloaded update. A binary one is moved into the spool instead of copied.
@@ -204,7 +213,7 @@ class UpdateSpool:
     def _move(self, path: Path, spooled: Path) -> None:
         at = self._clock()
         os.utime(path, (at, at))
-        self._create(spooled)
+        self._create(spooled).close()
         path.replace(spooled)
         self.unsynced.add(spooled)
         self._files.add(spooled)

@@ -22,7 +22,7 @@ def is_base_deleted(round_: Round, index: ModelIndex | None) -> bool:
 
     The model server protects a base model only once it has received the round's state.
     """
-    if round_.base is None or index is None:
+    if round_.base is None or index is None or not index.requests:
         return False
     if model_name(round_.model_uri) not in find_new_deletions(None, index):
         return False

@@ -54,14 +54,14 @@ class RoundContext:
         """Start from the round's state before the event."""
         self.changes, self.round, self.at = changes, round_, at
         self.changed = False
+        self._key_prefix = participant_key(round_.round_id, "")
 
     # Mutations
 
     def update_round(self, **fields: Any) -> None:
         """Update fields of the round."""
-        after = replace(self.round, **fields)
-        self.changed = self.changed or after != self.round
-        self.round = after
+        if any(getattr(self.round, name) != value for name, value in fields.items()):
+            self.round, self.changed = replace(self.round, **fields), True
 
     def emit(self, *effects: Effect) -> None:
         """Add effects to those that the coordinator performs after handling the current event."""
@@ -165,8 +165,8 @@ class RoundContext:
 
     def participants(self) -> Iterator[tuple[str, Participant]]:
         """Yield each participant's id and record, in the order of the start request."""
-        for proplet_id in self.invited:
-            yield proplet_id, self.changes.get(PARTICIPANT, self._id(proplet_id))
+        get, prefix = self.changes.get, self._key_prefix
+        return ((name, get(PARTICIPANT, prefix + name)) for name in self.invited)
 
     def participants_without_update(self) -> Iterator[tuple[str, Participant]]:
         """Yield the participants without an accepted update, in the order of the start request."""
@@ -207,8 +207,7 @@ class RoundContext:
 
     def assignment(self, proplet_id: str) -> TrainingAssignment:
         """Return a participant's training assignment, from this round or an earlier one."""
-        stored: TrainingAssignment | None = self.changes.get(TRAINING, self._task_id(proplet_id))
-        if stored is not None and self.has_task_from_other_request(proplet_id):
+        if (stored := self.earlier_assignment(proplet_id)) is not None:
             return stored
         round_, base = self.round, self.round.base
         return TrainingAssignment(
@@ -220,6 +219,20 @@ class RoundContext:
             digest=base.digest if base else "",
             counts_in=round_.round_id,
         )
+
+    def earlier_assignment(self, proplet_id: str) -> TrainingAssignment | None:
+        """Return a participant's assignment if another start request made it, otherwise None."""
+        if not self.has_task_from_other_request(proplet_id):
+            return None
+        stored: TrainingAssignment | None = self.changes.get(TRAINING, self._task_id(proplet_id))
+        return stored
+
+    def launched_by(self, proplet_id: str) -> Round | TrainingAssignment:
+        """Return the id, digest and model of the start request that a participant answers.
+
+        This is cheaper than `assignment`, which matters for checks that run on every message.
+        """
+        return self.earlier_assignment(proplet_id) or self.round
 
     def has_task_from_other_request(self, proplet_id: str) -> bool:
         """Return whether another start request than this round's launched a participant's task.
@@ -329,7 +342,7 @@ class RoundContext:
         return start.payload if start else ""
 
     def _id(self, proplet_id: str) -> str:
-        return participant_key(self.round.round_id, proplet_id)
+        return self._key_prefix + proplet_id
 
     def _task_id(self, proplet_id: str) -> str:
         participant = self.participant(proplet_id)

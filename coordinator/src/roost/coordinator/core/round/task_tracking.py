@@ -40,7 +40,7 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
     """Apply a change in the state of a participant's task to the round."""
     proplet_id, task, round_ = event.participant, event.task, context.round
     participant = context.participant(proplet_id)
-    foreign = task.start_sha256 != context.assignment(proplet_id).start_sha256
+    foreign = task.start_sha256 != context.launched_by(proplet_id).start_sha256
     if not (round_.is_collecting_updates or round_.max_staleness) or participant is None or foreign:
         unwanted = participant is None or participant.accepted is None or foreign
         if unwanted and not task.status.final:

@@ -97,7 +97,8 @@ def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | N
         return
     if arrival.columns and not context.round.columns:
         context.update_round(columns=arrival.columns)
-    late = context.assignment(arrival.sender).late
+    earlier = context.earlier_assignment(arrival.sender)
+    late = earlier.late if earlier else None
     accepted = AcceptedUpdate(
         arrival.spool,
         arrival.num_samples,
@@ -205,7 +206,7 @@ def _sender_problem(context: RoundContext, sender: str) -> Problem | None:
     if round_.has_closed_or_reached_quorum and not round_.max_staleness:
         return LATE, f"the round is {round_.status}"
     task = context.task(sender)
-    if task is not None and task.start_sha256 != context.assignment(sender).start_sha256:
+    if task is not None and task.start_sha256 != context.launched_by(sender).start_sha256:
         return OTHER_LAUNCH, "its task was launched by a different request with the same round id"
     if task is not None and task.status is TaskStatus.QUEUED:
         return TOO_EARLY, "its task is still queued, so the update is from an earlier attempt"
@@ -214,7 +215,7 @@ def _sender_problem(context: RoundContext, sender: str) -> Problem | None:
 
 def _header_problem(context: RoundContext, arrival: ReceivedUpdate) -> Problem | None:
     """Return the problem with the update's claimed round, base model or sample count, if any."""
-    cap, training = context.round.policy.max_samples, context.assignment(arrival.sender)
+    cap, training = context.round.policy.max_samples, context.launched_by(arrival.sender)
     if arrival.round_id != training.round_id:
         return WRONG_ROUND, f"the update is for round '{arrival.round_id}'"
     if unquantized_topic(arrival.base_model_uri) != training.model_uri:

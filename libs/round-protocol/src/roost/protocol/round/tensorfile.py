@@ -10,6 +10,7 @@ import json
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 from mmap import mmap
 from typing import Any, Final, TypeAlias
 
@@ -45,6 +46,7 @@ DIFFERENCES: Final = "differences"
 _METADATA: Final = "__metadata__"
 _LENGTH_BYTES: Final = 8
 _ALIGNMENT: Final = 8
+_MAX_CACHED_HEADER_BYTES: Final = 65_536
 _MAX_DIGITS: Final = 19
 _FIELDS: Final = 3
 
@@ -99,7 +101,13 @@ def read_layout(
     Raises:
         RejectedError: If the header is invalid (bad_model).
     """
-    header, data_start = _header(content)
+    text, size = _header_text(content), len(content) if file_size is None else file_size
+    parse = _parse_cached if len(text) <= _MAX_CACHED_HEADER_BYTES else _parse_layout
+    return parse(text, size, tuple(dtypes.items()))
+
+
+def _parse_layout(text: bytes, size: int, types: tuple[tuple[str, str], ...]) -> SafetensorsLayout:
+    header, data_start, dtypes = _parse_header(text), _LENGTH_BYTES + len(text), dict(types)
     metadata = header.pop(_METADATA, {})
     if not isinstance(metadata, dict) or not all(
         isinstance(value, str) for value in metadata.values()
@@ -107,22 +115,33 @@ def read_layout(
         raise _invalid_file("the metadata must map names to strings")
     if not 0 < len(header) <= MAX_TENSORS:
         raise _invalid_file(f"expected 1 to {MAX_TENSORS} tensors, got {len(header)}")
-    size = len(content) if file_size is None else file_size
     entries = [_entry(name, fields, data_start, size, dtypes) for name, fields in header.items()]
     _check_contiguous(entries, data_start, size)
     return SafetensorsLayout(tuple(sorted(entries, key=lambda entry: entry.name)), metadata)
+
+
+_parse_cached: Final = lru_cache(maxsize=4)(_parse_layout)
+"""The updates of a round usually have identical headers, and each is read twice."""
 
 
 def _invalid_file(problem: str) -> RejectedError:
     return RejectedError(BAD_MODEL, f"invalid safetensors file: {problem}")
 
 
-def _header(content: Buffer) -> tuple[dict[str, Any], int]:
+def has_whole_header(head: bytes) -> bool:
+    """Return whether the first bytes of a safetensors file contain its whole header."""
+    return _LENGTH_BYTES + int.from_bytes(head[:_LENGTH_BYTES], "little") <= len(head)
+
+
+def _header_text(content: Buffer) -> bytes:
     length = int.from_bytes(bytes(content[:_LENGTH_BYTES]), "little")
     data_start = _LENGTH_BYTES + length
     if len(content) < _LENGTH_BYTES or length > MAX_HEADER_BYTES or data_start > len(content):
         raise _invalid_file(f"header length {length} is invalid for a file of {len(content)} bytes")
-    text = bytes(content[_LENGTH_BYTES:data_start])
+    return bytes(content[_LENGTH_BYTES:data_start])
+
+
+def _parse_header(text: bytes) -> dict[str, Any]:
     if not text.lstrip().startswith(b"{"):
         raise _invalid_file("the header is not a JSON object")
     if (parts := count_json_parts(text)) > MAX_JSON_PARTS:
@@ -130,9 +149,10 @@ def _header(content: Buffer) -> tuple[dict[str, Any], int]:
             f"the header has {parts} lists, objects or strings; the limit is {MAX_JSON_PARTS}"
         )
     try:
-        return read_json(text, number=_parse_integer), data_start
+        header: dict[str, Any] = read_json(text, number=_parse_integer)
     except InvalidJsonError as error:
         raise _invalid_file(f"cannot parse the header: {error}") from None
+    return header
 
 
 def count_json_parts(text: bytes) -> int:

@@ -7,11 +7,12 @@ safetensors file. A large update is a plain safetensors file with the other fiel
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 import msgpack
-from pydantic import Field
+from pydantic import Field, ValidationError
 from roost.protocol.round.messages import MAX_SAMPLES, Evaluation, ModelUri
 from roost.protocol.round.model import (
     ModelFormat,
@@ -66,6 +67,9 @@ class UpdateHeader(Message):
     base_model_uri: ModelUri
     num_samples: int
     columns: str = Field(default="", max_length=MAX_COLUMNS)
+
+
+_HEADER_FIELDS: Final = tuple(UpdateHeader.model_fields)
 
 
 @dataclass(frozen=True)
@@ -198,12 +202,15 @@ def _fields_from_metadata(payload: bytes | memoryview) -> Any:
 
 
 def _header(content: Mapping[str, Any]) -> UpdateHeader:
-    fields = {name: content[name] for name in UpdateHeader.model_fields if name in content}
+    fields = {name: content[name] for name in _HEADER_FIELDS if name in content}
     columns = fields.get("columns")
     if not isinstance(columns, str) or len(columns) > MAX_COLUMNS:
         # An older guest may use this field name for something else.
         fields.pop("columns", None)
-    try:
+    with suppress(ValidationError):
+        if (header := UpdateHeader.model_validate(fields)).v <= UpdateHeader.VERSION:
+            return header
+    try:  # Decode the fields as JSON, so that they are rejected like those of any other message.
         text = json.dumps(fields)
     except (TypeError, ValueError, RecursionError) as error:
         raise RejectedError(BAD_UPDATE, f"a field is not JSON-serializable: {error}") from None

@@ -68,8 +68,11 @@ def unpack(payload: Buffer) -> Any:
 
 def _find_embedded_file(payload: Buffer) -> tuple[int, slice] | None:
     """Return the offset of the byte string under ``update`` and the range of its content."""
-    unpacker = msgpack.Unpacker(max_array_len=MAX_PACKED_ITEMS, max_map_len=MAX_PACKED_ITEMS)
-    unpacker.feed(payload[:_SEARCH_BYTES])
+    head = memoryview(payload)[:_SEARCH_BYTES]
+    unpacker = msgpack.Unpacker(  # The default `read_size` allocates a megabyte.
+        read_size=len(head), max_array_len=MAX_PACKED_ITEMS, max_map_len=MAX_PACKED_ITEMS
+    )
+    unpacker.feed(head)
     try:
         for _ in range(unpacker.read_map_header()):
             if unpacker.unpack() == "update":
