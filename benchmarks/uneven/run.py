@@ -1,7 +1,7 @@
 """Time to a target accuracy with one tenfold straggler: `--work` against the alternatives."""
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Any, Final, NamedTuple
 
@@ -25,7 +25,10 @@ METHOD: Final = (
     "with a different straggler in the demo rows. Real rows are single runs of `roost up --slow "
     "10` with steps paced to 0.04 s, so all times, including `--work`, are a tenth. Device "
     "speeds are unknown at the start. The baseline is the best configuration without `--work`, "
-    "chosen in hindsight; those configurations train one epoch unless noted."
+    "chosen in hindsight; those configurations train one epoch unless noted. A configuration "
+    "that misses the target in virtual time has no real row. Single real runs vary widely. The "
+    "cap of 2 on a straggler's update scale was tuned on these partitionings. With the demo's "
+    "partitions, the other devices cover every digit, so dropping the straggler costs little."
 )
 _NOVA: Final = {"strategy": "fednova", "strategy_settings": {"batch_size": virtual.BATCH}}
 _FAIR: Final = {"participants_per_round": 3, "choose": "fair"}
@@ -68,15 +71,18 @@ SCENARIOS: Final = (
 
 def measure() -> list[dict[str, Any]]:
     """Return a row for each configuration, in virtual time and then in real time."""
-    return [
-        row
-        for scenario in SCENARIOS
-        for row in (*in_virtual_time(scenario), *in_real_time(scenario))
-    ]
+    rows: list[dict[str, Any]] = []
+    for scenario in SCENARIOS:
+        simulated = in_virtual_time(scenario)
+        viable = {variant for variant, seconds in simulated.items() if math.isfinite(seconds)}
+        rows += _rows(f"{scenario.name}, virtual", simulated, LIMIT_S)
+        measured = in_real_time(scenario, viable)
+        rows += _rows(f"{scenario.name}, real", measured, LIMIT_S * real.SCALE)
+    return rows
 
 
-def in_virtual_time(scenario: Scenario) -> Iterator[dict[str, Any]]:
-    """Yield a row for each configuration, and one for a fleet without a slow device."""
+def in_virtual_time(scenario: Scenario) -> dict[str, float]:
+    """Return the seconds of each configuration, and of a fleet without a slow device."""
     deals = [scenario.deal(seed) for seed in range(DEVICES)]
 
     def seconds(fields: Mapping[str, Any], slow: Callable[[int], int] = scenario.slow) -> float:
@@ -87,20 +93,23 @@ def in_virtual_time(scenario: Scenario) -> Iterator[dict[str, Any]]:
 
     results = {variant: seconds(fields) for variant, fields in {**WITHOUT, **WITH}.items()}
     results["all 5, no straggler"] = seconds(WITHOUT["all 5"], lambda _seed: -1)
-    return _rows(f"{scenario.name}, virtual", results, LIMIT_S)
+    return results
 
 
-def in_real_time(scenario: Scenario) -> Iterator[dict[str, Any]]:
-    """Yield a row for each configuration with one epoch, and for `--work 20`."""
+def in_real_time(scenario: Scenario, viable: Collection[str]) -> dict[str, float]:
+    """Return the seconds of each viable configuration with one epoch, and of `--work 20`."""
     shares, test = scenario.deal(0)
-    variants = {variant: fields for variant, fields in WITHOUT.items() if "epochs" not in fields}
+    variants = {
+        variant: fields
+        for variant, fields in WITHOUT.items()
+        if variant in viable and "epochs" not in fields
+    }
     variants["`--work 20`"] = WITH["`--work 20`"]
     with real.site(shares) as roost:
-        results = {
+        return {
             variant: real.reach(roost, fields, test, scenario.target, LIMIT_S)
             for variant, fields in variants.items()
         }
-    return _rows(f"{scenario.name}, real", results, LIMIT_S * real.SCALE)
 
 
 def _rows(what: str, results: Mapping[str, float], limit_s: float) -> Iterator[dict[str, Any]]:
