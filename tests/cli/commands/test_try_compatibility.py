@@ -11,7 +11,21 @@ from roost.cli.simulation import python_interpreter
 from roost.cli.simulation.script_options import NOTES
 
 DEFINES = 'parser.add_argument("--workers"); parser.add_argument("--debug")'
-DERIVES = "import typer"
+OTHER = 'import argparse; argparse.ArgumentParser().add_argument("--lr")'
+UNKNOWN = (
+    "import typer",
+    "from installed_package import main",
+    "import sys; print(sys.argv)",
+    "from transformers import HfArgumentParser",
+    "from lightning.pytorch.cli import LightningCLI",
+    "parser.add_argument(f'--{name}')",
+    "add = parser.add_argument; add('--' + name)",
+    "parser.add_argument('rest', nargs=argparse.REMAINDER)",
+    "parser.parse_known_args()",
+    "parser.add_argument('--workers-per-loader')",
+    "importlib.import_module(name)",
+    "syntax of a newer Python",
+)
 
 
 @pytest.mark.parametrize(
@@ -21,8 +35,10 @@ DERIVES = "import typer"
         (DEFINES, "--workers 2 train.py --workers=8", ("--workers=8", 2, 1)),
         (DEFINES, "train.py -- --workers 8", ("--workers 8", None, 0)),
         ("from lib import options", "train.py --workers 8", ("--workers 8", None, 1)),
-        (DERIVES, "train.py --workers 8", ("", 8, 1)),
-        (DERIVES, "--workers 8 train.py", ("", 8, 0)),
+        *((source, "train.py --workers 8", ("--workers 8", None, 1)) for source in UNKNOWN),
+        (UNKNOWN[0], "train.py --tensorboard --debug", ("--tensorboard --debug", None, 2)),
+        (UNKNOWN[0], "--workers 8 train.py", ("", 8, 0)),
+        (OTHER, "train.py --lr 1 --workers 8", ("--lr 1", 8, 0)),
         ("import numpy", "train.py --workers 8", ("", 8, 0)),
     ],
 )

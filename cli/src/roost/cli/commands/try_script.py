@@ -135,8 +135,9 @@ def try_script(
     """Train with SCRIPT on simulated devices.
 
     SCRIPT is a training script that uses `roost.train`, and ARGS are passed to it; put -- before
-    any that are also options of this command. Each run starts from scratch, with its own broker and
-    devices, in the `try` subfolder of the state folder.
+    any that are also options of this command. Options before SCRIPT are never passed to it. Each
+    run starts from scratch, with its own broker and devices, in the `try` subfolder of the state
+    folder.
     """
     for note in click.get_current_context().meta[NOTES]:
         call.out.note(note)

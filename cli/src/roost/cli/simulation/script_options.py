@@ -1,11 +1,17 @@
-"""Deciding whether an option after SCRIPT belongs to `roost try` or to the script (PROG-075)."""
+"""Deciding whether an option after SCRIPT belongs to `roost try` or to the script (PROG-075).
+
+Earlier releases passed every unknown option to the script. `roost try` therefore takes a newer
+option only if the script's source shows that the script would have ignored or rejected it.
+"""
 
 import ast
 import re
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
 import click
 from roost.cli.help_sections import SectionedCommand
@@ -18,36 +24,41 @@ _SHARED_FLAGS: Final = frozenset(
     | {"--tensorboard", "--mlflow", "--debug", "--debug-round", "--debug-device"}
 )
 """The options that earlier releases passed to the script."""
-_ARGUMENT_PARSERS: Final = re.compile(
-    r"\b(argv|argparse|optparse|absl|click|docopt|fire|hydra|typer|tyro)\b|Parser\b|\bparse_\w*args"
+_KNOWN_LIBRARIES: Final = sys.stdlib_module_names | frozenset(
+    """roost numpy scipy pandas polars pyarrow sklearn joblib torch torchvision torchaudio
+    torchmetrics opacus lightning pytorch_lightning timm einops keras tensorflow jax flax optax
+    transformers datasets tokenizers peft accelerate safetensors sentencepiece monai xgboost
+    lightgbm h5py PIL cv2 matplotlib seaborn tensorboardX mlflow wandb tqdm rich requests
+    yaml""".split()  # noqa: SIM905 - more compact
 )
+"""Libraries that read the command line only through the names in `_INDIRECT_ACCESS`."""
+_INDIRECT_ACCESS: Final = re.compile(
+    r"\w*argv|optparse|fileinput|\w*CLI|FLAGS|flags|(?!ArgumentParser$)\w*Parser|add_\w+_args"
+    r"|parse_known\w*|REMAINDER|PARSER|import_module|__import__|exec|runpy"
+)
+"""Names through which code can accept options that no call of `add_argument` spells out."""
 _MASK: Final = "--\0"
 """A prefix that makes an option unknown to Click. No real argument contains a null character."""
 
 
 class ScriptCommand(SectionedCommand):
-    """A command that leaves an option after its script to the script, if the script defines it."""
+    """A command that leaves an option after its script to the script, if the script may read it."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the command line, and store a note for each ambiguous option."""
-        args, notes, source = list(args), dict[str, str](), None
-        script = None
+        """Parse the command line, and store a note for each option that goes to the script."""
+        args, notes = list(args), dict[str, str]()
+        script, options = None, None
         for index in self._find_words(ctx, args):
             flag = args[index].partition("=")[0]
             if script is None and not flag.startswith("-"):
                 script = Path(args[index])
             elif script is not None and flag in _SHARED_FLAGS:
-                source = _read_project(script) if source is None else source
-                if re.search(rf"""["']{flag}["'=]""", source):
+                options = options or _ScriptOptions.scan(script)
+                if options.may_accept(flag):
                     args[index] = _MASK + args[index]
                     notes[flag] = (
-                        f"{flag} goes to {script}, which has such an option; to give it to "
+                        f"{flag} goes to {script}, which may have such an option; to give it to "
                         f"`roost try` instead, put it before {script}"
-                    )
-                elif _ARGUMENT_PARSERS.search(source):
-                    notes[flag] = (
-                        f"{flag} is an option of `roost try`; to pass it to {script} instead, put "
-                        "it after --"
                     )
         rest = super().parse_args(ctx, args)
         ctx.params["args"] = tuple(arg.removeprefix(_MASK) for arg in ctx.params.get("args") or ())
@@ -55,7 +66,10 @@ class ScriptCommand(SectionedCommand):
         return rest
 
     def _find_words(self, ctx: click.Context, args: Sequence[str]) -> Iterator[int]:
-        """Yield the indexes of the arguments before `--`, except for the values of options."""
+        """Yield the indexes of the arguments before `--`, except for the values of options.
+
+        The caller may mask the current argument, which then has no known value.
+        """
         with_value = {
             flag
             for param in self.get_params(ctx)
@@ -68,19 +82,66 @@ class ScriptCommand(SectionedCommand):
             index += 2 if args[index] in with_value else 1
 
 
-def _read_project(script: Path) -> str:
-    """Return the source of a script and of the modules that it imports from its folder."""
-    sources, pending = dict[Path, str](), [script]
-    while pending:
-        if (file := pending.pop()) in sources:
-            continue
-        with suppress(OSError, SyntaxError, ValueError):  # Running the script reports these.
-            if not file.is_file():
+@dataclass
+class _ScriptOptions:
+    """The command-line options of a script, as far as its source shows them.
+
+    Attributes:
+        names: The strings in the script's source that look like options.
+        is_complete: Whether the script can accept no other option.
+    """
+
+    names: set[str] = field(default_factory=set)
+    is_complete: bool = True
+
+    @classmethod
+    def scan(cls, script: Path) -> Self:
+        """Read a script and the modules that it imports from its folder."""
+        options, pending, seen = cls(), [script], set[Path]()
+        imported, known = set[str](), set(_KNOWN_LIBRARIES)
+        while pending:
+            if (file := pending.pop()) in seen:
                 continue
-            sources[file] = file.read_text(encoding="utf-8-sig", errors="replace")
+            seen.add(file)
             package = ".".join(file.parent.relative_to(script.parent).parts)
-            for node in ast.walk(ast.parse(sources[file])):
+            for node in options._parse(file):
+                options._visit(node)
                 for name in imported_modules(node, package):
-                    path = script.parent.joinpath(*name.split("."))
-                    pending += [path.with_suffix(".py"), path / "__init__.py"]
-    return "\n".join(sources.values())
+                    path, top = script.parent.joinpath(*name.split(".")), name.partition(".")[0]
+                    imported.add(top)
+                    candidates = (path.with_suffix(".py"), path / "__init__.py")
+                    for module in filter(Path.is_file, candidates):
+                        pending.append(module)
+                        known.add(top)
+        options.is_complete &= imported <= known
+        return options
+
+    def may_accept(self, flag: str) -> bool:
+        """Return whether the script may accept an option, also as an abbreviation or a negation."""
+        prefixes = (flag, flag.replace("--no-", "--"))
+        return not self.is_complete or any(name.startswith(prefixes) for name in self.names)
+
+    def _parse(self, file: Path) -> list[ast.AST]:
+        with suppress(OSError, SyntaxError, ValueError):  # Its interpreter may be newer.
+            if file.is_file():
+                return list(ast.walk(ast.parse(file.read_bytes())))
+        self.is_complete = False
+        return []
+
+    def _visit(self, node: ast.AST) -> None:
+        match node:
+            case ast.Call(func=ast.Attribute(attr="add_argument"), args=names):
+                self.is_complete &= all(isinstance(name, ast.Constant) for name in names)
+            case ast.Constant(value="--" | "--no-"):  # The rest of the name is computed.
+                self.is_complete = False
+            case ast.Constant(value=str(text)) if text.startswith("--"):
+                self.names.add(text)
+            case ast.keyword(arg="nargs", value=ast.Constant(value="..." | "A...")):
+                self.is_complete = False
+            case (
+                ast.Attribute(attr=name)
+                | ast.Name(id=name)
+                | ast.alias(name=name)
+                | ast.keyword(arg=str(name))
+            ):
+                self.is_complete &= not _INDIRECT_ACCESS.fullmatch(name)

@@ -301,7 +301,7 @@ class _RoundReporter:
         if self.suggests_debugging:
             self.experiment.out.note(
                 f"to debug this task, repeat the command with --debug-round {number} "
-                f"--debug-device {device}"
+                f"--debug-device {device} before the script's name"
             )
 
     def _explain_failure(self, complete: RoundComplete) -> str:
