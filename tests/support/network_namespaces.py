@@ -38,6 +38,7 @@ class Namespace:
     def __init__(self, name: str) -> None:
         self.name = name
         self._id = f"roost-test-{os.getpid()}-{next(_NUMBERS)}-{name}"
+        self.path = Path("/run/netns", self._id)
         _ip("netns", "add", self._id)
         self.ip("link", "set", "lo", "up")
 
@@ -54,7 +55,7 @@ class Namespace:
         """Move this thread into the namespace. Its new sockets, threads and children stay there."""
         with (
             Path("/proc/thread-self/ns/net").open("rb") as previous,
-            Path("/run/netns", self._id).open("rb") as namespace,
+            self.path.open("rb") as namespace,
         ):
             _enter(namespace.fileno())
             try:

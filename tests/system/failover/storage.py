@@ -1,5 +1,6 @@
 """PostgreSQL and an S3 server on one host, at the ports that the high availability guide prints."""
 
+import itertools
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -10,7 +11,7 @@ from roost.chassis.storage.postgres.url import parse_store_url
 
 from tests.support.network_namespaces import Host
 from tests.support.postgresql import PASSWORD, running_postgresql
-from tests.support.seaweedfs import ACCESS_KEY, SECRET_KEY, SeaweedFS
+from tests.support.seaweedfs import ACCESS_KEY, SECRET_KEY, Bucket, SeaweedFS
 
 PLACEHOLDERS = {
     ":PASSWORD@": f":{PASSWORD}@",
@@ -29,7 +30,7 @@ class Storage:
     """The two servers. The database `roost` belongs to a user without special privileges."""
 
     def __init__(self, host: Host, folder: Path, stack: ExitStack) -> None:
-        self._host = host
+        self._host, self._numbers = host, itertools.count()
         self._superuser = f"postgresql://postgres:{PASSWORD}@127.0.0.1:{{}}/postgres"
         with host.entered():
             self._s3 = SeaweedFS(folder, host.address, port=_S3_PORT)
@@ -45,6 +46,11 @@ class Storage:
         server.port = _POSTGRESQL_PORT
         server.command += [f"--listen_addresses=127.0.0.1,{host.address}", f"--port={server.port}"]
         self.start("postgresql")
+
+    def new_site(self) -> tuple[str, Bucket]:
+        """Return a `ROOST_STORE_URL` with unused schemas, and an unused prefix in the bucket."""
+        database = f"postgresql://roost:{PASSWORD}@{self._host.address}/roost"
+        return f"{database}?sslmode=disable&schema=site{next(self._numbers)}", self._s3.new_bucket()
 
     def stop(self, name: str) -> None:
         """Stop `postgresql` or `s3`."""

@@ -30,7 +30,17 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.wire.blob import INLINE_LIMIT, Manifest
 
 from .failpoint import Order
-from .processes import DEADLINE_S, PROPLETS, SERVICES, Broker, Life, service, ticks
+from .processes import (
+    DEADLINE_S,
+    LOOPBACK,
+    POLL_S,
+    PROPLETS,
+    SERVICES,
+    Broker,
+    Life,
+    service,
+    ticks,
+)
 
 OPERATOR = "operator"
 #: Layers of the two models; the second one and its updates travel as blobs.
@@ -133,9 +143,16 @@ class Operator:
 class Fleet:
     """Mosquitto, manager, model server, coordinator, three proplets, and an operator."""
 
-    def __init__(self, folder: Path, *, persistence: bool = False, **settings: Any) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        persistence: bool = False,
+        broker_address: str = LOOPBACK,
+        **settings: Any,
+    ) -> None:
         self.folder = folder
-        self.broker = Broker(folder, persistence=persistence)
+        self.broker = Broker(folder, persistence=persistence, address=broker_address)
         self.services = {
             name: service(name, self.broker.url, folder, **settings) for name in SERVICES
         }
@@ -164,11 +181,15 @@ class Fleet:
         )
 
     def until(
-        self, look: Callable[[], _FOUND | None], what: str, deadline_s: float = DEADLINE_S
+        self,
+        look: Callable[[], _FOUND | None],
+        what: str,
+        deadline_s: float = DEADLINE_S,
+        poll_s: float = POLL_S,
     ) -> _FOUND:
         """Wait until something is found, and nobody dies meanwhile."""
         try:
-            for _ in ticks(deadline_s, self.lives):
+            for _ in ticks(deadline_s, self.lives, poll_s):
                 found = look()
                 if found:
                     return found

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 _PR_SET_PDEATHSIG: Final = 1
+_CLONE_NEWNET: Final = 0x40000000
 _SERVICES: Final = ("manager", "coordinator", "model_server", "sum_server", "proplet")
 _MAINS: Final = [f"roost.{name}.__main__" for name in _SERVICES]
 
@@ -25,8 +26,12 @@ _CONTEXT.set_forkserver_preload([*_MAINS, "cryptography.hazmat.primitives.asymme
 class Fork:
     """A function that runs in such a copy, as ``subprocess.Popen`` shows a process."""
 
-    def __init__(self, run: Callable[[], None], env: Mapping[str, str], log: Path) -> None:
-        self._process = _CONTEXT.Process(target=_become, args=(run, dict(env), log), daemon=True)
+    def __init__(
+        self, run: Callable[[], None], env: Mapping[str, str], log: Path, netns: Path | None = None
+    ) -> None:
+        """Start the process, in the network namespace `netns` if one is given."""
+        args = (run, dict(env), log, netns)
+        self._process = _CONTEXT.Process(target=_become, args=args, daemon=True)
         self._process.start()
         assert self._process.pid is not None
         self.pid: int = self._process.pid
@@ -51,8 +56,11 @@ class Fork:
         self._process.kill()
 
 
-def _become(run: Callable[[], None], env: dict[str, str], log: Path) -> None:
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+def _become(run: Callable[[], None], env: dict[str, str], log: Path, netns: Path | None) -> None:
+    libc = ctypes.CDLL(None)
+    libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+    if netns is not None and libc.setns(os.open(netns, os.O_RDONLY), _CLONE_NEWNET):
+        raise OSError(f"cannot enter the network namespace {netns}")
     with log.open("ab") as file:
         for output in (1, 2):
             os.dup2(file.fileno(), output)

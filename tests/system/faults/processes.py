@@ -18,6 +18,8 @@ from tests.system.faults.failpoint import serve
 from tests.system.faults.forks import Fork
 
 DEADLINE_S = 60.0
+POLL_S = 0.02
+LOOPBACK = "127.0.0.1"
 WORKLOADS = Path(__file__).parents[3] / "workloads"
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")
 SERVICES = ("manager", "model-server", "coordinator", *PROPLETS)
@@ -83,15 +85,15 @@ class Life:
 class Broker(Life):
     """A real mosquitto with the configuration of `roost up`, or without its memory."""
 
-    def __init__(self, folder: Path, *, persistence: bool) -> None:
+    def __init__(self, folder: Path, *, persistence: bool, address: str = LOOPBACK) -> None:
         program = find_mosquitto()
         assert program is not None
-        self.port = free_port()
+        self.address, self.port = address, free_port()
         self.folder = folder
         self.persistence = persistence
         store = folder / "store"
         store.mkdir(parents=True, exist_ok=True)
-        config = mosquitto_config(store, self.port)
+        config = mosquitto_config(store, self.port).replace(LOOPBACK, address)
         if not persistence:
             config = config.replace("persistence true", "persistence false")
         (folder / "mosquitto.conf").write_text(config)
@@ -105,12 +107,12 @@ class Broker(Life):
     @property
     def url(self) -> str:
         """Where it listens."""
-        return f"mqtt://127.0.0.1:{self.port}"
+        return f"mqtt://{self.address}:{self.port}"
 
     def start(self) -> None:
         """Begin, and wait until it listens."""
         super().start()
-        assert wait_open("127.0.0.1", self.port, DEADLINE_S), self.said()
+        assert wait_open(self.address, self.port, DEADLINE_S), self.said()
 
     def save(self) -> None:
         """Let it write its memory down now: what comes later is lost with a kill."""
@@ -123,7 +125,9 @@ class Broker(Life):
                 return
 
 
-def ticks(deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = ()) -> Iterator[None]:
+def ticks(
+    deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = (), poll_s: float = POLL_S
+) -> Iterator[None]:
     """Yield now and again until the deadline; a watched process that ends is an error.
 
     Raises:
@@ -133,14 +137,14 @@ def ticks(deadline_s: float = DEADLINE_S, watched: "Sequence[Life]" = ()) -> Ite
     end, pause = time.monotonic() + deadline_s, threading.Event()
     while time.monotonic() < end:
         yield
-        pause.wait(0.02)
+        pause.wait(poll_s)
         for life in watched:
             if life.process is not None and life.process.poll() is not None:
                 raise DiedError(f"{life.name} ended, and nobody had killed it\n{life.said()}")
     raise AssertionError(f"it did not happen within {deadline_s:g} s")
 
 
-def service(name: str, url: str, folder: Path, **settings: Any) -> Life:
+def service(name: str, url: str, folder: Path, netns: Path | None = None, **settings: Any) -> Life:
     """Return a service that is not started yet, below a launcher that can kill it at an instant."""
     home = folder / name
     (home / "state").mkdir(parents=True, exist_ok=True)
@@ -156,4 +160,4 @@ def service(name: str, url: str, folder: Path, **settings: Any) -> Life:
     if is_proplet:
         env |= {"ROOST_PROPLET_ID": name, "ROOST_DATA_DIR": str(home / "data"), "ROOST_SLOTS": "2"}
     run, log = partial(serve, module, folder, name), folder / f"{name}.log"
-    return Life(name, lambda: Fork(run, os.environ | env, log), log)
+    return Life(name, lambda: Fork(run, os.environ | env, log, netns), log)

@@ -9,7 +9,7 @@ from roost.protocol.round.model import digest
 
 from .fleet import OPERATOR, Fleet, base_model
 from .leftovers import leftovers
-from .processes import DEADLINE_S, PROPLETS
+from .processes import DEADLINE_S, POLL_S, PROPLETS
 
 TIMEOUTS_S: Final = {"small": 40.0, "large": 90.0}
 """By the size of the model. All blobs of a round may be lost with the broker: each is waited for,
@@ -57,19 +57,22 @@ def await_outcome(fleet: Fleet, round_id: str, deadline_s: float = DEADLINE_S) -
     )
 
 
-def await_rest(fleet: Fleet, deadline_s: float = DEADLINE_S, **more: bool) -> None:
+def await_rest(
+    fleet: Fleet, deadline_s: float = DEADLINE_S, *, deadlines_passed: bool = False
+) -> None:
     """Wait until nothing is left behind."""
     left = ["never looked"]
 
     def look() -> bool:
         try:
-            left[:] = leftovers(fleet, **more)
+            left[:] = leftovers(fleet, deadlines_passed=deadlines_passed)
         except FileNotFoundError as error:  # somebody tidies up: that is no rest
             left[:] = [f"gone while it was looked at: {error.filename}"]
         return not left
 
+    poll_s = 0.5 if deadlines_passed else POLL_S  # That wait is long, and each look is costly.
     try:
-        fleet.until(look, "nothing is left behind", deadline_s)
+        fleet.until(look, "nothing is left behind", deadline_s, poll_s)
     except AssertionError as error:
         raise AssertionError("\n".join(["left behind:", *left, str(error)])) from None
 

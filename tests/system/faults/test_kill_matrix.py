@@ -4,7 +4,7 @@ The processes of a fleet go on from case to case, and who was killed lives on. E
 round on version 0 of a model of its own, in which all three proplets have to take part.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
@@ -95,8 +95,8 @@ class Scene:
 class Scenes:
     """The scenes of this module, each set up when it is first used, or when a case failed in it."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, folder: Path, make_fleet: Callable[..., Fleet] = Fleet) -> None:
+        self._folder, self._make_fleet = folder, make_fleet
         self._scenes: dict[str, Scene] = {}
         self._fleets: list[Fleet] = []
 
@@ -107,7 +107,7 @@ class Scenes:
         return self._scenes[name]
 
     def _fleet(self, *, persistence: bool) -> Fleet:
-        fleet = Fleet(self._folder / str(len(self._fleets)), persistence=persistence)
+        fleet = self._make_fleet(self._folder / str(len(self._fleets)), persistence=persistence)
         self._fleets.append(fleet)
         fleet.start()
         return fleet
@@ -213,6 +213,7 @@ def test_updates_do_not_pile_up_at_the_broker(scenes: Scenes) -> None:
 @pytest.mark.parametrize("broker", [LIVES, *BROKEN])
 def test_nothing_is_left_once_all_deadlines_have_passed(scenes: Scenes, broker: str) -> None:
     """The proplets have forgotten every task, and all end in good order."""
-    fleet = scenes[broker].fleet
-    await_rest(fleet, max(TIMEOUTS_S.values()) + DEADLINE_S, deadlines_passed=True)
-    fleet.stop()
+    scene = scenes[broker]
+    scene.at_rest = False  # A later test needs a new fleet, because this one is stopped.
+    await_rest(scene.fleet, max(TIMEOUTS_S.values()) + DEADLINE_S, deadlines_passed=True)
+    scene.fleet.stop()
