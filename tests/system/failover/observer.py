@@ -26,9 +26,8 @@ class Observer:
         self._file.touch()
         self._offset = 0
         self._history: dict[str, list[bytes]] = defaultdict(list)
-        self._subscribe = (
-            f"mosquitto_sub -V 5 -h {address} -p 8884 --cafile ca.pem -u operator -P '{password}'"
-        )
+        self._options = f"-V 5 -h {address} -p 8884 --cafile ca.pem -u operator -P '{password}'"
+        self._subscribe = f"mosquitto_sub {self._options}"
         filters = " ".join(f"-t '{name}'" for name in _FILTERS)
         loop = f"{self._subscribe} -v -q 1 {filters} >>messages || sleep 0.2"
         machine.start(f"while true; do {loop}; done")
@@ -48,6 +47,10 @@ class Observer:
     def last(self, topic: str) -> bytes | None:
         """Return the latest payload of a topic, or None if there has been none."""
         return next(reversed(self.history(topic)), None)
+
+    def publish_retained(self, topic: str, payload: str) -> None:
+        """Publish a retained message as the operator."""
+        self._machine.run(f"mosquitto_pub {self._options} -q 1 -r -t '{topic}' -m '{payload}'")
 
     def retained_now(self, topic_filter: str) -> list[str]:
         """Return the topics that a new subscriber receives within two seconds."""

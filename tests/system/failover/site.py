@@ -168,6 +168,11 @@ class Site:
         log = server.home / ".roost" / "logs" / f"{service}.log"
         return log.read_text(errors="replace") if log.exists() else ""
 
+    def count_logged(self, service: str, pattern: str) -> int:
+        """Return how often a regular expression occurs in a service's logs on both servers."""
+        logs = (self.service_log(server, service) for server in self.servers)
+        return sum(len(re.findall(pattern, log)) for log in logs)
+
     def await_standby(self, server: Machine) -> None:
         """Wait until every service of a server waits for its lease."""
         self.until(

@@ -1,4 +1,4 @@
-"""Local TCP ports: finding a free one, and identifying the process that listens on one.
+"""Local TCP ports: finding a free port, the process that listens on a port, and its peers.
 
 Linux lists listeners in /proc/net/tcp and tcp6 (see proc(5)) with the local address in hex, the
 state (0A is LISTEN), the owner's uid and the socket's inode. The listening process is the one that
@@ -7,10 +7,13 @@ has that inode open.
 
 import socket
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import dataclass
+from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
 
+_ESTABLISHED = "01"
 _LISTEN = "0A"
 _LOOPBACK = "127.0.0.1"
 
@@ -71,18 +74,58 @@ def _find_with_psutil(port: int) -> PortOwner | None:
     return None
 
 
-def _listeners(table: Path, port: int) -> list[tuple[str, int]]:
-    """Return the (socket inode, uid) of each listener on `port`."""
+def connected_peers(address: str, ports: Collection[int]) -> set[str]:
+    """Return an opaque name for each established connection to some ports of a local address.
+
+    A wildcard address selects the connections to every local address.
+    """
+    wanted = ip_address(address)
+    if sys.platform != "linux":
+        connections = _connections_with_psutil(ports)
+    else:
+        connections = [
+            (_decode_address(fields[1]), fields[2])
+            for table in ("tcp", "tcp6")
+            for fields in _sockets(Path("/proc/net", table), _ESTABLISHED, ports)
+        ]
+    return {
+        f"{local} {peer}" for local, peer in connections if wanted.is_unspecified or local == wanted
+    }
+
+
+def _connections_with_psutil(ports: Collection[int]) -> list[tuple[IPv4Address | IPv6Address, str]]:
+    import psutil  # noqa: PLC0415 - not installed on Linux
+
+    connections = []
+    for process in psutil.process_iter():
+        with suppress(psutil.Error):
+            connections += [
+                (ip_address(conn.laddr.ip), str(conn.raddr))
+                for conn in process.net_connections("tcp")
+                if conn.status == psutil.CONN_ESTABLISHED and conn.laddr.port in ports
+            ]
+    return connections
+
+
+def _decode_address(text: str) -> IPv4Address | IPv6Address:
+    """Decode `ADDRESS:PORT` from /proc, where each 32-bit word has the machine's byte order."""
+    digits = text.partition(":")[0]
+    words = (int(digits[start : start + 8], 16) for start in range(0, len(digits), 8))
+    return ip_address(b"".join(word.to_bytes(4, sys.byteorder) for word in words))
+
+
+def _sockets(table: Path, state: str, ports: Collection[int]) -> list[list[str]]:
+    """Return the fields of each socket that has a state and one of the local ports."""
     try:
-        lines = table.read_text().splitlines()[1:]
+        rows = [line.split() for line in table.read_text().splitlines()[1:]]
     except OSError:
         return []
-    listeners = []
-    for line in lines:
-        fields = line.split()
-        if fields[3] == _LISTEN and int(fields[1].rpartition(":")[2], 16) == port:
-            listeners.append((fields[9], int(fields[7])))
-    return listeners
+    return [row for row in rows if row[3] == state and int(row[1].rpartition(":")[2], 16) in ports]
+
+
+def _listeners(table: Path, port: int) -> list[tuple[str, int]]:
+    """Return the (socket inode, uid) of each listener on `port`."""
+    return [(fields[9], int(fields[7])) for fields in _sockets(table, _LISTEN, (port,))]
 
 
 def _pid_of(inode: str, proc: Path) -> int | None:

@@ -5,8 +5,10 @@ import threading
 from dataclasses import asdict
 
 from roost.chassis.logs import configure, log_format_from_env
+from roost.cli.cluster.broker_reset import reset_when_abandoned
 from roost.cli.supervision.report_pipe import report_to_supervisor
-from roost.site.shared.membership import Membership
+from roost.site.broker_folder import BrokerFolder
+from roost.site.shared.membership import BROKER, Membership
 from roost.site.shared.status import Roles
 from roost.site.standby.follower import follow
 from roost.site.state_dir import StateDir
@@ -18,7 +20,11 @@ def main(state: StateDir) -> None:
     member = Membership.read(state.broker)
     if member is None:
         sys.exit(f"{state.broker} is no longer part of a shared site: restart Roost")
-    follow(state, member, _report, threading.Event())
+    stop = threading.Event()
+    if member.role == BROKER:  # The supervisor cannot do this: it must stay single-threaded.
+        args = (BrokerFolder(state.broker), stop)
+        threading.Thread(target=reset_when_abandoned, args=args, name="reset", daemon=True).start()
+    follow(state, member, _report, stop)
 
 
 def _report(roles: Roles) -> None:
