@@ -270,7 +270,8 @@ def test_failover(args: "list[str]") -> None:
         *(ROOT / "tests" / name / "test_object_storage.py" for name in ("images", "ios_bridge")),
         ROOT / "tests" / "site" / "test_move_files.py",
     ]
-    run_tests("-rs", "tests/system/failover", *map(str, on_loopback), *args)
+    in_namespaces = ["tests/system/failover", "tests/system/docs/test_cloud_vm_guide.py"]
+    run_tests("-rs", *in_namespaces, *map(str, on_loopback), *args)
 
 
 def test_helm(args: "list[str]") -> None:

@@ -56,8 +56,12 @@ class Unit:
 
 
 def read(name: str, instance: str = "") -> Unit:
-    """Read a unit's file."""
-    file = FOLDER / f"{name}.service"
+    """Read a unit of deploy/systemd."""
+    return read_file(FOLDER / f"{name}.service", instance)
+
+
+def read_file(file: Path, instance: str = "") -> Unit:
+    """Read a unit file."""
     rows = [line.partition("=") for line in file.read_text(encoding="utf-8").splitlines()]
     lines = tuple((key, value) for key, mark, value in rows if mark and not key.startswith("#"))
     return Unit(file, lines, instance)

@@ -21,6 +21,7 @@ class Machine:
     Attributes:
         home: The home folder, as the test sees it.
         log: The output of the commands that run in the background.
+        folders: Further folders that replace system folders, by the path that they replace.
     """
 
     def __init__(self, host: Host, root: Path, env: Mapping[str, str]) -> None:
@@ -30,6 +31,7 @@ class Machine:
         self.home, self.log = self._mount / self.name, root / f"{self.name}.log"
         self.home.mkdir(parents=True)
         self.log.touch()
+        self.folders: dict[str, Path] = {}
         self._env = {
             "PATH": os.pathsep.join(
                 [str(Path(sys.executable).parent), os.environ["PATH"], "/sbin"]
@@ -47,6 +49,7 @@ class Machine:
             ["mount", "--bind", str(self._root / "hosts"), "/etc/hosts"],
             ["mount", "--bind", str(self.home), str(self._mount)],
             ["cd", str(self._mount)],
+            *(["mount", "--bind", str(folder), path] for path, folder in self.folders.items()),
         ]
         lines = "\n".join([*map(shlex.join, setup), script])
         return self.host.argv("unshare", "--uts", "sh", "-ec", lines)
