@@ -36,6 +36,7 @@ TOPICS = (
     "fleet",
     "sites",
     "faults",
+    "failover",
     "averaging",
     "forwarding",
     "guest",
