@@ -188,6 +188,15 @@ def test_dirichlet_partitions_match_released_ones(samples: int, total: int, alph
         assert rows.tolist() == np.flatnonzero(owners == number - 1).tolist()
 
 
+@pytest.mark.parametrize("dtype", ["uint8", "uint64", "int16", "float32"])
+@pytest.mark.parametrize("names", [range(256), (0, 1, 5), (1, 2, 3)])
+def test_partitions_depend_only_on_the_order_of_labels(names: Any, dtype: str) -> None:
+    """Labels that are class indices take a shortcut, which must not change the partitions."""
+    classes = np.arange(600) % len(names)
+    rows = dirichlet_partition(np.arange(600), np.array(names, dtype)[classes], 0.5, 1, 4)
+    assert rows.tolist() == np.flatnonzero(reference_owners(classes, 0.5, 4) == 0).tolist()
+
+
 def test_small_data_leaves_devices_empty_with_a_warning(capsys: pytest.CaptureFixture[str]) -> None:
     """PROG-073: a test set may have fewer samples than there are devices."""
     for parts in (

@@ -86,7 +86,7 @@ def dirichlet_partition(data: Data, labels: Any, alpha: float, number: int, tota
             f"alpha must be positive, got {alpha}. It is the Dirichlet concentration: smaller is "
             "more non-IID"
         )
-    classes = np.unique(np.asarray(labels), return_inverse=True)[1]
+    classes = _class_indices(np.asarray(labels))
     if classes.ndim != 1:
         raise UsageError(f"labels must have one class per sample, got shape {np.shape(labels)}")
     _check_enough(len(classes), total)
@@ -124,6 +124,19 @@ def person_partition(data: Data, people: object, number: int, total: int) -> Dat
         return _select(dataset, rows)
 
     return _map_datasets(data, take)  # type: ignore[no-any-return]
+
+
+def _class_indices(labels: Any) -> Rows:
+    """Return the index of each label among the sorted distinct labels.
+
+    Every simulated device repeats this, so labels that already are such indices are not sorted.
+    """
+    is_integer_vector = labels.dtype.kind in "iu" and labels.ndim == 1 and len(labels) > 0
+    if is_integer_vector and labels.min() == 0 and int(labels.max()) < len(labels):
+        indices: Rows = labels.astype(np.int64, copy=False)
+        if np.bincount(indices.astype(np.intp, copy=False)).all():
+            return indices
+    return np.unique(labels, return_inverse=True)[1].astype(np.int64, copy=False)
 
 
 def _assign_partitions(classes: Rows, alpha: float, total: int) -> Rows:
