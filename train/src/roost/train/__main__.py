@@ -17,7 +17,7 @@ from pathlib import Path
 from types import ModuleType
 
 from roost.train.debugging import ignore_breakpoints
-from roost.train.exit_cleanup import finalize_objects_since_fork
+from roost.train.exit_cleanup import finalize_objects_since_fork, skip_operator_deregistration
 from roost.train.module_changes import ModuleChangeDetector
 from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.preload import ImportRecorder, is_fork_unsafe, preload_imports
@@ -78,8 +78,13 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
     if sys.platform != "win32":
         from roost.train.fork_server import ForkServer  # noqa: PLC0415 - Windows cannot fork
 
+        gc.disable()  # Modules live forever, and scanning them takes a fifth of the import time.
         is_preloaded = _preload(script, source, project)
         may_join = may_join_round(script, source, project)
+        if is_preloaded:  # Each fork seeds again, but PyTorch's first seeding reads source files.
+            seed_all(0)
+        gc.freeze()
+        gc.enable()
         descriptor = int(os.environ.pop(_FORK_SERVER_VARIABLE))
         imports = ForkServer(descriptor, project, is_preloaded=is_preloaded).serve()
         if not may_join:
@@ -196,6 +201,7 @@ def _exit_fast(imports: ImportRecorder) -> None:
         imports.record()
     # This also stops the workers of thread pools that the script never shut down.
     threading._shutdown()  # type: ignore[attr-defined]  # noqa: SLF001 - there is no public way
+    skip_operator_deregistration()
     atexit._run_exitfuncs()  # noqa: SLF001 - there is no public way
     sys.stdout.flush()
     sys.stderr.flush()

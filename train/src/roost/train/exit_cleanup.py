@@ -2,6 +2,7 @@
 
 import ctypes
 import gc
+import weakref
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from types import FunctionType, ModuleType
@@ -9,6 +10,17 @@ from typing import Any
 
 _DEPTH = 3
 """References to follow from an object: its ``__dict__``, an attribute, an item of that."""
+
+
+def skip_operator_deregistration() -> None:
+    """Keep the exit handlers from removing each of PyTorch's operators from its dispatcher.
+
+    That only changes memory, but makes a fork copy some 30 MB of its parent's pages.
+    """
+    for finalizer in list(getattr(weakref.finalize, "_registry", ())):
+        _, function, *_ = finalizer.peek() or (None, None)
+        if getattr(function, "__module__", None) == "torch.library":
+            finalizer.atexit = False
 
 
 def finalize_objects_since_fork() -> None:

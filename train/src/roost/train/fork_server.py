@@ -25,6 +25,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, Final
 
+from roost.train.huge_pages import collapse_heap
 from roost.train.preload import ImportRecorder, is_fork_unsafe
 from roost.train.project_imports import ScriptProject
 
@@ -55,6 +56,7 @@ class ForkServer:
     def __init__(self, descriptor: int, project: ScriptProject, *, is_preloaded: bool) -> None:
         self._requests = socket.socket(fileno=descriptor)
         self._project, self._is_preloaded = project, is_preloaded
+        self._is_collapsed = False
         self._children: dict[int, _Child] = {}
         self._signals, self._wakeup = socket.socketpair()
         self._selector = selectors.SelectSelector()  # It has no descriptor for forks to inherit.
@@ -138,6 +140,10 @@ class ForkServer:
                 child.imports.replay()
                 self._is_preloaded = not is_fork_unsafe()
             child.imports.close()
+        # This copies the heap, so wait until the lazy imports are in it and no fork shares it.
+        if self._is_preloaded and not (self._children or self._is_collapsed):
+            self._is_collapsed = True
+            collapse_heap()
 
 
 def _set_up(

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from importlib.machinery import ModuleSpec
+from itertools import takewhile
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Any
@@ -56,14 +57,17 @@ class ImportRecorder:
 
     def __init__(self, project: ScriptProject) -> None:
         self._project = project
-        self._known = set(sys.modules)
+        # Touching the name of every module would make each fork copy megabytes of shared pages.
+        self._newest_module = next(reversed(sys.modules))
         self._environ = dict(os.environ)
         self._file: IO[str] = TemporaryFile("w+", encoding="utf-8")  # noqa: SIM115 - for two processes
 
     def record(self) -> None:
         """Record the libraries that a forked task imported and the environment variables it set."""
-        new = [name for name in list(sys.modules) if name not in self._known]
-        modules = list(filter(self._is_library, new))
+        new: list[str] = []
+        with suppress(RuntimeError):  # Another thread is importing.
+            new += takewhile(self._newest_module.__ne__, reversed(sys.modules))
+        modules = list(filter(self._is_library, reversed(new)))
         json.dump({"modules": modules, "environ": self._changed_variables()}, self._file)
         self._file.flush()
 
