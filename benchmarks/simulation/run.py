@@ -28,7 +28,8 @@ METHOD = (
     f"the same Dirichlet partitions: {CLIENTS} clients, {PER_ROUND} per round, one worker with one "
     "thread per processor, no evaluation. Roost starts the script afresh for each client; Flower's "
     "workers cache the data. Overhead is the time above the same training in a plain loop, spread "
-    "over the processors. Memory is the peak proportional set size of all processes."
+    "over the processors. Memory is the peak proportional set size of all processes. Each "
+    "simulator first runs one unmeasured round."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"
@@ -55,7 +56,9 @@ def measure() -> list[dict[str, Any]]:
     """Run both simulators, and Roost with many clients."""
     create_environment(VENV, f"flwr[simulation]=={VERSION}")
     training_s = PER_ROUND * client_seconds() / len(os.sched_getaffinity(0))
-    flower = run([VENV / "bin/python", "in_flower.py", CLIENTS, PER_ROUND, ROUNDS], ROUNDS)
+    for warm_up in (run_flower, run_roost):  # A new environment has no bytecode files yet.
+        warm_up(CLIENTS, 1)
+    flower = run_flower(CLIENTS, ROUNDS)
     roost, many = run_roost(CLIENTS, ROUNDS), run_roost(MANY_CLIENTS, 3)
     total = [result.seconds - ROUNDS * training_s for result in (roost, flower)]
     steady = [result.round_s - training_s for result in (roost, flower)]
@@ -81,6 +84,11 @@ def client_seconds() -> float:
     return statistics.fmean(seconds[1:])
 
 
+def run_flower(clients: int, rounds: int) -> Run:
+    """Measure Flower's simulation engine."""
+    return run([VENV / "bin/python", "in_flower.py", clients, PER_ROUND, rounds], rounds)
+
+
 def run_roost(clients: int, rounds: int) -> Run:
     """Measure `roost try`."""
     command = [sys.executable, "-m", "roost.cli", "try", "in_roost.py", "--python", sys.executable]
@@ -95,6 +103,7 @@ def run(command: list[Any], rounds: int) -> Run:
         # Without this file, Ray queries cloud metadata addresses even if statistics are disabled.
         (folder / "ray_bootstrap_config.yaml").write_text("{}\n")
         env = {**os.environ, **QUIET, **RAY, "HOME": str(folder), "OMP_NUM_THREADS": "1"}
+        env.pop("PYTHONDONTWRITEBYTECODE", None)
         samples, ended, began = [0.0], threading.Event(), time.monotonic()
 
         def sample() -> None:
