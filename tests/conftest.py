@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -17,6 +18,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 
+from tests.support.environment import COMPILED_GUESTS, sharing_compiled_guests
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
 from tests.support.registry import FakeRegistry
@@ -79,6 +81,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     """Divide the tests in two."""
     parts = "quick: what `make test` runs; rest: all others"
     parser.addoption("--part", choices=["quick", "rest"], help=parts)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Compile each of Roost's guests once per run. Workers inherit the directory."""
+    if COMPILED_GUESTS not in os.environ:
+        stack = ExitStack()
+        stack.enter_context(sharing_compiled_guests())
+        config.add_cleanup(stack.close)
 
 
 @pytest.hookimpl(wrapper=True)

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from .environment import minimal_environment
 from .secured_broker import await_connected
 
 DEADLINE_S = 120.0
@@ -67,7 +68,7 @@ def await_online(name: str, *at: object) -> None:
 def proplet(settings: Path) -> Iterator[subprocess.Popen[bytes]]:
     """The proplet of a board, with what joining wrote."""
     lines = (line.partition("=") for line in settings.read_text().splitlines())
-    env = {"PATH": os.environ["PATH"], **{key: value for key, _, value in lines}}
+    env = {**minimal_environment(), **{key: value for key, _, value in lines}}
     argv = [sys.executable, "-m", "roost.proplet"]
     log = settings.with_name("log")
     with log.open("wb") as out, subprocess.Popen(argv, env=env, stdout=out, stderr=out) as process:

@@ -8,9 +8,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from tests.support.environment import minimal_environment
 from tests.support.network_namespaces import DEADLINE_S, Host
-
-_INHERITED = ("PYTHONPATH", "OPENBLAS_THREAD_TIMEOUT", "OMP_WAIT_POLICY")
 
 
 class Machine:
@@ -33,11 +32,11 @@ class Machine:
         self.log.touch()
         self.folders: dict[str, Path] = {}
         self._env = {
+            **minimal_environment(),
             "PATH": os.pathsep.join(
                 [str(Path(sys.executable).parent), os.environ["PATH"], "/sbin"]
             ),
             "HOME": str(self._mount),
-            **{name: os.environ[name] for name in _INHERITED if name in os.environ},
             **env,
         }
         self._processes: list[subprocess.Popen[bytes]] = []

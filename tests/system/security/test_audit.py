@@ -1,7 +1,6 @@
 """Personal credentials, roles and the audit trail, with mosquitto, its ACL and real services."""
 
 import json
-import os
 import re
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from roost.site.state_dir import StateDir
 from roost.site.users import Role
 
 from tests.support.cli import CommandResult, roost
+from tests.support.environment import minimal_environment
 from tests.support.ports import free_port, wait_open
 from tests.support.secured_broker import (
     DEADLINE_S,
@@ -89,7 +89,7 @@ def run_services(
     for name in proplets:
         log_in(settings[name])
     common = {
-        "PATH": os.environ["PATH"],
+        **minimal_environment(),
         "ROOST_WORKLOADS": str(WORKLOADS),
         "ROOST_FILE_IMAGES": str(guest_path().parent),
         "ROOST_DASHBOARD_PORT": str(dashboard_port),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -16,6 +15,7 @@ import numpy as np
 import pytest
 from roost.client_wasm import guest_path
 
+from tests.support.environment import minimal_environment
 from tests.support.ports import free_port
 from tests.support.secured_broker import (
     WORKLOADS,
@@ -69,7 +69,7 @@ def services(tmp_path: Path, broker: SecuredBroker) -> Iterator[list[Path]]:
     for name, (module, own) in wanted.items():
         logs.append(tmp_path / f"{name}.log")
         state = {"ROOST_STATE_DIR": str(tmp_path / "state" / name)}
-        env = {"PATH": os.environ["PATH"], **environment[name], **own, **state}
+        env = {**minimal_environment(), **environment[name], **own, **state}
         with logs[-1].open("wb") as log:
             argv = [sys.executable, "-m", f"roost.{module}"]
             processes.append(subprocess.Popen(argv, stdout=log, stderr=log, env=env))
@@ -90,7 +90,7 @@ def phone(tmp_path: Path, broker: SecuredBroker, services: list[Path]) -> Iterat
     data.mkdir(parents=True)
     np.save(data / "x.npy", np.array([[0.0, 1.0], [1.0, 3.0]], np.float32))
     np.save(data / "y.npy", np.array([0, 1], np.int64))
-    env = {"PATH": os.environ["PATH"], **broker.settings_of("people", "operator")}
+    env = {**minimal_environment(), **broker.settings_of("people", "operator")}
     argv = [sys.executable, "-m", "roost.cli", "phone", "simulate", "1", "--json",
             "--state", str(tmp_path / "far")]  # fmt: skip
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True, env=env) as process:
@@ -104,7 +104,7 @@ def phone(tmp_path: Path, broker: SecuredBroker, services: list[Path]) -> Iterat
 @pytest.fixture
 def roost(tmp_path: Path, broker: SecuredBroker) -> Callable[..., list[dict[str, Any]]]:
     """The `roost` command of an operator, far from the broker's machine."""
-    env = {"PATH": os.environ["PATH"], **broker.settings_of("people", "operator")}
+    env = {**minimal_environment(), **broker.settings_of("people", "operator")}
 
     def run(*args: object) -> list[dict[str, Any]]:
         argv = [sys.executable, "-m", "roost.cli", *map(str, args), "--json"]
