@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 
-from tests.support.environment import COMPILED_GUESTS, sharing_compiled_guests
+from tests.support.environment import CACHE_VARIABLE, shared_cache
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
 from tests.support.registry import FakeRegistry
@@ -70,6 +70,9 @@ os.environ["PYTHONPATH"] = os.pathsep.join(
 os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
 os.environ.setdefault("OMP_WAIT_POLICY", "passive")
 
+# pydantic would search all installed packages for plugins in every process; there are none.
+os.environ["PYDANTIC_DISABLE_PLUGINS"] = "__all__"
+
 # Property tests make many objects that go by themselves, without a search for garbage.
 gc.set_threshold(10_000)
 
@@ -84,10 +87,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Compile each of Roost's guests once per run. Workers inherit the directory."""
-    if COMPILED_GUESTS not in os.environ:
+    """Create the cache that all processes of this run share. Workers inherit it."""
+    if CACHE_VARIABLE not in os.environ:
         stack = ExitStack()
-        stack.enter_context(sharing_compiled_guests())
+        stack.enter_context(shared_cache())
         config.add_cleanup(stack.close)
 
 

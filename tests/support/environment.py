@@ -8,9 +8,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-COMPILED_GUESTS: Final = "TESTS_COMPILED_GUESTS"
+CACHE_VARIABLE: Final = "TESTS_CACHE"
 _INHERITED: Final = (
-    "PATH", "PYTHONPATH", "OPENBLAS_THREAD_TIMEOUT", "OMP_WAIT_POLICY", COMPILED_GUESTS,
+    "PATH", "PYTHONPATH", "OPENBLAS_THREAD_TIMEOUT", "OMP_WAIT_POLICY", "PYDANTIC_DISABLE_PLUGINS",
+    CACHE_VARIABLE,
 )  # fmt: skip
 _ROOT: Final = Path(__file__).parents[2]
 
@@ -21,14 +22,14 @@ def minimal_environment() -> dict[str, str]:
 
 
 @contextmanager
-def sharing_compiled_guests() -> Iterator[None]:
+def shared_cache() -> Iterator[None]:
     """Provide the directory that tests/as_installed/sitecustomize.py uses, for one test run."""
-    with TemporaryDirectory(prefix="roost-guests-", ignore_cleanup_errors=True) as folder:
+    with TemporaryDirectory(prefix="roost-tests-", ignore_cleanup_errors=True) as folder:
         for member in ("client-wasm", "libs/chassis"):
             for guest in (_ROOT / member / "src").rglob("*.wasm"):
                 Path(folder, hashlib.sha256(guest.read_bytes()).hexdigest()).mkdir(exist_ok=True)
-        os.environ[COMPILED_GUESTS] = folder
+        os.environ[CACHE_VARIABLE] = folder
         try:
             yield
         finally:
-            del os.environ[COMPILED_GUESTS]
+            del os.environ[CACHE_VARIABLE]
