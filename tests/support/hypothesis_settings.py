@@ -9,7 +9,9 @@ from collections.abc import Collection
 from typing import Any, Final
 
 from hypothesis import HealthCheck, settings
+from hypothesis.internal import charmap
 from hypothesis.internal.conjecture import providers
+from hypothesis.internal.intervalsets import IntervalSet
 
 USUAL: Final = 50
 FACTOR: Final = float(os.environ.get("EXAMPLES", "1"))
@@ -36,6 +38,10 @@ def choose_examples() -> None:
     """Let tests without settings of their own take these, too."""
     settings.register_profile("roost", examples())
     settings.load_profile("roost")
+    # In a new clone, it would try every character to find that UTF-8 encodes all but surrogates.
+    utf_8 = IntervalSet([(0, 0xD7FF), (0xE000, 0x10FFFF)]), IntervalSet()
+    search = charmap.intervals_from_codec
+    charmap.intervals_from_codec = lambda codec: utf_8 if codec == "utf-8" else search(codec)
     if not EXPLORING:
         # It also tries constants of all loaded modules: others whenever any file changes, and when
         # a test runs alone.
