@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 
+from tests.support.assertion_cache import cache_rewritten
 from tests.support.environment import CACHE_VARIABLE, shared_cache
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
@@ -95,10 +96,21 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Tests stay as long as the process, as modules do."""
+def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+    """Collect without garbage collection, because tests live as long as the process."""
     with gc_paused_for_imports():
+        cache_rewritten(files_to_precompile(session.config), session.config)
         return (yield)
+
+
+def files_to_precompile(config: pytest.Config) -> list[Path]:
+    """Return this worker's share of the test files of `make test`; none in other runs."""
+    worker = getattr(config, "workerinput", None)
+    if worker is None or config.getoption("--part") != "quick" or config.getoption("file_or_dir"):
+        return []
+    files = sorted(Path(__file__).parent.rglob("test_*.py"))
+    share = files[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]
+    return [file for file in share if not is_excluded_from_quick(file)]
 
 
 @cache
