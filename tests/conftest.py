@@ -7,6 +7,7 @@ import re
 import shutil
 import signal
 import socket
+import stat
 import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
@@ -79,6 +80,17 @@ gc.set_threshold(10_000)
 
 # A shell starts its background jobs with SIGINT ignored, and all their children inherit that.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def skip_fsync(file: int, fsync: Callable[[int], None] = os.fsync) -> None:
+    """Replace `os.fsync` for files and directories; invalid arguments still fail."""
+    mode = os.fstat(file).st_mode if isinstance(file, int) else 0
+    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
+        fsync(file)
+
+
+# No test can observe a flush of the disk's cache, only the call. Subprocesses still flush.
+os.fsync = skip_fsync
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
