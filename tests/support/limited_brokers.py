@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO, Final
 
-_PUBLISH, _SUBSCRIBE, _SUBACK, _DISCONNECT = 3, 8, 9, 14
+_PUBLISH, _SUBSCRIBE, _SUBACK, _UNSUBSCRIBE, _DISCONNECT = 3, 8, 9, 10, 14
 _GOODBYE: Final = bytes([_DISCONNECT << 4, 0])
 _EXPIRY: Final = b"\x02\0\0\0"  # up to 255 seconds; one byte follows
 _NO_RETAINED: Final = 0x20
@@ -124,6 +124,35 @@ def late_retained(
             client.shutdown(socket.SHUT_RDWR)
 
     with _proxy(lambda: port, _copy, deliver) as url:
+        yield url
+
+
+@contextmanager
+def late_subscriptions(port: int, delay_s: float = 0.1) -> Iterator[str]:
+    """Yield the URL of a broker that takes `delay_s` to apply each subscription change in turn."""
+
+    def forward(client: socket.socket, broker: socket.socket) -> None:
+        lock, closed = threading.Lock(), threading.Event()
+        changes = queue.SimpleQueue[bytes | None]()
+
+        def send(packet: bytes) -> None:
+            with lock, suppress(OSError):
+                broker.sendall(packet)
+
+        def apply_changes() -> None:
+            while (packet := changes.get()) is not None and not closed.wait(delay_s):
+                send(packet)
+
+        threading.Thread(target=apply_changes, daemon=True).start()
+        with suppress(OSError, IndexError), client.makefile("rb") as stream:
+            for packet in _packets(stream, lambda first, body: (first, body)):
+                (changes.put if packet[0] >> 4 in (_SUBSCRIBE, _UNSUBSCRIBE) else send)(packet)
+        closed.set()
+        changes.put(None)
+        with suppress(OSError):
+            broker.shutdown(socket.SHUT_RDWR)
+
+    with _proxy(lambda: port, forward, _copy) as url:
         yield url
 
 

@@ -286,3 +286,19 @@ def test_a_subscription_of_a_killed_process_is_ended_by_its_first_message(
     synced(second, inbox, "b")
     second.stop()
     assert left_at(broker, ["a"], "b") == ["b"]
+
+
+def test_a_wait_for_acknowledgements_ignores_later_subscriptions() -> None:
+    """Another task's download subscribes continuously, and must not delay a stream (WIRE-029)."""
+    subscriptions = (wire := Wire()).subscriptions
+    wire.add("stream")
+    wire.reconnect()
+
+    def download_meanwhile(is_done, _timeout_s):
+        assert not is_done()
+        wire.add("chunk")
+        subscriptions.on_suback(1)
+        return is_done()
+
+    subscriptions._answered.wait_for = download_meanwhile
+    assert subscriptions.wait_acknowledged(0)

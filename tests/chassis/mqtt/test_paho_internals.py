@@ -38,6 +38,7 @@ METHODS: Final = {
     "_sock_recv": ["bufsize"],
     "_ssl_wrap_socket": ["tcp_sock"],
     "_update_inflight": [],
+    "loop_misc": [],
     "loop_read": ["max_packets"],
 }  # fmt: skip
 ATTRIBUTES: Final = {

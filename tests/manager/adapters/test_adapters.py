@@ -106,6 +106,17 @@ def test_the_folder_is_read_again(tmp_path: Path) -> None:
     assert forwards.told == [([("jobs/+/results/+", "results")], ["f"])]
 
 
+def test_an_unacknowledged_launch_subscription_is_reported(tmp_path: Path) -> None:
+    """The reload does not claim that the binding is active (WIRE-029)."""
+    launches = Launches()
+    launches.session.wait_subscribed = lambda _timeout_s: False
+    (tmp_path / "a.toml").write_text(EACH_BINDING)
+    layers = BindingLayers(tmp_path)
+    folder = WorkloadsFolder(layers, load(tmp_path), launches.under_test, Applied(), lambda: AT)
+    (applied,) = folder.apply(ApplyBindings(launches_gone=(), forwards_gone=()))
+    assert "timed out" in str(applied.problem)
+
+
 def test_composition(tmp_path: Path) -> None:
     """Every effect of the core has its function; bindings come before any message."""
     (tmp_path / "a.toml").write_text(EACH_BINDING)

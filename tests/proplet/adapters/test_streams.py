@@ -7,6 +7,7 @@ import queue
 import threading
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -296,3 +297,31 @@ def test_a_killed_proplet_leaves_no_subscription(site: Site, tmp_path: Path) -> 
     assert gone == ["a", "b/+"]
     left.__exit__(None, None, None)
     assert subscriptions.STATS_INTERVAL_S > 1
+
+
+def test_a_stream_without_an_acknowledgement_starts_late_and_blocks_no_other(site: Site) -> None:
+    """It takes no share of the messages before the wait has ended (WIRE-029)."""
+    shares: list[tuple[str, ...]] = []
+    site.streams.sharing = StreamLoadBalancer("a", shares.append)
+    waiting, timed_out = threading.Event(), threading.Event()
+
+    def never_acknowledged(_timeout_s: float) -> bool:
+        site.session.wait_subscribed = lambda _timeout_s: True
+        waiting.set()
+        assert timed_out.wait(DEADLINE_S)
+        return False
+
+    def read_first_message() -> bytes:
+        shared = TaskStream(topics=("slow",), to="hot", readers=Readers.ONE)
+        with site.streams.open("late", shared, None) as pipes:
+            site.send("slow", b"1")
+            return os.read(pipes.stdin, 1)
+
+    site.session.wait_subscribed = never_acknowledged
+    with ThreadPoolExecutor(1) as pool:
+        late = pool.submit(read_first_message)
+        assert waiting.wait(DEADLINE_S)
+        with site.streams.open("other", stream("fast"), None):
+            assert shares == []
+        timed_out.set()
+        assert late.result(DEADLINE_S) == b"1"

@@ -97,6 +97,7 @@ class DevicePool:
             self._committee = list(map(self._executor.committee_member, self._devices))
         for member in self._committee:
             member.start()
+        self._connection.session.wait_subscribed(_PUBLISH_S)
         try:
             self._publish_all(
                 (topics.KEYS.format(proplet_id=member.proplet_id), member.keys.public.encode())

@@ -81,6 +81,7 @@ class LiveReadModel:
         """Wait for all retained messages. Return False if the broker is unreachable or too slow."""
         if not self._session.wait_connected(_CONNECT_TIMEOUT_S):
             return False
+        self._session.wait_subscribed(_CONNECT_TIMEOUT_S)  # The marker is held back until then.
 
         def publish(topic: str, payload: bytes) -> None:
             self._session.publish(Publish(topic, payload))

@@ -2,10 +2,13 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
+
+SUBSCRIBE_TIMEOUT_S: Final = 10.0
+"""How long a service waits for the broker to acknowledge a subscription."""
 
 PublishCallback: TypeAlias = Callable[[str | None], None]
 """A publish callback, called once: with None if the broker accepted the message or it expired
@@ -65,6 +68,9 @@ class SessionPort(Protocol):
 
     def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
         """Remove subscriptions."""
+
+    def wait_subscribed(self, timeout_s: float) -> bool:
+        """Wait until the subscription changes so far are active; False on timeout (WIRE-029)."""
 
     def publish(self, message: Publish, done: PublishCallback | None = None) -> None:
         """Publish at QoS 1, and call ``done`` with the broker's response."""

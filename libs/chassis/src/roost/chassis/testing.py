@@ -141,6 +141,10 @@ class MemorySession:
                 if self._connected:
                     self._send_retained(topic_filter)
 
+    def wait_subscribed(self, timeout_s: float) -> bool:  # noqa: ARG002 - never waits
+        """Return True, because subscriptions take effect immediately."""
+        return True
+
     def _send_retained(self, topic_filter: str) -> None:
         subscription = self._filters[topic_filter]
         if not subscription.retained:

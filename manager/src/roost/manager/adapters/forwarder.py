@@ -17,7 +17,7 @@ from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
 from roost.chassis.mqtt.client import SEND_MAXIMUM
 from roost.chassis.mqtt.session import Session
-from roost.chassis.ports import AckToken
+from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken
 from roost.chassis.received_message import ReceivedMessage
 from roost.manager.adapters.forward_queue import ForwardQueue
 from roost.manager.core.bindings.forwarding import ForwardingTable, forwarded_copy
@@ -26,7 +26,6 @@ from roost.protocol.task.refusals import FORWARD_TOO_LARGE
 CLIENT_ID: Final = "manager-fwd"
 FORWARD_REFUSED: Final = "forward_refused"
 FORWARD_FAILED: Final = "forward_failed"
-_SUBSCRIBE_TIMEOUT_S: Final = 10.0
 _DISCONNECTED: Final = "the forwarding connection is not connected to the broker"
 
 Dropped = Callable[[str, str], None]
@@ -97,7 +96,7 @@ class Forwarder:
             self._session.unsubscribe(old)
         if new := [source for source in wanted if source not in before]:
             self._session.subscribe(new, self._take, retained=False)
-        if not self._session.wait_subscribed(_SUBSCRIBE_TIMEOUT_S):
+        if not self._session.wait_subscribed(SUBSCRIBE_TIMEOUT_S):
             return "timed out waiting for the broker to acknowledge the forwarding subscriptions"
         return next(iter(self._forbidden), None)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from roost.chassis.ports import SessionPort
+from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, SessionPort
 from roost.wire.requester import attributed_filters
 
 
@@ -25,10 +25,13 @@ class LaunchSubscriptions:
         self._session, self._subscribe_requests = session, take_orders
         self._topics = set(topics)
 
-    def apply(self, topics: Iterable[str], gone: Iterable[str] = ()) -> None:
+    def apply(self, topics: Iterable[str], gone: Iterable[str] = ()) -> str | None:
         """Subscribe to the launch rules' topic filters, and unsubscribe from obsolete ones.
 
         Other launch filters and those in ``gone`` are obsolete.
+
+        Returns:
+            An error message, or None. If disconnected, the changes apply on the next connection.
         """
         wanted = set(topics)
         unwanted = sorted((self._topics | set(gone)) - wanted)
@@ -38,3 +41,6 @@ class LaunchSubscriptions:
         if new:
             self._subscribe_requests([*new, *attributed_filters(new)])
         self._topics = wanted
+        if new and not self._session.wait_subscribed(SUBSCRIBE_TIMEOUT_S):
+            return "timed out waiting for the broker to acknowledge the launch subscriptions"
+        return None

@@ -38,7 +38,8 @@ class WorkloadsFolder:
         An effect left pending by an earlier process also uses the current bindings.
         """
         latest = self._latest
-        self._launches.apply([rule.topic for rule in latest.launches], effect.launches_gone)
+        topics = [rule.topic for rule in latest.launches]
+        launch_problem = self._launches.apply(topics, effect.launches_gone)
         pairs = [(rule.source, rule.to) for rule in latest.forwards]
-        problem = self._forwards.apply(pairs, effect.forwards_gone)
+        problem = self._forwards.apply(pairs, effect.forwards_gone) or launch_problem
         return (BindingsApplied(self._clock(), effect.reload_id, problem),)

@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+import time
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final, Literal
@@ -23,6 +24,7 @@ RECEIVE_MAXIMUM: Final = 128
 SEND_MAXIMUM: Final = 20
 """The maximum number of outgoing messages in flight, unless the broker's limit is lower."""
 
+_NONE_IN_FLIGHT: Final = -1  # To paho, 0 means unlimited.
 _MID_BYTES: Final = 2
 _FAILURE: Final = b"\x80"
 _SUCCESS: Final = ReasonCode(PacketTypes.PUBACK)
@@ -47,6 +49,32 @@ class Client(BufferedClient):
 
     on_expired: Callable[[int], None] = staticmethod(lambda _mid: None)
     resends = True
+    _held_until: float | None = None
+    _released_limit = SEND_MAXIMUM
+
+    def hold_messages(self, timeout_s: float) -> None:
+        """Queue outgoing messages until ``release_messages``, the timeout or the next CONNACK.
+
+        Call this once from ``on_connect``, after ``apply_broker_limits``.
+        """
+        self._held_until = time.monotonic() + timeout_s
+        self._released_limit = self._max_inflight_messages
+        self._max_inflight_messages = _NONE_IN_FLIGHT
+
+    def release_messages(self) -> None:
+        """Send the messages that ``hold_messages`` has queued, if it is in effect."""
+        if self._held_until is None:
+            return
+        with self._out_message_mutex:
+            self._held_until, self._max_inflight_messages = None, self._released_limit
+            if self.is_connected():
+                self._update_inflight()
+
+    def loop_misc(self) -> MQTTErrorCode:
+        """Release held messages after their timeout. paho calls this at least once a second."""
+        if (until := self._held_until) is not None and time.monotonic() >= until:
+            self.release_messages()
+        return super().loop_misc()
 
     def end_session(self) -> None:
         """Disconnect a client without a network thread, and make the broker discard its session."""
@@ -84,6 +112,7 @@ class Client(BufferedClient):
         if is_old and self.protocol == paho.MQTTv5:
             self._in_packet["packet"] = bytearray(_UNSUPPORTED_VERSION)
         with self._out_message_mutex:
+            self._held_until = None
             if not self.resends:
                 self._out_messages.clear()
             for message in self._out_messages.values():

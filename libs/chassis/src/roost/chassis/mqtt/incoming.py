@@ -85,8 +85,8 @@ class Subscriptions:
             if self._open and removed:
                 self._leave(removed)
 
-    def opened(self) -> None:
-        """Send all subscriptions and pending unsubscriptions on a new connection."""
+    def opened(self) -> set[int]:
+        """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
         with self._lock:
             self._open = True
             self._joining.clear()
@@ -103,6 +103,7 @@ class Subscriptions:
             }
             self._leave(list(self._gone))
             self._send(list(self._wanted))
+            return set(self._joining)
 
     def closed(self) -> None:
         """Stop sending subscription changes until the next connection opens."""
@@ -129,10 +130,15 @@ class Subscriptions:
             self._answered.notify_all()
 
     def wait_acknowledged(self, timeout_s: float) -> bool:
-        """Wait until subscription changes are acked or the connection closes; False on timeout."""
+        """Wait until the changes so far are acked or the connection closes; False on timeout.
+
+        Later changes do not count, because another thread's download makes them continuously.
+        """
         with self._lock:
+            awaited = {*self._joining, *self._leaving}
             return self._answered.wait_for(
-                lambda: not (self._open and (self._joining or self._leaving)), timeout_s
+                lambda: not self._open or awaited.isdisjoint((*self._joining, *self._leaving)),
+                timeout_s,
             )
 
     def unsubscribe_stray(self, topic: str) -> None:

@@ -42,7 +42,7 @@ from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
-from roost.chassis.ports import AckToken, PublishCallback
+from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
 from roost.chassis.settings import BrokerSettings
 
 SESSION_EXPIRY_S: Final = 86_400
@@ -99,6 +99,7 @@ class Session(SessionBase):
         self._silence = ResponseWatchdog(
             lambda: detect_mqtt3_broker(settings, client_id), self._on_no_response
         )
+        self._initial_subscribes: set[int] = set()
         self._distrust: str | None = None
         self._blocked: str | None = None
         self.fault: BrokerFault | None = None
@@ -150,6 +151,7 @@ class Session(SessionBase):
 
     def stop(self) -> None:
         """Disconnect cleanly, without triggering the last will, and stop the network thread."""
+        self._client.release_messages()
         self._client.disconnect()
         with suppress(AttributeError):  # paho's thread may exit between its check and its join.
             self._client.loop_stop()
@@ -176,13 +178,6 @@ class Session(SessionBase):
         """Return the counts of sent and retransmitted TCP segments, or None if unavailable."""
         sock = self._client.socket() if self.connected else None
         return count_segments(sock) if isinstance(sock, socket.socket) else None
-
-    def wait_subscribed(self, timeout_s: float) -> bool:
-        """Wait until the broker acknowledges all subscription changes. Return False on timeout.
-
-        This returns immediately while disconnected, because the next connection sends them first.
-        """
-        return self._subscriptions.wait_acknowledged(timeout_s)
 
     def _send_subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:
         prefixed = [(self._prefix + name, options) for name, options in filters]
@@ -249,7 +244,9 @@ class Session(SessionBase):
             self._outgoing.reset()
         self.generation += 1
         self._acks.restart(self.generation)
-        self._resubscribe()
+        self._initial_subscribes = self._resubscribe()
+        if self._initial_subscribes:  # A response to an earlier message could be lost (WIRE-029).
+            self._client.hold_messages(SUBSCRIBE_TIMEOUT_S)
         self._connected.set()
         self._log.info("broker.connected", generation=self.generation)
         self.on_connected(self.generation)
@@ -345,4 +342,7 @@ class Session(SessionBase):
             if reason.is_failure:
                 self._log.error("subscription.refused", topic=topic, reason=str(reason))
                 self.on_forbidden(topic, str(reason))
+        self._initial_subscribes.discard(mid)
+        if not self._initial_subscribes:
+            self._client.release_messages()
         self._subscriptions.on_suback(mid)

@@ -73,10 +73,18 @@ class SessionBase:
         """Remove subscriptions, after the next connect if currently disconnected."""
         self._subscriptions.remove(as_filter_list(topic_filters))
 
-    def _resubscribe(self) -> None:
-        """Send all subscription changes on a new connection."""
+    def wait_subscribed(self, timeout_s: float) -> bool:
+        """Wait until the broker acknowledges the subscription changes so far; False on timeout.
+
+        This returns immediately while disconnected, because the next connection sends them first.
+        Do not call it on the network thread.
+        """
+        return self._subscriptions.wait_acknowledged(timeout_s)
+
+    def _resubscribe(self) -> set[int]:
+        """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
         self._held.clear()
-        self._subscriptions.opened()
+        return self._subscriptions.opened()
 
     def _subscribe_tracked(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:
         self._held.update(name for name, _ in filters)

@@ -107,16 +107,30 @@ class AsyncioSession(SessionBase):
     def ack(self, token: AckToken) -> None:
         """Do nothing, because aiomqtt acknowledges every message itself."""
 
-    def _subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> None:
+    def _subscribe(self, filters: list[tuple[str, SubscribeOptions]]) -> int:
         prefixed = [(self._prefix + name, options) for name, options in filters]
-        self._loop.call_soon_threadsafe(self._start_job, lambda client: client.subscribe(prefixed))
+        return self._submit(
+            lambda client: client.subscribe(prefixed), self._subscriptions.on_suback
+        )
 
-    def _unsubscribe(self, filters: list[str]) -> None:
+    def _unsubscribe(self, filters: list[str]) -> int | None:
         prefixed = [self._prefix + name for name in filters]
         with suppress(RuntimeError):  # as in `stop`
-            self._loop.call_soon_threadsafe(
-                self._start_job, lambda client: client.unsubscribe(prefixed)
+            return self._submit(
+                lambda client: client.unsubscribe(prefixed), self._subscriptions.on_unsuback
             )
+        return None
+
+    def _submit(self, job: _Job, on_acknowledged: Callable[[int], None]) -> int:
+        """Start a subscription change, and return the ID that `on_acknowledged` will receive."""
+        number = next(self._sequence)
+
+        async def run(client: aiomqtt.Client) -> None:
+            await job(client)
+            on_acknowledged(number)
+
+        self._loop.call_soon_threadsafe(self._start_job, run)
+        return number
 
     # --- The methods below run on the event loop, which starts jobs in submission order. ---
 

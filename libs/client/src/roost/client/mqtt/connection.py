@@ -118,7 +118,6 @@ class BrokerConnection:
     requester: Requester | None = None
     _reader = OPERATOR
     _max_offline_s = math.inf
-    _has_new_subscriptions = False
 
     def __init__(self, settings: BrokerSettings) -> None:
         self.url, self._settings = settings.broker, settings
@@ -226,8 +225,8 @@ class BrokerConnection:
             RoostError: If the broker rejects the message, or it exceeds the broker's size limit.
             NoBroker: If no acknowledgement arrives.
         """
-        if self._has_new_subscriptions and topic != self._marker.topic:
-            self._await_subscriptions()
+        if LAUNCH_REPLY.match(topic) is None:  # A listing's marker must not wait.
+            self.session.wait_subscribed(_ACK_TIMEOUT_S)  # Or the reply could be missed.
         payload = message.encode() if isinstance(message, Message) else message
         effect = Publish(
             topic, payload, retain=retain, expiry_s=expiry_s, content_type=content_type
@@ -247,12 +246,6 @@ class BrokerConnection:
             raise ForbiddenError(f"{problem}: {self._permission_hint(topic)}")
         if problem is not None:
             raise RoostError(problem)
-
-    def _await_subscriptions(self) -> None:
-        """Wait for the SUBACKs, before which the reply to a request could be missed."""
-        self._has_new_subscriptions = False
-        if isinstance(self.session, Session):
-            self.session.wait_subscribed(_ACK_TIMEOUT_S)
 
     def _try_publish(self, message: Publish) -> str | None:
         """Publish a message, and return the broker's error or None."""
@@ -304,7 +297,6 @@ class BrokerConnection:
 
     def subscribe(self, *topic_filters: str, retained: bool = True) -> None:
         """Subscribe to topic filters, queueing retained messages first if `retained` is true."""
-        self._has_new_subscriptions = True
         self._stale.forget(topic_filters)
         for topic_filter in topic_filters:
             self._subscriptions.add(topic_filter)

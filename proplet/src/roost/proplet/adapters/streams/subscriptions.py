@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
-from roost.chassis.ports import AckToken, SessionPort
+from roost.chassis.logs import get_logger
+from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.service import PeriodicTask
 from roost.proplet.adapters.streams.load_balancing import PRESENCES, StreamLoadBalancer
@@ -84,6 +85,9 @@ class TaskStreamManager:
     ) -> Iterator[StdioPipes]:
         """Connect a task's stdin and stdout to its topics for the duration of the context.
 
+        The context begins once the broker has acknowledged the subscriptions. It also begins after
+        a timeout, and immediately while the proplet is offline.
+
         Args:
             task_id: The task's id.
             stream: The topics to read and the topic to publish to.
@@ -100,6 +104,14 @@ class TaskStreamManager:
         reader = _Reader(task_id, stream, feed, counts)
         try:
             self._change(add=reader)
+            # Wait outside the lock, and before other devices leave a share of the messages to us.
+            if not self.session.wait_subscribed(SUBSCRIBE_TIMEOUT_S):
+                get_logger().warning(
+                    "stream.unconfirmed",
+                    task=task_id,
+                    why=f"the broker did not acknowledge the subscription within "
+                    f"{SUBSCRIBE_TIMEOUT_S:g} s, so the task may miss its first messages",
+                )
             if reader.shares:
                 self.sharing.begin(task_id)
             with _reporting_stats(counts, on_progress):
