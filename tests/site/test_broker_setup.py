@@ -10,13 +10,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import DEFAULT, patch
 
 import pytest
 from roost.chassis.mqtt import discovery
 from roost.cli import app
 from roost.cli.cluster.remote_access import remote_access_warning
 from roost.cli.errors import CliError, UsageError
-from roost.site import certificates, settings
+from roost.site import certificates, join_server, settings
 from roost.site.acl import SERVICES
 from roost.site.broker_folder import BrokerFolder
 from roost.site.certificates import create_ca, issue_certificate
@@ -160,9 +161,39 @@ def test_no_other_listener_without_passwords_and_tls(
                        "tls_version tlsv1.2"):  # fmt: skip
             assert needed in listener
         assert "acl_file" in everywhere + listener
-    refused = roost("broker", "setup", "--listen", "127.0.0.1")
-    assert refused.code == 2
-    assert "roost up" in refused.err
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "::1"])
+def test_a_loopback_site_requires_tls_and_passwords(
+    roost: Roost, tmp_path: Path, address: str
+) -> None:
+    """Regression: it was refused, so enrollment could not be tried locally (BROKER-001)."""
+    assert roost("broker", "setup", "--listen", address).code == 0
+    folder = folder_of(tmp_path)
+    assert folder.site().hosts[0] == address
+    _, _, *listeners = folder.paths.config.read_text().split("\nlistener ")
+    assert [listener.split()[1] for listener in listeners] == [address] * 2
+    assert all("certfile" in text and "allow_anonymous false" in text for text in listeners)
+
+
+@pytest.mark.parametrize("port", [1881, 1883])
+def test_listening_on_the_port_of_local_clients_is_refused(roost: Roost, port: int) -> None:
+    refused = roost("broker", "setup", "--listen", f"127.0.0.1:{port}")
+    assert (refused.code, "--listen 127.0.0.1:8883" in refused.err) == (2, True)
+
+
+@pytest.mark.parametrize(("address", "is_advertised"), [("127.0.0.1", False), ("0.0.0.0", True)])
+def test_a_loopback_site_is_not_advertised(
+    roost: Roost, tmp_path: Path, address: str, is_advertised: bool
+) -> None:
+    assert roost("broker", "setup", "--listen", address).code == 0
+    mocks = dict.fromkeys(("configure", "JoinServer", "AddressAndCertificateRefresher"), DEFAULT)
+    with (
+        patch.multiple(join_server, **mocks),
+        patch("roost.chassis.mqtt.discovery.Advertiser") as advertiser,
+    ):
+        join_server.serve(folder_of(tmp_path))
+    assert advertiser.called is is_advertised
 
 
 def test_no_listener_on_the_loopback_if_that_is_said(roost: Roost, tmp_path: Path) -> None:

@@ -97,7 +97,7 @@ class Study:
 @pytest.fixture(scope="module")
 def study(tmp_path_factory):
     study = Study(tmp_path_factory.mktemp("study"))
-    server = SHELL["server"].replace("0.0.0.0", f"0.0.0.0:{free_port(others=2)}").split()[2:]
+    server = SHELL["server"].replace("127.0.0.1", f"127.0.0.1:{free_port(others=2)}").split()[2:]
     with up(*server, "--port", free_port(), "--state", study.home / ".roost"):
         study.run(SHELL["enroll"])
         script = f"trap wait TERM\n{SHELL['devices']}wait"

@@ -213,14 +213,6 @@ def test_listen_needs_mosquitto(roost: Roost, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
-def test_listen_on_the_loopback_is_what_there_is_already(roost: Roost) -> None:
-    """It would only demand passwords of this very machine (BROKER-001)."""
-    listen = ["--listen", "127.0.0.1", "--workloads", WORKLOADS]
-    code, _, err = roost("up", *listen, "--port", free_port())
-    assert (code, "is a loopback address" in err) == (2, True)
-
-
-@pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
 def test_taken_port_is_named_before_anything_starts(roost: Roost) -> None:
     """Devices, operators and joining need one each."""
     first = free_port(others=2)
@@ -260,7 +252,7 @@ def test_a_board_joins_learns_and_is_revoked(tmp_path: Path) -> None:
         data.mkdir(parents=True)
         np.save(data / "x.npy", np.array([[0.0, 1.0], [1.0, 0.0]], np.float32))
         np.save(data / "y.npy", np.array([0, 1], np.int64))
-    listen = ["--listen", f"0.0.0.0:{port}", "--host", "127.0.0.1"]
+    listen = ["--listen", f"127.0.0.1:{port}"]
     with up(*at, "--proplets", 1, "--port", free_port(), *listen, "--workloads", WORKLOADS):
         line = answer("proplet", "invite", "--name", "attic", *at)["line"]
         joined = answer("proplet", "join", line, "--dir", tmp_path / "board")

@@ -18,7 +18,7 @@ from roost.site.acl import BRIDGE, SERVICES
 from roost.site.broker_folder import BrokerFolder
 from roost.site.key_certificate_issuer import certify_local_proplets
 from roost.site.mosquitto import detect_release, install_command
-from roost.site.settings import SiteSettings
+from roost.site.settings import SiteSettings, is_loopback
 
 
 @dataclass(frozen=True)
@@ -145,6 +145,10 @@ def _describe_site(site: SiteSettings) -> str:
         f"remote devices: {site.url}, operators: {site.operator_url}; "
         "`roost proplet invite` enrolls a device"
     )
+    if is_loopback(site.listen):
+        text += (
+            f"\nOnly this machine can reach {site.listen}. For other devices, use --listen 0.0.0.0"
+        )
     if site.run_as != "root":
         return text
     return (

@@ -6,10 +6,10 @@ from pathlib import Path
 from roost.cli.errors import UsageError
 from roost.site.broker_folder import BrokerFolder
 from roost.site.settings import (
+    DEVICE_PORT,
     SiteSettings,
     default_mosquitto_user,
     default_site_name,
-    is_loopback,
     local_addresses,
     parse_host,
     parse_listen_address,
@@ -47,7 +47,7 @@ def resolve_site_settings(options: SiteOptions, folder: BrokerFolder) -> SiteSet
     """Fill in omitted broker options from the existing site settings, or with defaults.
 
     Raises:
-        UsageError: If the listen address is missing, invalid or a loopback address.
+        UsageError: If the listen address is missing or invalid, or takes the local clients' port.
     """
     before = folder.site() if folder.exists else None
     if options.listen is None and before is None:
@@ -59,15 +59,16 @@ def resolve_site_settings(options: SiteOptions, folder: BrokerFolder) -> SiteSet
         if options.listen is not None
         else (before.listen, before.port)  # type: ignore[union-attr] # one of them is there
     )
-    if is_loopback(listen) and folder.membership is None:
-        raise UsageError(
-            f"{listen} is a loopback address, which needs neither passwords nor certificates and "
-            "which plain `roost up` serves. Specify an address that devices can reach"
-        )
     same_address_site = before if before is not None and before.listen == listen else None
     loopback = options.loopback_port
     if loopback is None:
         loopback = before.loopback_port or 0 if before else _LOOPBACK_PORT
+    if listen == "127.0.0.1" and port <= loopback <= port + 2:
+        raise UsageError(
+            f"--listen {listen}:{port} needs ports {port} to {port + 2}, but local clients without "
+            f"a password use port {loopback}: choose another port, as in --listen "
+            f"{listen}:{DEVICE_PORT if port != DEVICE_PORT else port + 3}"
+        )
     workloads = options.workloads or (Path(before.workloads) if before else None)
     assert workloads is not None, "a new folder needs bindings to derive the ACL from"
     builtin = options.builtin_workloads

@@ -58,7 +58,7 @@ from roost.cli.supervision.open_file_limit import raise_open_file_limit
     metavar="ADDRESS[:PORT]",
     show_default="this machine only",
     help="Accept devices and phones on this address, with TLS and passwords. The port defaults to "
-    "8883.",
+    "8883. Use 127.0.0.1 to try enrollment on one machine.",
 )
 @broker_hosts_option
 @click.option(

@@ -46,6 +46,7 @@ from roost.site.enrollment import (
 )
 from roost.site.invitations import EnrollmentError
 from roost.site.mdns import AddressAndCertificateRefresher, build_advertisement
+from roost.site.settings import is_loopback
 from roost.site.shared.membership import DatabaseUnavailableError
 
 CONNECTION_TIMEOUT_S = 10.0
@@ -237,7 +238,9 @@ def serve(folder: BrokerFolder) -> None:
     AddressAndCertificateRefresher(folder, _now).start()
     # A site with an external certificate may have no name that devices could discover it by.
     # A shared site has one fixed address, which is not this machine's.
-    if folder.site().name and folder.membership is None:
+    # A loopback address would direct other devices to themselves.
+    site = folder.site()
+    if site.name and folder.membership is None and not is_loopback(site.listen):
         Advertiser(lambda: build_advertisement(folder), BrokerSettings().mdns).start()
     with server:
         server.serve_forever()
