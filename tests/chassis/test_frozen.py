@@ -46,7 +46,17 @@ class _NotInitialized:
     b: int = field(init=False, default=1)
 
 
-@pytest.mark.parametrize("cls", [_Slotted, _Derived, _WithoutSlots, _Single, _Computed])
+class _Base:
+    """A base class that gives instances a `__dict__`."""
+
+
+@dataclass(frozen=True, slots=True)
+class _WithBase(_Base):
+    a: int = 0
+    b: int = 1
+
+
+@pytest.mark.parametrize("cls", [_Slotted, _Derived, _WithoutSlots, _Single, _Computed, _WithBase])
 @given(data=st.data())
 def test_result_equals_the_standard_function(cls, data):
     names = st.sampled_from([item.name for item in dataclasses.fields(cls)])
@@ -66,3 +76,8 @@ def test_invalid_fields_are_rejected():
         replace(_Slotted(), unknown=1)
     with pytest.raises((TypeError, ValueError), match="init=False"):
         replace(_NotInitialized(), b=2)
+
+
+def test_a_slotted_class_is_copied_without_the_standard_function(monkeypatch):
+    monkeypatch.setattr(dataclasses, "replace", None)
+    assert replace(_Slotted(a=5), b=6) == _Slotted(5, 6)

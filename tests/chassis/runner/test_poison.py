@@ -85,6 +85,8 @@ SPOILED: Final[dict[str, Decision]] = {
     "effect number": Decision(effects=(Tell("", float("inf")),)),
     "topic": Decision(effects=(Publish(HALF),)),
     "wildcard": Decision(effects=(Publish("a/+"),)),
+    "other wildcard": Decision(effects=(Publish("a/#"),)),
+    "property value": Decision(effects=(Publish("a", properties=(("k", "v"), ("k", "\0"))),)),
     "control": Decision(effects=(Publish("a\x01b", durable=False),)),
     "property": Decision(effects=(Publish("a", properties=(("k\0", "v"),)),)),
     "content type": Decision(effects=(Publish("a", content_type="\ufffe"),)),

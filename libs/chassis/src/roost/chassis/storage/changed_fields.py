@@ -22,6 +22,14 @@ _Fields: TypeAlias = tuple[tuple[Any, ...], Callable[[Any], tuple[Any, ...]]]
 """The type of each field of a dataclass, and a function that reads all fields of an instance."""
 
 
+def _uses_pydantic(cls: type) -> bool:
+    """Return whether a class body has pydantic's settings, hooks, validators or serializers."""
+    return any(
+        "pydantic" in name or type(value).__module__.startswith("pydantic")
+        for name, value in vars(cls).items()
+    )
+
+
 @cache
 def _find_fields(cls: Any) -> _Fields | None:
     """Return the fields of a large dataclass, or None unless their types alone validate it."""
@@ -30,8 +38,8 @@ def _find_fields(cls: Any) -> _Fields | None:
     fields = dataclasses.fields(cls)
     if (
         len(fields) < _MIN_FIELDS
-        or any(name.startswith("__pydantic") for name in dir(cls))
-        or any(isinstance(field.default, FieldInfo) for field in fields)
+        or any(map(_uses_pydantic, cls.__mro__))
+        or any(field.metadata or isinstance(field.default, FieldInfo) for field in fields)
     ):
         return None
     hints = get_type_hints(cls, include_extras=True)
