@@ -148,7 +148,9 @@ def test_what_waited_for_the_connection_keeps_order_and_limit() -> None:
             assert peer.read()[0] == _CONNECT
             session.publish(Publish("t/4"))
             peer.accept(receive_maximum=2)
-            assert peer.read()[0] == _SUBSCRIBE
+            kind, subscribe = peer.read()
+            assert kind == _SUBSCRIBE
+            peer.send(_SUBACK, subscribe[:2] + b"\x00\x01")
             peer.send(_PUBLISH, b"\x00\x03now\x00")
             sent = peer.published_before(_SUBSCRIBE)
             assert len(sent) == 2

@@ -22,11 +22,12 @@ _Fields: TypeAlias = tuple[tuple[Any, ...], Callable[[Any], tuple[Any, ...]]]
 """The type of each field of a dataclass, and a function that reads all fields of an instance."""
 
 
-def _uses_pydantic(cls: type) -> bool:
-    """Return whether a class body has pydantic's settings, hooks, validators or serializers."""
+def _uses_pydantic(cls: Any) -> bool:
+    """Return whether a class has pydantic's settings, hooks, validators or serializers."""
     return any(
         "pydantic" in name or type(value).__module__.startswith("pydantic")
-        for name, value in vars(cls).items()
+        for base in cls.__mro__
+        for name, value in vars(base).items()
     )
 
 
@@ -38,7 +39,7 @@ def _find_fields(cls: Any) -> _Fields | None:
     fields = dataclasses.fields(cls)
     if (
         len(fields) < _MIN_FIELDS
-        or any(map(_uses_pydantic, cls.__mro__))
+        or _uses_pydantic(cls)
         or any(field.metadata or isinstance(field.default, FieldInfo) for field in fields)
     ):
         return None
