@@ -157,6 +157,27 @@ def test_a_python_exception_replaces_the_trap_in_the_message(run: RunGuest) -> N
     assert outcome.stderr_tail == stderr
 
 
+@pytest.mark.parametrize(
+    ("exception", "module"),
+    [
+        ("LookupError: unknown encoding: utf-8-sig", "encodings.utf_8_sig"),
+        ("LookupError: unknown encoding: Windows-1252", "encodings.cp1252"),
+        ("ModuleNotFoundError: No module named '_strptime'", "_strptime"),
+        ("ModuleNotFoundError: No module named 'email.utils'", "email.utils"),
+    ],
+)
+def test_a_module_missing_from_a_python_build_names_the_import(
+    run: RunGuest, exception: str, module: str
+) -> None:
+    """The standard library imports these on first use, which is after the build (GUEST-008)."""
+    stderr = f'Traceback (most recent call last):\n  File "/0/app.py", line 5, in run\n{exception}'
+    outcome = run(guests.say(stderr, fd=2, then="unreachable"))
+    assert outcome.message == (
+        f"it raised {exception}; a component contains only the modules imported at build time, "
+        f"so add `import {module}` at the top of your file and rebuild it"
+    )
+
+
 def test_any_patch_version_of_wasi_0_2_runs(run: RunGuest) -> None:
     """GUEST-005."""
     assert run(components.build("", export="run@0.2.12")).reason is None

@@ -9,6 +9,7 @@ from typing import Any, Final
 from roost.images.wasm_inspection import is_component
 from roost.proplet.errors import ImageRefusedError, PropletError, TaskStoppedError
 from roost.proplet.guest.exit_codes import format_exit_code
+from roost.proplet.guest.import_hints import add_import_hint
 from roost.proplet.guest.module_cache import ModuleCache
 from roost.proplet.guest.output_capture import OnOutput, OnProgress, OutputCapture, StdioPipes
 from roost.proplet.guest.process import Stopper, WorkerLimits, WorkerResult
@@ -274,7 +275,8 @@ class _OutcomeClassifier:
         reason, message = _ENDS[result["kind"]](result)
         cause = self._cause(reason)
         if reason is FailureReason.TRAP and has_traceback(self.output.tail()):
-            message = f"it raised {cause[:_CAUSE_CHARS]}"  # the trap only ends the interpreter
+            # The trap only ends the interpreter.
+            message = f"it raised {add_import_hint(cause[:_CAUSE_CHARS])}"
         elif cause:
             message += f": {cause[:_CAUSE_CHARS]}"
         if sys.platform != "linux" and reason is FailureReason.TRAP:  # only Linux reports OOM
