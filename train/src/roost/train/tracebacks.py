@@ -29,7 +29,18 @@ def print_script_traceback(
     OUTPUT_SUPPRESSOR.restore_stderr()
     if kind.__name__ == "BdbQuit":
         problem = UsageError(_BREAKPOINT_MESSAGE)
+        _drop_debugger_frames(first or at)
     traceback.print_exception(type(problem), problem, first or at)
+
+
+def _drop_debugger_frames(trace: TracebackType | None) -> None:
+    """Truncate a traceback after the frame in which the debugger stopped."""
+    while trace is not None and trace.tb_next is not None:
+        frame = trace.tb_next.tb_frame
+        # Python lists the stopped frame twice if its trace function raises an exception.
+        if frame is trace.tb_frame or frame.f_globals.get("__name__") == "bdb":
+            trace.tb_next = None
+        trace = trace.tb_next
 
 
 def script_frames(trace: TracebackType | None) -> TracebackType | None:
