@@ -50,7 +50,7 @@ def _move_state(state: StateDir, store_url: str) -> _Move:
         folders = move_to_sqlite(state)
     else:
         store = f"PostgreSQL at {parse_store_url(store_url).server}"
-        next_step = f"set {STORE_VARIABLE} to that URL"
+        next_step = f"set {STORE_VARIABLE} to the database's URL"
         with local_files_recorded(state, _file_patterns()):
             folders = move_to_postgresql(state, store_url)
     names = [folder.relative_to(state.root).as_posix() for folder in folders]

@@ -147,10 +147,14 @@ class LocalRoost:
         """Run all processes until a signal stops them, and return the exit code.
 
         Raises:
-            UsageError: If another instance is running on this state folder.
+            UsageError: If another instance is running on this state folder, or the state is not
+                in the configured store.
             NoBroker: If no broker is available.
         """
+        from roost.site.store.location import require_matching_store  # noqa: PLC0415 - a driver
+
         with self.state.locked():
+            require_matching_store(self.state)
             upstream = UpstreamLink(self.state)
             shared = self._join_shared_site(out, upstream)
             roost = self if shared is None else replace(self, workloads=shared.workloads)

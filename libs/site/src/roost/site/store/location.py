@@ -160,6 +160,25 @@ def service_states(state: StateDir) -> list[ServiceState]:
     ]
 
 
+def require_matching_store(state: StateDir) -> None:
+    """Check that `ROOST_STORE_URL` is set if, and only if, the folder's services need it.
+
+    Raises:
+        UsageError: If a service would refuse to start because its state is in the other store.
+    """
+    has_url = bool(os.environ.get(STORE_VARIABLE))
+    for name in STATEFUL_SERVICES:
+        service = ServiceState(state.service(name), team=None)
+        if not has_url and service.marker.exists():
+            raise service.missing_url_error()
+        if has_url and service.file.exists():
+            raise UsageError(
+                f"{STORE_VARIABLE} is set, but the state of {service.folder} is in SQLite: run "
+                f'`roost store move{state.option} --store-url "${STORE_VARIABLE}"`, or unset '
+                f"{STORE_VARIABLE}"
+            )
+
+
 def remote_states(state: StateDir) -> tuple[str, list[ServiceState]]:
     """Return the site's URL and the services whose state may be in PostgreSQL, or `("", [])`.
 
