@@ -238,6 +238,15 @@ def test_commands_on_a_shared_site_need_no_url(site, url, monkeypatch):
     assert read_audit(site) == audit
 
 
+def test_moving_a_shared_site_back_names_its_bindings(site, url, roost):
+    move.move_to_postgresql(site, url)
+    assert "bindings" not in roost("store", "move", "--store-url", "local").out
+    move.move_to_postgresql(site, url)
+    (site.broker / "workloads").mkdir()
+    (site.broker / "workloads/own.toml").touch()
+    assert f"{site.broker}/workloads: copy" in roost("store", "move", "--store-url", "local").out
+
+
 def test_backup_blocks_commits_while_it_links_files(site, url, monkeypatch):
     """STORE-022."""
     move.move_to_postgresql(site, url)

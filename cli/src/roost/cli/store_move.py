@@ -7,6 +7,7 @@ from roost.chassis.objects.url import parse_blob_url
 from roost.chassis.settings import StatefulServiceSettings
 from roost.chassis.storage.postgres import parse_store_url
 from roost.site.service_registry import singleton_services
+from roost.site.shared.membership import WORKLOADS
 from roost.site.state_dir import StateDir
 from roost.site.store.location import STATEFUL_SERVICES, STORE_VARIABLE, store_errors
 from roost.site.store.move import move_to_postgresql, move_to_sqlite
@@ -35,7 +36,13 @@ def move_site(
     result = {name: value for move in moves for name, value in move.result.items()}
     steps = ", ".join(move.next_step for move in moves)
     advice = f"{steps[0].upper()}{steps[1:]}, then run `roost up{state.option}`."
-    return result, "\n".join([*(f"{move.summary}." for move in moves), advice])
+    lines = [*(f"{move.summary}." for move in moves), advice]
+    if store_url == LOCAL and any((bindings := state.broker / WORKLOADS).glob("*.toml")):
+        lines.append(
+            f"A single server does not read the shared site's workload bindings in {bindings}: "
+            "copy them to ./workloads first."
+        )
+    return result, "\n".join(lines)
 
 
 class _Move(NamedTuple):
