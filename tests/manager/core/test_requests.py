@@ -170,6 +170,19 @@ def test_answers_go_to_the_place_for_answers_only(world: World, topic: str) -> N
     assert world.noted("reply.refused") == ["response_topic"]
 
 
+@pytest.mark.parametrize("prefix", [b"", b"\xef\xbb\xbf"], ids=["plain", "byte order mark"])
+def test_an_unknown_field_is_ignored_with_a_warning(world: World, prefix: bytes) -> None:
+    """A misspelled field would otherwise change the task's result silently (TASK-006)."""
+    extra = {"mount": ["sensors"], **{f"x{number}" * 100: 1 for number in range(9)}}
+    request = json.dumps({"v": 1, "task_id": "t", "image": IMAGE, **extra}).encode()
+    world.order("tasks/launch", prefix + request)
+    assert "tasks/t/state" in world.retained
+    texts = [dict(n.fields)["why"] for n in world.notes if n.event == "launch.field_ignored"]
+    assert texts[0] == "the request's unknown field 'mount' is ignored; did you mean 'mounts'?"
+    assert len(texts) == 5
+    assert max(map(len, texts)) < 120
+
+
 def test_cancel(world: World) -> None:
     """It ends at once, its proplet is told, an ended one stays (TASK-018, TASK-021, TASK-083)."""
     world.presence("p")

@@ -1,6 +1,7 @@
 """Request handling: launch, cancel, resend, discard, rerun and reload."""
 
 from collections.abc import Iterable
+from difflib import get_close_matches
 from hashlib import sha256
 
 from roost.chassis.effects import Publish, note
@@ -53,10 +54,13 @@ from roost.protocol.task.topics import (
 )
 from roost.protocol.task.workloads import ReloadWorkloads
 from roost.wire.ids import DERIVED_SEPARATOR
-from roost.wire.refusal import RETAINED_REQUEST, RejectedError
+from roost.wire.json import read_json
+from roost.wire.refusal import RETAINED_REQUEST, RejectedError, sanitize_text
 from roost.wire.requester import name_of, require_administrator
 
 _REPLY_EXPIRY_S = 60.0
+_MAX_REPORTED_FIELDS = 5
+_MAX_FIELD_CHARS = 64
 
 
 def on_request(changes: ManagerChanges, order: RequestReceived) -> None:
@@ -220,7 +224,19 @@ def _on_launch(changes: ManagerChanges, order: RequestReceived) -> None:
             changes, order, LaunchReply(task_id=task_id, accepted=False, code=code, reason=reason)
         )
         return
+    _warn_of_unknown_fields(changes, request.task_id, order.payload)
     _reply(changes, order, LaunchReply(task_id=request.task_id, accepted=True))
+
+
+def _warn_of_unknown_fields(changes: ManagerChanges, task_id: str, payload: bytes) -> None:
+    """Log the ignored top-level fields of a task request, which are usually typos."""
+    known = TaskRequest.model_fields
+    unknown = [name for name in read_json(payload) if name not in known]
+    for name in unknown[:_MAX_REPORTED_FIELDS]:
+        field = sanitize_text(name[:_MAX_FIELD_CHARS])
+        hint = "".join(f"; did you mean '{close}'?" for close in get_close_matches(field, known, 1))
+        text = f"the request's unknown field '{field}' is ignored{hint}"
+        changes.emit(note("launch.field_ignored", "warning", task=task_id, why=text))
 
 
 def _refuse_derived_id(task_id: str) -> None:
