@@ -19,7 +19,7 @@ METHOD = (
     "every message, as Roost does without `--stay`. Times are medians of whole rounds, training "
     "included, without the first round."
 )
-DEVICES, ROUNDS = 2, 3
+DEVICES, ROUNDS = 2, 4
 
 
 def measure() -> list[dict[str, Any]]:
