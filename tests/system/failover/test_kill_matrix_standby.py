@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.network_namespaces import virtual_network
 from tests.support.programs import require_program
-from tests.system.faults.test_kill_matrix import *  # noqa: F403 - every test, in its order
+from tests.system.faults.test_kill_matrix import *  # noqa: F403 - run all of its tests here
 from tests.system.faults.test_kill_matrix import Scenes
 
 from .standby_fleet import Hosts, StandbyFleet
