@@ -55,6 +55,7 @@ from roost.proplet.cgroup import cpu_count
 from roost.protocol.task.topics import SUM_SERVER
 from roost.site.acl import MANAGER
 from roost.site.broker_folder import BrokerFolder
+from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.service_registry import always_started_services
 from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
 from roost.site.state_dir import StateDir
@@ -273,7 +274,7 @@ class LocalRoost:
         shared: SharedSite | None,
     ) -> int:
         shutil.rmtree(self.state.blobs, ignore_errors=True)  # Left over from killed services.
-        broker = ProcessSpec("broker", plan.argv) if plan.argv else None
+        broker = ProcessSpec("broker", plan.argv, MOSQUITTO_ENV) if plan.argv else None
         credentials = hosted.credentials if hosted is not None else {}
         services = build_process_specs(
             self.state, plan, self.proplets, self.workloads, credentials, bridge, listener

@@ -25,7 +25,7 @@ from roost.client.mqtt.connection import broker_settings
 from roost.manager.binding_layers import BindingLayers
 from roost.site.acl import BRIDGE, OPERATOR, SERVICES
 from roost.site.broker_folder import BrokerFolder
-from roost.site.mosquitto import detect_release, find_mosquitto, install_command
+from roost.site.mosquitto import MOSQUITTO_ENV, detect_release, find_mosquitto, install_command
 from roost.site.settings import (
     default_mosquitto_user,
     local_connect_address,
@@ -164,7 +164,7 @@ def serve_broker(out: CommandOutput, state: StateDir, listen: str) -> int:
         site = folder.site()
         for port in (site.port, site.people_port):
             _require_free(address, port)
-        mosquitto = ProcessSpec("broker", (program, "-c", str(folder.paths.config)))
+        mosquitto = ProcessSpec("broker", (program, "-c", str(folder.paths.config)), MOSQUITTO_ENV)
         follower = _follower(state)
         sink = LogSink(state.logs, None if out.as_json else sys.stdout, ["broker", follower.name])
 

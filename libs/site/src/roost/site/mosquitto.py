@@ -36,6 +36,15 @@ announced to MQTT 5 clients, which check it before sending, whereas `message_siz
 acknowledge a message and then drop it.
 """
 
+MOSQUITTO_ENV: Final = {
+    "MALLOC_MMAP_THRESHOLD_": str(8 * 1024**2),
+    "MALLOC_TRIM_THRESHOLD_": str(16 * 1024**2),
+}
+"""Variables that make glibc reuse the memory of large packets (see mallopt(3)).
+
+By default it returns that memory to the kernel, and page faults triple a transfer's CPU time.
+"""
+
 SAVE_EVERY_S: Final = 1800
 """Seconds between saves. Each writes the whole store, even if unchanged, and blocks clients."""
 
