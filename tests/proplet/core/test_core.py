@@ -141,11 +141,11 @@ def test_a_short_task_changes_no_presence() -> None:
     made = world()
     made.do(start("short"))
     made.do(GuestEnded(1.1, "short", 1, DONE))
-    made.do(StopRequested(1.2, "short", 1, StopReason.RECORDED))
-    assert tasks_in(made.do(TimerFired(1.5, "presence"))) == []
-    assert SetTimer("presence", 2.5, durable=False) in made.do(start("long", at=2.0)).effects
-    assert of(made.do(start("next", at=2.4)), SetTimer) == [SetTimer("deadline/next", 62.4)]
-    assert tasks_in(made.do(TimerFired(2.5, "presence"))) == [["long", "next"]]
+    recorded = made.do(StopRequested(1.2, "short", 1, StopReason.RECORDED))
+    assert ClearTimer("presence") in recorded.effects
+    assert SetTimer("presence", 1.75, durable=False) in made.do(start("long", at=1.25)).effects
+    assert of(made.do(start("next", at=1.5)), SetTimer) == [SetTimer("deadline/next", 61.5)]
+    assert tasks_in(made.do(TimerFired(1.75, "presence"))) == [["long", "next"]]
 
 
 def test_presence_names_the_programs_that_the_owner_allows() -> None:

@@ -244,7 +244,12 @@ class PropletCore:
         """Publish the presence if it changed, briefly delaying changes to the task list alone."""
         link = changes.link
         presence, published = self._current_presence(changes), link.presence
-        if not link.connected or presence == published:
+        if not link.connected:
+            return
+        if presence == published:
+            if link.is_presence_pending:  # Otherwise the next task would be listed too early.
+                changes.link = replace(link, is_presence_pending=False)
+                changes.emit(ClearTimer(PRESENCE_TIMER))
             return
         tasks = {"running": presence.running, "serving": presence.serving}
         same_but_tasks = published and published.model_copy(update=tasks)
