@@ -2,13 +2,17 @@
 
 import random
 import socket
+import threading
 from collections.abc import Iterator
 
 import paho.mqtt.client as paho
 import pytest
 from paho.mqtt.enums import CallbackAPIVersion, MQTTErrorCode
+from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import Client
 from roost.chassis.mqtt.large_packets import LARGE_PACKET_BYTES, MAX_BUFFER_BYTES
+from roost.chassis.mqtt.packets import publish_properties
+from roost.chassis.mqtt.socket_io import BufferedClient
 from roost.wire.mqtt_properties import varint
 
 PART_BYTES = 30_000
@@ -54,3 +58,22 @@ def test_a_connection_that_closes_in_mid_packet_is_lost(pair: tuple[Client, sock
     broker.sendall(publish_packet(bytes(200_000))[:PART_BYTES])
     broker.close()
     assert client._packet_read() == MQTTErrorCode.MQTT_ERR_CONN_LOST
+
+
+@pytest.mark.parametrize("retain", [False, True])
+@pytest.mark.parametrize("dup", [False, True])
+@pytest.mark.parametrize("content_type", [None, "text/plain"])
+def test_a_large_payload_is_queued_without_a_copy(
+    pair: tuple[Client, socket.socket], content_type: str | None, *, retain: bool, dup: bool
+) -> None:
+    """The bytes on the wire are those that paho would send."""
+    client, _ = pair
+    client._thread = threading.current_thread()
+    payload = random.Random(1).randbytes(LARGE_PACKET_BYTES)
+    properties = publish_properties(Publish("", content_type=content_type))
+    packet = (300, "café".encode(), payload, 1, retain, dup, None, properties)
+    paho.Client._send_publish(client, *packet)
+    BufferedClient._send_publish(client, *packet)
+    expected, header, body = (entry["packet"] for entry in client._out_packet)
+    assert bytes(header) + bytes(body) == bytes(expected)
+    assert body.obj is payload

@@ -27,6 +27,7 @@ METHODS: Final = {
     "_handle_unsuback": [],
     "_loop": ["timeout"],
     "_loop_rc_handle": ["rc"],
+    "_pack_remaining_length": ["packet", "remaining_length"],
     "_packet_queue": ["command", "packet", "mid", "qos", "info"],
     "_packet_read": [],
     "_packet_write": [],
@@ -52,6 +53,7 @@ ATTRIBUTES: Final = {
     "_out_messages": dict,
     "_out_packet": deque,
     "_ping_t": float,
+    "_protocol": int,
     "_sockpairW": type(None),
     "_thread": type(None),
 }

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import paho.mqtt.client as paho
 from paho.mqtt.enums import MQTTErrorCode
+from paho.mqtt.properties import Properties
 from roost.chassis.mqtt.large_packets import (
     LARGE_PACKET_BYTES,
     MAX_BUFFER_BYTES,
@@ -148,12 +149,40 @@ class BufferedClient(paho.Client):
         view: Any = memoryview(packet)
         if self._thread is None:
             return super()._packet_queue(command, view, mid, qos, info)
-        self._out_packet.append(_out_packet(command, view, mid, qos, info))
+        return self._enqueue(_out_packet(command, view, mid, qos, info))
+
+    def _enqueue(self, *entries: Any) -> MQTTErrorCode:
+        self._out_packet.extend(entries)  # This is atomic, so no other packet gets between them.
         if not self._is_awake and (wakeup := self._sockpairW) is not None:
             self._is_awake = True
             with suppress(BlockingIOError):
                 wakeup.send(b"0")
         return MQTTErrorCode.MQTT_ERR_SUCCESS
+
+    def _send_publish(
+        self,
+        mid: int,
+        topic: bytes,
+        payload: bytes | bytearray = b"",
+        qos: int = 0,
+        retain: bool = False,
+        dup: bool = False,
+        info: paho.MQTTMessageInfo | None = None,
+        properties: Properties | None = None,
+    ) -> MQTTErrorCode:
+        """Queue a PUBLISH. A large payload is queued after its header, instead of being copied."""
+        is_large = len(payload) >= LARGE_PACKET_BYTES and qos and self._protocol == paho.MQTTv5
+        if not is_large or self._thread is None or self._sock is None:
+            return super()._send_publish(mid, topic, payload, qos, retain, dup, info, properties)
+        keep_freed_buffers()
+        fields = len(topic).to_bytes(2) + topic + mid.to_bytes(2)
+        fields += b"\0" if properties is None else properties.pack()  # type: ignore[no-untyped-call]
+        header = bytearray([paho.PUBLISH | dup << 3 | qos << 1 | retain])
+        self._pack_remaining_length(header, len(fields) + len(payload))
+        parts = (header + fields, payload)
+        return self._enqueue(
+            *(_out_packet(paho.PUBLISH, memoryview(part), mid, qos, info) for part in parts)
+        )
 
     def _packet_write(self) -> MQTTErrorCode:
         """Write the queued packets, joining the small ones at the front into one write."""
