@@ -14,7 +14,7 @@ from roost.chassis.transfer.blobs import (
     clear_blob_messages,
     manifest_message,
 )
-from roost.chassis.transfer.fetcher import CHUNK_GROUP, GROUPS_AHEAD, RetainedFetcher, publish_all
+from roost.chassis.transfer.fetcher import MAX_CHUNKS_AHEAD, RetainedFetcher, publish_all
 from roost.wire.blob import (
     BLOB_CHUNK,
     BLOB_MANIFEST,
@@ -107,4 +107,4 @@ def test_a_reader_takes_a_few_exact_topics_at_a_time(
     assert (tmp_path / "copy").read_bytes() == file.read_bytes()
     assert not [topic for topic in asked if "+" in topic or "#" in topic]
     assert len(asked) == CHUNKS
-    assert most <= CHUNK_GROUP * GROUPS_AHEAD == 16
+    assert most <= MAX_CHUNKS_AHEAD == 16

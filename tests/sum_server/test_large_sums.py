@@ -78,7 +78,9 @@ def fetcher() -> Mock:
     """Return a fetcher whose downloads succeed."""
     fetcher = Mock()
     fetcher.until.return_value = fetcher
-    fetcher.fetch_blob.side_effect = lambda _manifest, _timeout_s, path: path.write_bytes(CONTENT)
+    fetcher.fetch_blob.side_effect = lambda _manifest, _timeout_s, path, **_: path.write_bytes(
+        CONTENT
+    )
     return fetcher
 
 
@@ -117,7 +119,7 @@ def test_cancelling_does_not_wait_for_queued_downloads(
     """A sum can close while many slow devices are still sending (SUM-055)."""
     is_cancelled, finished = threading.Event(), threading.Semaphore(0)
 
-    def stall(*_args: object) -> None:
+    def stall(*_args: object, **_options: object) -> None:
         is_cancelled.wait(2 * DEADLINE_S)
         raise FetchTimeoutError("cancelled")
 

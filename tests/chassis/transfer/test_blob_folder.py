@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.testing import MemoryBroker, MemoryTransport
-from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
+from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest, manifest_message
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, Manifest
@@ -130,3 +130,20 @@ def test_a_file_that_a_program_may_still_write_is_copied(
     with source.open("r+b") as kept_open:
         kept_open.write(b"altered")
     assert into.read_bytes() == content
+
+
+def test_the_cached_input_is_deleted_before_the_next_download(tmp_path: Path) -> None:
+    """A device then needs space for one input, not two (BLOB-017)."""
+    session = MemoryBroker().session()
+    session.start()
+    fetcher, cache, cached = RetainedFetcher(session), tmp_path / "cache", []
+    fetcher.last = BlobFolder(cache)
+    for name in ("first", "second"):
+        file, manifest = blob(tmp_path, 1000)
+        announcement = manifest_message("model", manifest, retain=True)
+        publish_all(session, [*blob_messages(manifest, file), announcement], 1)
+        fetcher.fetch_payload(
+            "model", 1, tmp_path / name, progress=lambda *_: cached.extend(cache.iterdir())
+        )
+    assert cached == []
+    assert [entry.read_bytes() for entry in cache.iterdir()] == [file.read_bytes()]

@@ -22,7 +22,7 @@ from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.pacing import HORIZON_S, MAX_WINDOW_BYTES, MIN_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import MAX_IN_FLIGHT, MAX_QUEUED_PER_READER, BlobServer
-from roost.wire.blob import BLOB_REQUEST, MAX_PIECE_BYTES, BlobRequest, Manifest
+from roost.wire.blob import BLOB_REQUEST, MAX_RANGE_BYTES, BlobRequest, Manifest
 from roost.wire.refusal import RejectedError
 
 WAIT_S = 20.0
@@ -128,7 +128,7 @@ def test_a_flooding_reader_neither_fills_memory_nor_starves_others(file: Path) -
     def request(reader: str, payload: bytes) -> None:
         session.deliver(Publish(BLOB_REQUEST.format(reader=reader, owner="o"), payload))
 
-    for change in ({"offset": 1000}, {"offset": -1}, {"length": MAX_PIECE_BYTES + 1},
+    for change in ({"offset": 1000}, {"offset": -1}, {"length": MAX_RANGE_BYTES + 1},
                    {"length": 0}, {"stream": "#"}, {"digest": "f" * 64}):  # fmt: skip
         request("invalid", valid.model_copy(update=change).encode())
     request("invalid", b"\xff")

@@ -201,7 +201,7 @@ def test_who_fetched_the_same_side_by_side_leaves_no_subscription(
     opened = [each._open(["model", "chunk"]) for each in tasks]
     tasks[first]._close(opened[first])
     memory.route(Publish("model", b"1"))
-    assert opened[1 - first]["model"].get_nowait().payload == b"1"
+    assert opened[1 - first].take("model", 0).payload == b"1"
     tasks[1 - first]._close(opened[1 - first])
     assert session._filters == {}
 

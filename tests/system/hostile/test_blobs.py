@@ -15,7 +15,7 @@ from roost.chassis.errors import CorruptBlobError, FetchTimeoutError
 from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.chassis.transfer import fetcher
 from roost.chassis.transfer.blobs import blob_messages, build_manifest, manifest_message
-from roost.chassis.transfer.fetcher import CHUNK_GROUP, GROUPS_AHEAD, RetainedFetcher, publish_all
+from roost.chassis.transfer.fetcher import MAX_CHUNKS_AHEAD, RetainedFetcher, publish_all
 from roost.chassis.transfer.transport import MqttTransport
 from roost.images.registry import Registry
 from roost.images.registry_options import RegistryOptions
@@ -272,10 +272,10 @@ def test_a_blob_that_drips_is_given_up(monkeypatch: pytest.MonkeyPatch, tmp_path
     broker._sessions.append(session)
     session.start()
     path = tmp_path / "blob"
-    path.write_bytes(bytes(CHUNK_BYTES * CHUNK_GROUP * (GROUPS_AHEAD + 2)))
+    path.write_bytes(bytes(CHUNK_BYTES * (MAX_CHUNKS_AHEAD + 8)))
     manifest = build_manifest("owner", path)
     # Only what is asked for after hours is missing: it would be waited for.
-    messages = list(blob_messages(manifest, path))[: CHUNK_GROUP * GROUPS_AHEAD]
+    messages = list(blob_messages(manifest, path))[:MAX_CHUNKS_AHEAD]
     publish_all(session, messages, 1)
     monkeypatch.setattr(fetcher.time, "monotonic", lambda: session.clock)
     with pytest.raises(FetchTimeoutError, match="slower than 1024 bytes/s"):

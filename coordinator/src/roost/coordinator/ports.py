@@ -26,6 +26,13 @@ class RetainedContentFetcher(Protocol):
         """Write a topic's retained content, whether inline or a blob, to a file."""
 
     def fetch_blob(
-        self, manifest: Manifest, timeout_s: float, into: Path, *, late_s: float, link: bool
+        self,
+        manifest: Manifest,
+        timeout_s: float,
+        into: Path,
+        *,
+        late_s: float,
+        link: bool,
+        will_sync: bool,
     ) -> None:
         """Write a blob's verified bytes to a file."""

@@ -120,6 +120,7 @@ class EffectHandlers:
             if strategy is not None and strategy.state:
                 resumed = bool(self._models.states.existing_paths(base, strategy))
             name = effect.round_id
+            self._spool.cold_files.make_room(self._models.path(base).stat().st_size)
             result = self._models.aggregate(base, paths, weights, name, strategy, metrics, late)
         except RejectedError as error:
             detail = error.detail
@@ -137,6 +138,7 @@ class EffectHandlers:
             named = isinstance(error, StrategyError | FileLostError)
             detail = str(error) if named else f"{type(error).__name__}: {error}"
             return [AggregationFailed(self._clock(), effect.round_id, AVERAGE_FAILED, detail)]
+        self._spool.cold_files.add([*paths, self._models.path(base)])
         unchanged = tuple(effect.updates[index].spool for index in result.unchanged)
         fields = (result.digest, resumed, result.non_trainable, unchanged)
         return [AggregationSucceeded(self._clock(), effect.round_id, *fields)]

@@ -12,6 +12,7 @@ from typing import Final, Self
 
 import numpy as np
 from roost.chassis.files import map_readonly
+from roost.chassis.writeback import Writeback
 from roost.coordinator.adapters.sparse_blocks import SparseBlockReader
 from roost.coordinator.core.weighted_average import Floats
 from roost.protocol.round.floats import max_finite, max_magnitude, round_to, to_floats
@@ -262,6 +263,7 @@ class TensorWriter:
         self.entries, self._what = layout.entries, what
         self._file = path.open("wb")
         self._file.write(header)
+        self._writeback = Writeback(self._file)
 
     def __enter__(self) -> Self:
         """Return the writer, whose file is already open."""
@@ -297,4 +299,4 @@ class TensorWriter:
         """Write a tensor's next encoded block, which begins at element `start`."""
         if start == 0:
             self._file.seek(self.entries[tensor].start)
-        self._file.write(data)
+        self._writeback.write(data)

@@ -112,9 +112,12 @@ class UpdateDownloader:
             into.unlink(missing_ok=True)
 
     def _fetch_blob(self, effect: FetchUpdate | FetchTotal, into: Path) -> None:
+        self._spool.cold_files.make_room(effect.manifest.size)
         fetcher = self._fetcher.until(lambda: effect.round_id in self._closed_rounds)
         timeout_s = self._timeout_s * (_STALL_FACTOR if effect.manifest.on_demand else 1)
-        fetcher.fetch_blob(effect.manifest, timeout_s, into, late_s=self._timeout_s, link=True)
+        fetcher.fetch_blob(
+            effect.manifest, timeout_s, into, late_s=self._timeout_s, link=True, will_sync=True
+        )
 
     def cancel_fetches(self, effect: CancelFetches) -> Iterable[Any]:
         """Make the downloads of a round's updates end as unavailable."""

@@ -23,6 +23,7 @@ from typing import Final
 
 from roost.chassis.files import PendingSyncs, map_readonly, open_atomic
 from roost.chassis.objects.durable_files import LOCAL_FILES, DurableFiles
+from roost.coordinator.adapters.page_cache import ColdFiles
 from roost.coordinator.adapters.tensor_files import file_layout
 from roost.coordinator.core.participants import ReceivedUpdate
 from roost.coordinator.core.secure_aggregation import SecureSum
@@ -96,6 +97,7 @@ class UpdateSpool:
 
     Attributes:
         unsynced: The files written since the last commit.
+        cold_files: The updates and models that have been aggregated.
     """
 
     def __init__(
@@ -116,6 +118,7 @@ class UpdateSpool:
         self._folder, self._nonce, self._clock, self._files = folder, nonce, clock, files
         self._working = folder / _WORKING
         self.unsynced = PendingSyncs(folder)
+        self.cold_files = ColdFiles()
         self._folders = threading.Lock()
         reset_directory(self._working)
         files.watch(self._working)

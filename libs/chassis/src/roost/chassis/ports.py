@@ -6,6 +6,7 @@ from typing import Final, Protocol, TypeAlias
 
 from roost.chassis.effects import Publish
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.transfer.pacing import LinkRate
 
 SUBSCRIBE_TIMEOUT_S: Final = 10.0
 """How long a service waits for the broker to acknowledge a subscription."""
@@ -41,6 +42,8 @@ class SessionPort(Protocol):
     client_id: str
     max_packet_bytes: int | None
     generation: int
+    uplink: LinkRate
+    downlink: LinkRate
 
     def start(self) -> None:
         """Open the connection, and keep it open until ``stop``."""

@@ -24,6 +24,8 @@ MAX_CHUNKS: Final = 10_000_000
 MANIFEST_CONTENT_TYPE: Final = "application/vnd.roost.manifest+json"
 BLAKE3_ONLY_VERSION: Final = 2
 MAX_PIECE_BYTES: Final = 1_048_576
+MAX_RANGE_BYTES: Final = 2 * MAX_PIECE_BYTES
+"""The most bytes that one request may ask for."""
 PIECE_HEADER: Final = Struct("!Q")
 """The start of a piece's payload: the offset in the blob of the bytes that follow."""
 TRANSFER_EXPIRY_S: Final = 30
@@ -108,7 +110,7 @@ class BlobRequest(Message):
     digest: Sha256 = Field(description="the manifest's `sha256` if present, otherwise its `blake3`")
     stream: str = Field(pattern=f"^{_STREAM}$", description="unique id of the reader's download")
     offset: int = Field(ge=0, le=MAX_BLOB_BYTES, description="first byte, counted from 0")
-    length: int = Field(ge=1, le=MAX_PIECE_BYTES, description="number of bytes")
+    length: int = Field(ge=1, le=MAX_RANGE_BYTES, description="number of bytes")
 
 
 Base64 = Annotated[str, StringConstraints(pattern=r"^[A-Za-z0-9+/]*={0,2}$", max_length=131_072)]

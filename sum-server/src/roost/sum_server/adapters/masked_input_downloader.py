@@ -57,7 +57,7 @@ class MaskedInputDownloader:
         try:
             # A proplet writes the masked input itself, so no program can change a linked file.
             if not self._blobs.link(effect.manifest, path):
-                fetcher.fetch_blob(effect.manifest, _STALL_TIMEOUT_S, path)
+                fetcher.fetch_blob(effect.manifest, _STALL_TIMEOUT_S, path, will_sync=True)
             part = self._files.read(path)
         except (ChassisError, OSError, RejectedError) as error:
             self._interrupted.append(effect)

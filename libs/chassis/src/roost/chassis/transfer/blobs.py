@@ -123,11 +123,17 @@ class BlobFolder:
 
     def keep_only(self, manifest: Manifest, file: Path) -> None:
         """Hard-link a blob's file into the shared folder, and remove all other blobs from it."""
-        if self._folder is None or not self.put(manifest, file):
+        if self.put(manifest, file):
+            self.remove_others(manifest)
+
+    def remove_others(self, manifest: Manifest) -> None:
+        """Remove all blobs but one from the shared folder."""
+        if self._folder is None:
             return
-        for entry in self._folder.iterdir():
-            if entry.name != _name(manifest):
-                entry.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):
+            for entry in self._folder.iterdir():
+                if entry.name != _name(manifest):
+                    entry.unlink(missing_ok=True)
 
     def link(self, manifest: Manifest, into: Path, *, trusted_only: bool = False) -> bool:
         """Hard-link a blob from the shared folder to ``into``, if intact. Do not write to it.

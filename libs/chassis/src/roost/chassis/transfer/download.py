@@ -7,13 +7,18 @@ from typing import BinaryIO, TypeAlias
 from roost.chassis.errors import CorruptBlobError
 from roost.chassis.ports import Progress
 from roost.chassis.transfer.hashing import BlobVerifier, read_blocks
+from roost.chassis.writeback import Writeback
 from roost.wire.blob import Manifest
 
 Pieces: TypeAlias = Generator[memoryview, None, None]
 
 
 def write_verified(
-    manifest: Manifest, file: BinaryIO, source: Callable[[int], Pieces], progress: Progress | None
+    manifest: Manifest,
+    file: BinaryIO,
+    source: Callable[[int], Pieces],
+    progress: Progress | None,
+    will_sync: bool = False,
 ) -> None:
     """Complete a file that holds the first bytes of a blob, or none of them.
 
@@ -25,10 +30,12 @@ def write_verified(
         file: The file, open for reading and writing at position 0.
         source: Yields the blob's bytes from an offset.
         progress: Called with the bytes so far and the total.
+        will_sync: Whether the caller will sync the file, so that it is written to disk early.
 
     Raises:
         CorruptBlobError: If the content does not match the manifest.
     """
+    write = Writeback(file).write if will_sync else file.write
     while True:
         verifier = BlobVerifier(manifest)
         for block in read_blocks(file):
@@ -38,7 +45,7 @@ def write_verified(
             with closing(source(resumed_at)) as pieces:
                 for piece in pieces:
                     verifier.update(piece)
-                    file.write(piece)
+                    write(piece)
                     if progress is not None:
                         progress(verifier.size, manifest.size)
         if verifier.matches():

@@ -11,31 +11,31 @@ from collections.abc import Callable, Iterable, Sequence
 from copy import copy
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final, TypeAlias
+from typing import BinaryIO, Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, BrokerUnavailableError, FetchTimeoutError
+from roost.chassis.mqtt.incoming import FILTERS_PER_PACKET
 from roost.chassis.ports import AckToken, Handler, Progress, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.deadline import ProgressDeadline
 from roost.chassis.transfer.download import Pieces, corrupt_blob_error, write_verified
+from roost.chassis.transfer.inbox import Inbox
 from roost.chassis.transfer.pacing import Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.requester import PieceRequester
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.refusal import MALFORMED, RejectedError
 
-CHUNK_GROUP: Final = 4
-GROUPS_AHEAD: Final = 4
+MAX_CHUNKS_AHEAD: Final = 16
+_GROUP_WAIT_S: Final = 0.05
+"""How long to wait for a whole group of chunks, which saves a thread switch for each."""
 FALLBACK_S: Final = 1.0
 """How long to wait for a retained chunk before requesting the rest from an owner that answers."""
 SEND_WINDOW: Final = 16
 CANCEL_POLL_S: Final = 0.5
 """The interval at which a cancellable fetch checks for cancellation."""
-
-Inbox: TypeAlias = "queue.Queue[ReceivedMessage]"
-Inboxes: TypeAlias = dict[str, Inbox]
 
 
 class RetainedFetcher:
@@ -83,41 +83,33 @@ class RetainedFetcher:
         other.over = over
         return other
 
-    def _next(self, inbox: Inbox, timeout_s: float) -> ReceivedMessage:
-        """Wait for the next message in the queue of a topic that is being fetched.
-
-        Raises:
-            queue.Empty: If the wait times out or the fetch is cancelled.
-        """
+    def _next(self, inbox: Inbox, topic: str, timeout_s: float) -> ReceivedMessage | None:
+        """Wait for a topic's message. Return None on timeout or if the fetch is cancelled."""
         deadline = time.monotonic() + timeout_s
         while True:
             remaining_s = max(0.0, deadline - time.monotonic())
-            try:
-                return inbox.get(
-                    timeout=remaining_s if self.over is None else min(remaining_s, CANCEL_POLL_S)
-                )
-            except queue.Empty:
-                if remaining_s <= CANCEL_POLL_S or self.over is None or self.over():
-                    raise
+            step_s = remaining_s if self.over is None else min(remaining_s, CANCEL_POLL_S)
+            message = inbox.take(topic, step_s)
+            if message or remaining_s <= CANCEL_POLL_S or self.over is None or self.over():
+                return message
 
-    def _open(self, topics: Sequence[str]) -> Inboxes:
-        """Subscribe to topics with one SUBSCRIBE packet, and return a message queue for each."""
-        # Each inbox holds one message, so flooding a chunk's topic cannot exhaust memory.
-        inboxes: Inboxes = {topic: queue.Queue(maxsize=1) for topic in topics}
+    def _open(self, topics: Sequence[str]) -> Inbox:
+        """Subscribe to topics, and return the inbox that receives their messages."""
+        inbox = Inbox(topics)
         with self._subscribing:
             with self._lock:
-                for topic, inbox in inboxes.items():
+                for topic in inbox.topics:
                     self._inboxes.setdefault(topic, []).append(inbox)
             # Subscribe even if already subscribed, so the broker resends the retained message.
-            self._session.subscribe(topics, self._take)
-        return inboxes
+            self._session.subscribe(inbox.topics, self._take)
+        return inbox
 
-    def _close(self, inboxes: Inboxes) -> None:
+    def _close(self, inbox: Inbox) -> None:
         with self._subscribing:
             with self._lock:
-                for topic, inbox in inboxes.items():
+                for topic in inbox.topics:
                     self._inboxes[topic].remove(inbox)
-                unused = [topic for topic in inboxes if not self._inboxes[topic]]
+                unused = [topic for topic in inbox.topics if not self._inboxes[topic]]
                 for topic in unused:
                     del self._inboxes[topic]
             if unused:
@@ -126,10 +118,8 @@ class RetainedFetcher:
     def _deliver(self, received: ReceivedMessage, token: AckToken) -> None:
         self._session.ack(token)
         with self._lock:
-            inboxes = list(self._inboxes.get(received.topic, ()))
-        for inbox in inboxes:
-            with contextlib.suppress(queue.Full):
-                inbox.put_nowait(received)
+            for inbox in self._inboxes.get(received.topic, ()):
+                inbox.put(received)
 
     def fetch_topic(self, topic: str, timeout_s: float) -> ReceivedMessage:
         """Return the topic's retained message, or the first one published before the timeout.
@@ -137,28 +127,24 @@ class RetainedFetcher:
         Raises:
             FetchTimeoutError: If no message arrives in time.
         """
-        inboxes = self._open([topic])
+        inbox = self._open([topic])
         try:
-            return self._next(inboxes[topic], timeout_s)
-        except queue.Empty:
+            message = self._next(inbox, topic, timeout_s)
+        finally:
+            self._close(inbox)
+        if message is None:
             raise FetchTimeoutError(
                 f"timed out after {timeout_s:.1f} s waiting for a message on {topic}"
-            ) from None
-        finally:
-            self._close(inboxes)
+            )
+        return message
 
     def retained_topics(self, topics: Sequence[str], timeout_s: float) -> set[str]:
         """Return the topics for which the broker delivers a message before the timeout."""
-        deadline, present = time.monotonic() + timeout_s, set()
-        inboxes = self._open(topics)
+        inbox = self._open(topics)
         try:
-            for topic, inbox in inboxes.items():
-                with contextlib.suppress(queue.Empty):
-                    inbox.get(timeout=max(0.0, deadline - time.monotonic()))
-                    present.add(topic)
+            return inbox.wait_for_all(timeout_s)
         finally:
-            self._close(inboxes)
-        return present
+            self._close(inbox)
 
     def fetch_manifest(self, owner: str, sha256: str, timeout_s: float) -> Manifest:
         """Return the manifest of a blob that is pinned by SHA-256, and so is verified with it.
@@ -197,6 +183,7 @@ class RetainedFetcher:
         received = self.fetch_topic(topic, timeout_s)
         if received.content_type == MANIFEST_CONTENT_TYPE:
             manifest = Manifest.decode(received.payload)
+            self.last.remove_others(manifest)  # The download can then use their space.
             self.fetch_blob(
                 manifest, timeout_s, into, progress=progress, link=link, offline_s=offline_s
             )
@@ -215,6 +202,7 @@ class RetainedFetcher:
         progress: Progress | None = None,
         link: bool = False,
         offline_s: float | None = None,
+        will_sync: bool = False,
     ) -> None:
         """Fetch a blob, resuming an interrupted download, verify it, and write the file atomically.
 
@@ -230,6 +218,7 @@ class RetainedFetcher:
             link: Whether ``into`` may be a hard link to a service's trusted file. Nothing may write
                 to it then, so do not give a task write access to it.
             offline_s: How long to wait for a lost connection, or None for ``timeout_s``.
+            will_sync: Whether the caller will sync the file, so that it is written to disk early.
 
         Raises:
             FetchTimeoutError: If the download stalls or is cancelled.
@@ -243,7 +232,7 @@ class RetainedFetcher:
         ):
             return
         with self.partials.open(manifest, into) as file:
-            self._copy(manifest, file, timeout_s, late_s, offline_s, progress)
+            self._copy(manifest, file, timeout_s, late_s, offline_s, progress, will_sync)
 
     def fetch_bytes(
         self, manifest: Manifest, timeout_s: float, *, late_s: float = math.inf
@@ -273,12 +262,13 @@ class RetainedFetcher:
         late_s: float,
         offline_s: float | None,
         progress: Progress | None,
+        will_sync: bool = False,
     ) -> None:
         if self._folder.copy(manifest, file) or self.last.copy(manifest, file):
             return
         offline_s = timeout_s if offline_s is None else offline_s
         source = partial(self._download, manifest, timeout_s, late_s, offline_s)
-        write_verified(manifest, file, source, progress)
+        write_verified(manifest, file, source, progress, will_sync)
 
     def _download(
         self, manifest: Manifest, timeout_s: float, late_s: float, offline_s: float, offset: int
@@ -316,18 +306,21 @@ class RetainedFetcher:
         self, manifest: Manifest, offset: int, deadline: ProgressDeadline, late_s: float
     ) -> Pieces:
         """Yield a blob's retained chunks from an offset, subscribing as far ahead as fits."""
-        window = Window(time.monotonic())
+        window = Window(time.monotonic(), self._session.downlink)
         subscribed = offset // manifest.chunk_bytes
-        opened: deque[Inboxes] = deque()
+        opened: deque[Inbox] = deque()
         try:
             while offset < manifest.size:
                 room = max(1, window.size(time.monotonic()) // manifest.chunk_bytes)
-                end = min(manifest.chunks, offset // manifest.chunk_bytes + room)
-                while len(opened) < GROUPS_AHEAD and subscribed < end:
-                    group = range(subscribed, min(subscribed + CHUNK_GROUP, end))
+                first = offset // manifest.chunk_bytes
+                end = min(manifest.chunks, first + min(room, MAX_CHUNKS_AHEAD))
+                while subscribed < end:
+                    group = range(subscribed, min(subscribed + FILTERS_PER_PACKET, end))
                     opened.append(self._open([_chunk_topic(manifest, n) for n in group]))
                     subscribed = group.stop
-                for topic, inbox in opened[0].items():
+                inbox = opened[0]
+                inbox.wait_for_all(min(_GROUP_WAIT_S, deadline.timeout_s))
+                for topic in inbox.topics:
                     began = time.monotonic()
                     chunk = self._take_chunk(inbox, topic, deadline)
                     late_s -= 0.0 if chunk.retain else time.monotonic() - began
@@ -343,8 +336,8 @@ class RetainedFetcher:
                     yield unread
                 self._close(opened.popleft())
         finally:
-            for inboxes in opened:
-                self._close(inboxes)
+            for inbox in opened:
+                self._close(inbox)
 
     def _take_chunk(self, inbox: Inbox, topic: str, deadline: ProgressDeadline) -> ReceivedMessage:
         step_s = max(deadline.timeout_s, CANCEL_POLL_S)  # The wait while offline may be unlimited.
@@ -352,13 +345,12 @@ class RetainedFetcher:
             deadline.check_cancelled(topic)
             connection = (self._session.generation, self._session.connected)
             remaining_s = deadline.remaining_s()
-            try:
-                return self._next(inbox, min(remaining_s, step_s))
-            except queue.Empty:
-                deadline.check_cancelled(topic)
-                is_same = connection == (self._session.generation, self._session.connected)
-                if is_same and remaining_s <= step_s:
-                    raise deadline.error(topic) from None
+            if chunk := self._next(inbox, topic, min(remaining_s, step_s)):
+                return chunk
+            deadline.check_cancelled(topic)
+            is_same = connection == (self._session.generation, self._session.connected)
+            if is_same and remaining_s <= step_s:
+                raise deadline.error(topic)
 
 
 def _chunk_topic(manifest: Manifest, n: int) -> str:
@@ -406,7 +398,7 @@ def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: fl
     """
     _require_connection(session, timeout_s)
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-    window = Window(time.monotonic())
+    window = Window(time.monotonic(), session.uplink)
     in_flight: deque[int] = deque()  # The payload sizes.
     for message in messages:
         size = len(message.payload)
@@ -417,8 +409,9 @@ def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: fl
             window.record(in_flight.popleft(), time.monotonic())
         session.publish(message, answers.put)
         in_flight.append(size)
-    for _ in in_flight:
+    for size in in_flight:
         _await_ack(answers, timeout_s)
+        window.record(size, time.monotonic())
 
 
 def _await_ack(answers: "queue.SimpleQueue[str | None]", timeout_s: float) -> None:

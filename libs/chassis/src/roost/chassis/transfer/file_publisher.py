@@ -24,7 +24,7 @@ from roost.chassis.transfer.blobs import (
 )
 from roost.chassis.transfer.server import BlobServer
 from roost.chassis.transfer.transport import Transport
-from roost.wire.blob import BLOB_CHUNK, Manifest, inline_limit
+from roost.wire.blob import BLOB_CHUNK, INLINE_LIMIT, Manifest, chunk_size, inline_limit
 from roost.wire.refusal import RejectedError
 
 SEND_TIMEOUT_S: Final = 30.0
@@ -97,8 +97,7 @@ class FilePublisher:
             return
         server = self.server if on_demand and size > self.on_demand_above else None
         if server is None:
-            chunk_bytes = self.folder.chunk_size(max_packet_bytes)
-            manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
+            manifest = self._build_retained(owner, source, max_packet_bytes)
             check(blob_topics(manifest))
         else:
             manifest = _find_served(source, listed) or build_manifest(
@@ -118,6 +117,22 @@ class FilePublisher:
             steps.reverse()
         for messages in steps:
             self.transport.send(messages, SEND_TIMEOUT_S)
+
+    def _build_retained(self, owner: str, source: Path, max_packet_bytes: int | None) -> Manifest:
+        """Return the manifest for a file's retained chunks, which are larger on a fast link.
+
+        A blob that is already published keeps its chunk size, since readers may have its manifest.
+        """
+        chunk_bytes = self.folder.chunk_size(max_packet_bytes)
+        # A broker that announces no limit may still drop large messages.
+        if max_packet_bytes is not None and self.transport.has_fast_uplink:
+            chunk_bytes = chunk_size(max_packet_bytes, INLINE_LIMIT)
+        manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
+        limit = inline_limit(max_packet_bytes)
+        for blob in chain.from_iterable(map(read_blob_list, self.lists())):
+            if blob.name == manifest.name and blob.retained and blob.chunk_bytes <= limit:
+                return blob
+        return manifest
 
     def resume(self, progress_for: Callable[[Path], Progress | None] = lambda _list: None) -> None:
         """Serve the on-demand blobs of all lists again, as is necessary after a restart.

@@ -18,7 +18,7 @@ from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,
-    MAX_PIECE_BYTES,
+    MAX_RANGE_BYTES,
     PIECE_HEADER,
     TRANSFER_EXPIRY_S,
     BlobRequest,
@@ -90,7 +90,7 @@ class PieceRequester:
             roost.chassis.errors.FetchTimeoutError: If the download stalls or is cancelled.
             BrokerRejectedError: If the broker does not allow this reader to send requests.
         """
-        window = Window(time.monotonic())
+        window = Window(time.monotonic(), self._session.downlink)
         with self._subscription():
             while self.offset < self._manifest.size:
                 piece = self._await_piece(window, deadline)
@@ -149,7 +149,7 @@ class PieceRequester:
         self._requested = max(self._requested, self.offset)
         window_bytes = window.size(time.monotonic())
         length = max(_MIN_PIECE_BYTES, window_bytes // _PIECES_PER_WINDOW)
-        length = MAX_PIECE_BYTES if window.is_local else length
+        length = MAX_RANGE_BYTES if window.is_local else length
         last_start = min(self._manifest.size - 1, self.offset + window_bytes - length)
         while self._requested <= last_start:
             self._requested = self._request(self._requested, length)

@@ -5,8 +5,9 @@ import time
 from collections import deque
 from dataclasses import dataclass, replace
 from functools import partial
+from io import FileIO
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
@@ -232,9 +233,11 @@ def _request_filter(owner: str) -> str:
 
 def _read_piece(path: Path, offset: int, length: int) -> bytes:
     """Return the payload of a piece: its offset, then that part of the file."""
-    with path.open("rb", buffering=0) as file:
+    payload = bytearray(PIECE_HEADER.size + length)
+    PIECE_HEADER.pack_into(payload, 0, offset)
+    with FileIO(path) as file:
         file.seek(offset)
-        data = file.read(length)
-    if len(data) != length:
+        count = file.readinto(memoryview(payload)[PIECE_HEADER.size :])
+    if count != length:
         raise OSError(f"{path} is shorter than its manifest states")
-    return PIECE_HEADER.pack(offset) + data
+    return cast("bytes", payload)  # Nothing changes it, and converting would copy it.
