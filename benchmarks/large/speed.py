@@ -5,7 +5,7 @@ import shutil
 import statistics
 from dataclasses import dataclass
 from functools import partial
-from itertools import pairwise
+from itertools import count, pairwise
 from pathlib import Path
 
 import numpy as np
@@ -29,11 +29,12 @@ METHOD = (
     "SuperLink and SuperNodes. The paho loop uses Roost's broker, a process per device, QoS 1 "
     "chunks, a float64 mean and one fsync. It omits hashes, validation, resumption, the sandbox "
     "and crash recovery, and holds whole models in memory. The 1M-parameter rows use the guest "
-    "and the transfer floor of the `rounds` section. CPU seconds are per round, summed over "
-    "the devices."
+    "and the transfer floor of the `rounds` section; rounds, floor and guests alternate in five "
+    "turns. CPU seconds are per round, summed over the devices."
 )
 DEVICES, ROUNDS, FLOWER_ROUNDS = 2, 6, 3
 OF_FLOWER, OF_LOOP, SMALL_OF_FLOOR = 0.2, 1.5, 2
+SMALL_TURNS, SMALL_RUNS = 5, 5
 SMALL_LAYERS = (784, 1000, 200, 10)
 _SAMPLE_S = 0.1
 
@@ -136,12 +137,14 @@ def small_rounds(devices: int, folder: Path) -> list[Row]:
         session.start()
         try:
             image = small.prepare(session, folder, names, model)
-            rounds = [small.one_round(session, n, names, image) for n in range(small.ROUNDS + 1)]
+            versions, rounds, floors, alone = count(), [], [], []
+            run = partial(small.one_round, session, names=names, image=image)
+            for _ in range(SMALL_TURNS):  # The first run of each turn has cold caches.
+                rounds += [run(next(versions)) for _ in range(SMALL_RUNS + 1)][1:]
+                floors.append(run_floor(server.port, devices, model, folder))
+                alone += [small.run_alone(folder, names, model) for _ in range(SMALL_RUNS + 1)][1:]
         finally:
             session.stop()
-        floor = run_floor(server.port, devices, model, folder)
-    # The first runs have cold caches.
-    seconds = statistics.median(rounds[1:])
-    guests = statistics.median([small.run_alone(folder, names, model) for _ in range(6)][1:])
+    seconds, floor, guests = map(statistics.median, (rounds, floors, alone))
     name = f"{devices} × 1M parameters, overhead beyond {guests:.2f} s of guests"
     return [row(name, seconds - guests, "s", ("transfer floor", floor), max_ratio=SMALL_OF_FLOOR)]
