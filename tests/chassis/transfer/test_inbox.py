@@ -1,8 +1,15 @@
 """The mailbox for retained messages that are fetched together."""
 
 import threading
+import time
+from pathlib import Path
 
+import pytest
+from roost.chassis.errors import FetchTimeoutError
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.testing import MemoryBroker
+from roost.chassis.transfer.blobs import blob_messages, build_manifest
+from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.inbox import Inbox
 
 NEVER_S = 3600
@@ -32,3 +39,24 @@ def test_a_reader_wakes_when_it_has_what_it_waits_for() -> None:
     assert inbox.take("a", NEVER_S) is not None
     threading.Thread(target=put_once_waiting, args="b", daemon=True).start()
     assert inbox.wait_for_all(NEVER_S) == {"a", "b"}
+
+
+def test_waiting_for_a_group_of_live_chunks_counts_as_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An owner could otherwise drip each group within that wait, without limit (BLOB-014)."""
+    session, source, now = MemoryBroker().session(), tmp_path / "source", [0.0]
+    session.start()
+    source.write_bytes(bytes(64 * 1024))
+    manifest = build_manifest("owner", source, chunk_bytes=1024)
+    chunks = {message.topic: message for message in blob_messages(manifest, source)}
+
+    def drip(inbox: Inbox, timeout_s: float) -> None:
+        now[0] += timeout_s
+        for topic in inbox.topics:
+            session.publish(chunks[topic])
+
+    monkeypatch.setattr(time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(Inbox, "wait_for_all", drip)
+    with pytest.raises(FetchTimeoutError, match="published late"):
+        RetainedFetcher(session).fetch_bytes(manifest, 60, late_s=0.2)

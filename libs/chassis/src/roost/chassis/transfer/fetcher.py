@@ -318,12 +318,15 @@ class RetainedFetcher:
                     group = range(subscribed, min(subscribed + FILTERS_PER_PACKET, end))
                     opened.append(self._open([_chunk_topic(manifest, n) for n in group]))
                     subscribed = group.stop
-                inbox = opened[0]
+                inbox, began = opened[0], time.monotonic()
                 inbox.wait_for_all(min(_GROUP_WAIT_S, deadline.timeout_s))
+                group_wait_s = time.monotonic() - began
                 for topic in inbox.topics:
                     began = time.monotonic()
                     chunk = self._take_chunk(inbox, topic, deadline)
-                    late_s -= 0.0 if chunk.retain else time.monotonic() - began
+                    if not chunk.retain:
+                        late_s -= group_wait_s + time.monotonic() - began
+                        group_wait_s = 0.0
                     if late_s < 0:
                         raise FetchTimeoutError(
                             "timed out waiting for chunks that were published late, such as "
