@@ -146,3 +146,15 @@ def test_chunks_shrink_with_the_brokers_limit(source: Path, tmp_path: Path) -> N
     transport.limit = 131_072
     publisher.send(source, "to", "p1", listed, 60)
     assert [blob.chunk_bytes for blob in read_blob_list(listed)] == [INLINE_LIMIT, 65_536]
+
+
+def test_a_large_chunk_does_not_make_a_slow_link_look_faster() -> None:
+    """Each chunk takes 25 s, although it is recorded at one instant."""
+    link = LinkRate()
+    window = Window(0, link)
+    for now in (25, 50):
+        window.record(INLINE_LIMIT, now)
+        assert link.initial_window(now) == INITIAL_WINDOW_BYTES
+    for now in range(51, 55):
+        window.record(INLINE_LIMIT, now)
+    assert link.initial_window(54) == INLINE_LIMIT // 2

@@ -59,6 +59,7 @@ class Window:
         self._started_at, self._link = now, link or LinkRate()
         self._initial_bytes = self._link.initial_window(now)
         self._recent_bytes = 0
+        self._recent_since = now  # When the link began to carry the recent bytes.
         self._arrivals: deque[tuple[float, int]] = deque()
 
     def record(self, size: int, now: float) -> None:
@@ -66,13 +67,14 @@ class Window:
         self._arrivals.append((now, size))
         self._recent_bytes += size
         self._expire(now)
-        elapsed_s = min(now - self._started_at, HORIZON_S)
-        if elapsed_s == HORIZON_S or (elapsed_s > 0 and self._recent_bytes >= _SAMPLE_BYTES):
+        elapsed_s = now - self._recent_since
+        if elapsed_s >= HORIZON_S or (elapsed_s > 0 and self._recent_bytes >= _SAMPLE_BYTES):
             self._link.record(self._recent_bytes / elapsed_s, now)
 
     def _expire(self, now: float) -> None:
         while self._arrivals and self._arrivals[0][0] < now - HORIZON_S:
-            self._recent_bytes -= self._arrivals.popleft()[1]
+            self._recent_since, size = self._arrivals.popleft()
+            self._recent_bytes -= size
 
     def size(self, now: float) -> int:
         """Return the number of bytes that may be in flight."""
