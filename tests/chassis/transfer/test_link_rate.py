@@ -158,3 +158,25 @@ def test_a_large_chunk_does_not_make_a_slow_link_look_faster() -> None:
     for now in range(51, 55):
         window.record(INLINE_LIMIT, now)
     assert link.initial_window(54) == INLINE_LIMIT // 2
+
+
+def test_concurrent_sends_of_one_blob_agree_on_its_chunk_size(source: Path, tmp_path: Path) -> None:
+    """The second send overtakes the first, after the link has become fast."""
+    transport = MemoryTransport(limit=BROKER_LIMIT)
+    lists = [tmp_path / "one", tmp_path / "two"]
+    publisher = FilePublisher(transport, lambda: lists)
+
+    def overtake(_topics: object) -> None:
+        transport.has_fast_uplink = True
+        publisher.send(source, "to", "p1", lists[1], 60)
+
+    publisher.send(source, "to", "p1", lists[0], 60, overtake)
+    assert read_blob_list(lists[0]) == read_blob_list(lists[1])
+
+
+def test_a_send_survives_the_removal_of_another_task(source: Path, tmp_path: Path) -> None:
+    """A task's folder can vanish while the blob lists are enumerated."""
+    transport = MemoryTransport()
+    publisher = FilePublisher(transport, lambda: (tmp_path / "removed").iterdir())
+    publisher.send(source, "to", "p1", tmp_path / "offered", 60)
+    assert transport.sent[-1].topic == "to"

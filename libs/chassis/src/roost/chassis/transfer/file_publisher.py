@@ -106,7 +106,7 @@ class FilePublisher:
             # Pieces have other topics than chunks, but the same rules for outgoing data apply.
             first_chunk = BLOB_CHUNK.format(owner=owner, sha256=manifest.digest, n=0)
             check([*blob_topics(manifest), first_chunk])
-        self._record_blob(manifest, listed)
+        manifest = self._record_blob(manifest, listed, inline_limit(max_packet_bytes))
         if server is not None:
             server.offer(manifest, _store(source, _served_path(listed, manifest)), progress)
         message = manifest_message(topic, manifest)
@@ -119,20 +119,12 @@ class FilePublisher:
             self.transport.send(messages, SEND_TIMEOUT_S)
 
     def _build_retained(self, owner: str, source: Path, max_packet_bytes: int | None) -> Manifest:
-        """Return the manifest for a file's retained chunks, which are larger on a fast link.
-
-        A blob that is already published keeps its chunk size, since readers may have its manifest.
-        """
+        """Return the manifest for a file's retained chunks, which are larger on a fast link."""
         chunk_bytes = self.folder.chunk_size(max_packet_bytes)
         # A broker that announces no limit may still drop large messages.
         if max_packet_bytes is not None and self.transport.has_fast_uplink:
             chunk_bytes = chunk_size(max_packet_bytes, INLINE_LIMIT)
-        manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
-        limit = inline_limit(max_packet_bytes)
-        for blob in chain.from_iterable(map(read_blob_list, self.lists())):
-            if blob.name == manifest.name and blob.retained and blob.chunk_bytes <= limit:
-                return blob
-        return manifest
+        return build_manifest(owner, source, chunk_bytes=chunk_bytes)
 
     def resume(self, progress_for: Callable[[Path], Progress | None] = lambda _list: None) -> None:
         """Serve the on-demand blobs of all lists again, as is necessary after a restart.
@@ -148,12 +140,27 @@ class FilePublisher:
                     if (path := _served_path(listed, manifest)).exists():
                         self.server.offer(manifest, path, progress_for(listed))
 
-    def _record_blob(self, manifest: Manifest, listed: Path) -> None:
-        """Add a blob to a list file before publishing it, so that it can always be withdrawn."""
+    def _record_blob(self, manifest: Manifest, listed: Path, max_chunk_bytes: int) -> Manifest:
+        """Add a blob to a list file before publishing it, so that it can always be withdrawn.
+
+        Returns:
+            The manifest to publish. A blob that is already listed keeps its chunk size unless that
+            exceeds ``max_chunk_bytes``, since readers may have its manifest.
+        """
         with self._offering:
+            if manifest.retained:
+                manifest = self._find_retained(manifest.name, max_chunk_bytes) or manifest
             if manifest not in read_blob_list(listed):
                 with listed.open("ab") as file:
                     file.write(manifest.encode() + b"\n")
+        return manifest
+
+    def _find_retained(self, name: str, max_chunk_bytes: int) -> Manifest | None:
+        with suppress(OSError):  # Another task's folder may be removed meanwhile.
+            for blob in chain.from_iterable(map(read_blob_list, self.lists())):
+                if blob.name == name and blob.retained and blob.chunk_bytes <= max_chunk_bytes:
+                    return blob
+        return None
 
     def withdraw(self, going: Collection[Path]) -> None:
         """Withdraw the blobs named in the given list files, unless another list names them."""
