@@ -141,3 +141,11 @@ def test_cancelling_does_not_wait_for_queued_downloads(
         is_cancelled.set()
         executor.close()
     assert fetcher.fetch_blob.call_count <= MAX_DOWNLOADS
+
+
+def test_a_masked_input_is_written_back_early(
+    downloader: MaskedInputDownloader, fetcher: Mock
+) -> None:
+    """It is synced before the sum counts it."""
+    downloader.fetch(FETCH)
+    assert fetcher.fetch_blob.call_args.kwargs["will_sync"]

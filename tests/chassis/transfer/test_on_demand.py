@@ -5,6 +5,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from roost.chassis.effects import Publish
@@ -15,6 +16,7 @@ from roost.chassis.transfer import requester
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
+from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer
 from roost.wire.blob import (
@@ -22,6 +24,7 @@ from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,
     CHUNK_BYTES,
+    MAX_PIECE_BYTES,
     PIECE_HEADER,
     BlobRequest,
     Manifest,
@@ -248,3 +251,34 @@ def test_a_published_file_is_served_across_a_restart(link: Link, tmp_path: Path)
     after.withdraw([lists.pop()])
     assert link.server.offered() == []
     assert list(tmp_path.glob(".*")) == []
+
+
+def test_a_request_on_a_local_link_covers_two_pieces(
+    link: Link, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The owner splits the answer, and the reader uses the link's rate (BLOB-022, BLOB-028)."""
+    content, lengths, sizes = random.Random(2).randbytes(4 * MAX_PIECE_BYTES + 5), [], []
+    link.source.write_bytes(content)
+    manifest = build_manifest("owner", link.source, on_demand=True, retained=False)
+    route = link.broker.route
+
+    def record(message: Publish) -> None:
+        if BLOB_REQUEST.match(message.topic):
+            lengths.append(BlobRequest.decode(message.payload).length)
+        elif BLOB_PIECE.match(message.topic):
+            sizes.append(len(message.payload) - PIECE_HEADER.size)
+        route(message)
+
+    monkeypatch.setattr(link.broker, "route", record)
+    monkeypatch.setattr(requester, "RETRY_S", WAIT_S)
+    monkeypatch.setattr(Window, "is_local", True)
+    monkeypatch.setattr(Window, "size", lambda *_: MAX_WINDOW_BYTES)
+    link.reader.downlink = Mock(wraps=link.reader.downlink)
+    link.server.offer(manifest, link.source)
+    try:
+        assert link.fetcher().fetch_bytes(manifest, WAIT_S) == content
+    finally:
+        link.server.withdraw(manifest)
+    assert lengths == [2 * MAX_PIECE_BYTES, 2 * MAX_PIECE_BYTES, 5]
+    assert sizes == [*[MAX_PIECE_BYTES] * 4, 5]
+    link.reader.downlink.initial_window.assert_called_once()

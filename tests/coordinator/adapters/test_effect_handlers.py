@@ -2,9 +2,11 @@
 
 import os
 from dataclasses import replace
+from unittest.mock import Mock, call
 
 import numpy as np
 import pytest
+from roost.chassis import writeback
 from roost.chassis.transfer.blobs import clear_blob_messages
 from roost.coordinator.adapters import model_cache as models_module
 from roost.coordinator.core.effects import (
@@ -405,3 +407,24 @@ def test_a_late_update_brings_its_step_to_the_present_base(harness: AdapterHarne
     assert parse_model(harness.models.path(event.digest).read_bytes()).tensors["w"].tolist() == [
         6.0
     ]
+
+
+def test_aggregation_reuses_the_page_cache_and_writes_back_early(
+    harness: AdapterHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its inputs become cold only afterwards, and the new model does not."""
+    content, hint = MODELS["safetensors"], Mock()
+    harness.retain(BASE, content)
+    payload = update("r", {"w": [1.0, 0.0], "b": 1.0}, 1)
+    source = (("source-topic", "fl/rounds/r/updates/a"),)
+    spool = said(harness, "fml/updates", payload, properties=source).arrival.spool
+    harness.spool.cold_files = Mock()
+    monkeypatch.setattr(writeback, "STEP_BYTES", 1)
+    monkeypatch.setattr(writeback, "_load_hint", lambda: hint)
+    harness.perform(Average("r", BASE, model_digest(content), (SpooledUpdate(spool, 1),)))
+    base = harness.models.path(model_digest(content))
+    assert harness.spool.cold_files.mock_calls == [
+        call.make_room(base.stat().st_size),
+        call.add([harness.spool.path(spool), base]),
+    ]
+    hint.assert_called()

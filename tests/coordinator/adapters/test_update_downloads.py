@@ -2,9 +2,11 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
+from roost.chassis import writeback
 from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
@@ -98,3 +100,15 @@ def test_the_broker_cannot_lose_an_on_demand_update(site: Site) -> None:
     """Its bytes are on the device."""
     events = site.start_coordinator().find_lost(FindLost((site.effect,)))
     assert events == [LostUpdatesFound(7.0, ())]
+
+
+def test_a_download_makes_room_and_is_written_back_early(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both only affect speed, so no other test would notice their absence."""
+    downloader, hint = site.start_coordinator(), Mock()
+    monkeypatch.setattr(writeback, "_load_hint", lambda: hint)
+    site.spool.cold_files = Mock()
+    downloader.fetch_update(site.effect)
+    site.spool.cold_files.make_room.assert_called_once_with(len(site.content))
+    hint.assert_called()
