@@ -77,3 +77,16 @@ def test_a_large_payload_is_queued_without_a_copy(
     expected, header, body = (entry["packet"] for entry in client._out_packet)
     assert bytes(header) + bytes(body) == bytes(expected)
     assert body.obj is payload
+
+
+@pytest.mark.parametrize(("qos", "has_thread"), [(0, True), (1, False)])
+def test_other_large_packets_are_left_to_paho(
+    pair: tuple[Client, socket.socket], qos: int, *, has_thread: bool
+) -> None:
+    """QoS 0 has no packet ID, and an event loop must be asked to write."""
+    client, _ = pair
+    client._thread = threading.current_thread() if has_thread else None
+    client.on_socket_register_write = lambda *_: None
+    BufferedClient._send_publish(client, 300, b"topic", bytes(LARGE_PACKET_BYTES), qos)
+    assert len(client._out_packet) == 1
+    assert has_thread or client._registered_write

@@ -180,3 +180,22 @@ def test_a_send_survives_the_removal_of_another_task(source: Path, tmp_path: Pat
     publisher = FilePublisher(transport, lambda: (tmp_path / "removed").iterdir())
     publisher.send(source, "to", "p1", tmp_path / "offered", 60)
     assert transport.sent[-1].topic == "to"
+
+
+def test_a_fast_link_subscribes_to_at_most_16_small_chunks(
+    session: MemorySession, source: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its window would hold thousands (BLOB-005)."""
+    source.write_bytes(bytes(64 * 1024))
+    manifest = build_manifest("owner", source, chunk_bytes=1024)
+    publish_all(session, blob_messages(manifest, source), 1)
+    session.downlink.record(1e9, time.monotonic())
+    counts, subscribe = [], session.subscribe
+
+    def record(topics: Sequence[str], handler: Handler) -> None:
+        subscribe(topics, handler)
+        counts.append(len(session._filters))
+
+    monkeypatch.setattr(session, "subscribe", record)
+    RetainedFetcher(session).fetch_bytes(manifest, 1)
+    assert max(counts) == 16

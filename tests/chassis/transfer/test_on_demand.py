@@ -18,7 +18,7 @@ from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
 from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
-from roost.chassis.transfer.server import BlobServer
+from roost.chassis.transfer.server import BlobServer, _read_piece
 from roost.wire.blob import (
     BLOB_CHUNK,
     BLOB_PIECE,
@@ -282,3 +282,9 @@ def test_a_request_on_a_local_link_covers_two_pieces(
     assert lengths == [2 * MAX_PIECE_BYTES, 2 * MAX_PIECE_BYTES, 5]
     assert sizes == [*[MAX_PIECE_BYTES] * 4, 5]
     link.reader.downlink.initial_window.assert_called_once()
+
+
+def test_a_truncated_file_is_not_padded_with_zeros(link: Link) -> None:
+    """A piece is read into a buffer of the full length."""
+    with pytest.raises(OSError, match="shorter than its manifest"):
+        _read_piece(link.source, SIZE - 1, 2)
