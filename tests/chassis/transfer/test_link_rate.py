@@ -7,18 +7,18 @@ from pathlib import Path
 
 import pytest
 from roost.chassis.mqtt.session_base import SessionBase
-from roost.chassis.ports import Handler
-from roost.chassis.testing import MemoryBroker, MemorySession, MemoryTransport
-from roost.chassis.transfer.blobs import blob_messages, build_manifest
-from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
-from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
-from roost.chassis.transfer.pacing import (
+from roost.chassis.pacing import (
     INITIAL_WINDOW_BYTES,
     MAX_WINDOW_BYTES,
     RATE_MEMORY_S,
     LinkRate,
     Window,
 )
+from roost.chassis.ports import Handler
+from roost.chassis.testing import MemoryBroker, MemorySession, MemoryTransport
+from roost.chassis.transfer.blobs import blob_messages, build_manifest
+from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
+from roost.chassis.transfer.file_publisher import FilePublisher, read_blob_list
 from roost.chassis.transfer.transport import MqttTransport
 from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT
 
@@ -177,7 +177,7 @@ def test_concurrent_sends_of_one_blob_agree_on_its_chunk_size(source: Path, tmp_
 def test_a_send_survives_the_removal_of_another_task(source: Path, tmp_path: Path) -> None:
     """A task's folder can vanish while the blob lists are enumerated."""
     transport = MemoryTransport()
-    publisher = FilePublisher(transport, lambda: (tmp_path / "removed").iterdir())
+    publisher = FilePublisher(transport, (tmp_path / "removed").iterdir)
     publisher.send(source, "to", "p1", tmp_path / "offered", 60)
     assert transport.sent[-1].topic == "to"
 

@@ -10,13 +10,13 @@ from unittest.mock import Mock
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptBlobError, FetchTimeoutError
+from roost.chassis.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer import fetcher as fetcher_module
 from roost.chassis.transfer import requester
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
-from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer, _read_piece
 from roost.wire.blob import (

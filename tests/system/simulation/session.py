@@ -11,9 +11,9 @@ from random import Random
 
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.incoming import OrderedAcks, as_filter_list
+from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import AckToken, Handler, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.transfer.pacing import LinkRate
 
 from .broker import Option, SimBroker, covers
 from .scheduler import Hub

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeAlias
 
 from roost.chassis.effects import Publish
+from roost.chassis.pacing import LinkRate
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.transfer.pacing import LinkRate
 
 SUBSCRIBE_TIMEOUT_S: Final = 10.0
 """How long a service waits for the broker to acknowledge a subscription."""

@@ -10,9 +10,9 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.mqtt.packets import check_packet_size, packet_size
+from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import AckToken, Handler, Progress, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
-from roost.chassis.transfer.pacing import LinkRate
 from roost.wire.blob import INLINE_LIMIT, MAX_BLOB_BYTES
 from roost.wire.refusal import TOO_LARGE, RejectedError
 from roost.wire.topic import matches

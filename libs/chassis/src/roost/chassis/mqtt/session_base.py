@@ -6,8 +6,8 @@ from typing import Final
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.mqtt.incoming import Subscribe, Subscriptions, Unsubscribe, as_filter_list
+from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import Handler
-from roost.chassis.transfer.pacing import LinkRate
 
 _NO_RETAINED: Final = SubscribeOptions(retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
 

@@ -16,13 +16,13 @@ from typing import BinaryIO, Final
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, BrokerUnavailableError, FetchTimeoutError
 from roost.chassis.mqtt.incoming import FILTERS_PER_PACKET
+from roost.chassis.pacing import Window
 from roost.chassis.ports import AckToken, Handler, Progress, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.deadline import ProgressDeadline
 from roost.chassis.transfer.download import Pieces, corrupt_blob_error, write_verified
 from roost.chassis.transfer.inbox import Inbox
-from roost.chassis.transfer.pacing import Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.requester import PieceRequester
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
