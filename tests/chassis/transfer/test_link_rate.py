@@ -115,9 +115,9 @@ def test_a_fast_upload_enlarges_the_next_blobs_chunks(
     session.max_packet_bytes = limit
     listed, fetcher = tmp_path / "offered", RetainedFetcher(session)
     publisher = FilePublisher(MqttTransport(session, fetcher), lambda: [listed])
-    publisher.send(source, "to", "p1", listed, 60)
+    publisher.send(source, "to", "p1", listed, 60, large_chunks=True)
     source.write_bytes(b"x" * 3_000_000)
-    publisher.send(source, "to", "p1", listed, 60)
+    publisher.send(source, "to", "p1", listed, 60, large_chunks=True)
     first, second = read_blob_list(listed)
     assert (first.chunk_bytes, second.chunk_bytes) == (CHUNK_BYTES, expected)
     assert fetcher.fetch_bytes(second, 1) == source.read_bytes()
@@ -131,9 +131,13 @@ def test_a_published_blob_keeps_its_chunk_size(
     """Both sizes would share topics, and corrupt the download of a reader of the first manifest."""
     transport = MemoryTransport(limit=BROKER_LIMIT, has_fast_uplink=is_fast_first)
     lists = [tmp_path / "one", tmp_path / "two"]
-    FilePublisher(transport, lambda: lists).send(source, "to", "p1", lists[0], 60)
+    FilePublisher(transport, lambda: lists).send(
+        source, "to", "p1", lists[0], 60, large_chunks=True
+    )
     first, transport.sent, transport.has_fast_uplink = transport.sent, [], not is_fast_first
-    FilePublisher(transport, lambda: lists).send(source, "to", "p1", tmp_path / second_list, 60)
+    FilePublisher(transport, lambda: lists).send(
+        source, "to", "p1", tmp_path / second_list, 60, large_chunks=True
+    )
     assert transport.sent == first
 
 
@@ -142,9 +146,9 @@ def test_chunks_shrink_with_the_brokers_limit(source: Path, tmp_path: Path) -> N
     transport = MemoryTransport(limit=BROKER_LIMIT, has_fast_uplink=True)
     listed = tmp_path / "offered"
     publisher = FilePublisher(transport, lambda: [listed])
-    publisher.send(source, "to", "p1", listed, 60)
+    publisher.send(source, "to", "p1", listed, 60, large_chunks=True)
     transport.limit = 131_072
-    publisher.send(source, "to", "p1", listed, 60)
+    publisher.send(source, "to", "p1", listed, 60, large_chunks=True)
     assert [blob.chunk_bytes for blob in read_blob_list(listed)] == [INLINE_LIMIT, 65_536]
 
 
@@ -168,9 +172,9 @@ def test_concurrent_sends_of_one_blob_agree_on_its_chunk_size(source: Path, tmp_
 
     def overtake(_topics: object) -> None:
         transport.has_fast_uplink = True
-        publisher.send(source, "to", "p1", lists[1], 60)
+        publisher.send(source, "to", "p1", lists[1], 60, large_chunks=True)
 
-    publisher.send(source, "to", "p1", lists[0], 60, overtake)
+    publisher.send(source, "to", "p1", lists[0], 60, overtake, large_chunks=True)
     assert read_blob_list(lists[0]) == read_blob_list(lists[1])
 
 
@@ -178,7 +182,7 @@ def test_a_send_survives_the_removal_of_another_task(source: Path, tmp_path: Pat
     """A task's folder can vanish while the blob lists are enumerated."""
     transport = MemoryTransport()
     publisher = FilePublisher(transport, (tmp_path / "removed").iterdir)
-    publisher.send(source, "to", "p1", tmp_path / "offered", 60)
+    publisher.send(source, "to", "p1", tmp_path / "offered", 60, large_chunks=True)
     assert transport.sent[-1].topic == "to"
 
 

@@ -52,8 +52,11 @@ class TaskFolders:
 
     def attempts(self, task_id: str) -> Iterator[tuple[int, AttemptFolder]]:
         """Yield the attempts of a task that are on disk."""
-        folder = self.root / safe_filename(task_id)
-        for path in sorted(folder.iterdir()) if folder.is_dir() else []:
+        try:
+            paths = sorted((self.root / safe_filename(task_id)).iterdir())
+        except (FileNotFoundError, NotADirectoryError):  # Another thread may just have removed it.
+            return
+        for path in paths:
             if path.name.isdecimal():
                 yield int(path.name), AttemptFolder(path)
 

@@ -64,6 +64,7 @@ class FilePublisher:
         *,
         keep_s: float | None = None,
         on_demand: bool = False,
+        large_chunks: bool = False,
         progress: Progress | None = None,
     ) -> None:
         """Publish a file on a topic: inline, or as a blob if it is too large for one message.
@@ -79,6 +80,8 @@ class FilePublisher:
                 only current subscribers receive it.
             on_demand: Whether the receiver can request blobs. A large blob is then served until it
                 is withdrawn, from a hard link beside the list, and this returns before it is read.
+            large_chunks: Whether the receiver is a service with a good link to the broker. Retained
+                chunks are then larger if this link is fast too.
             progress: Called as the receiver reads a blob that is served on demand.
 
         Raises:
@@ -97,7 +100,11 @@ class FilePublisher:
             return
         server = self.server if on_demand and size > self.on_demand_above else None
         if server is None:
-            manifest = self._build_retained(owner, source, max_packet_bytes)
+            chunk_bytes = self.folder.chunk_size(max_packet_bytes)
+            # A broker that announces no limit may still drop large messages.
+            if large_chunks and max_packet_bytes is not None and self.transport.has_fast_uplink:
+                chunk_bytes = chunk_size(max_packet_bytes, INLINE_LIMIT)
+            manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
             check(blob_topics(manifest))
         else:
             manifest = _find_served(source, listed) or build_manifest(
@@ -117,14 +124,6 @@ class FilePublisher:
             steps.reverse()
         for messages in steps:
             self.transport.send(messages, SEND_TIMEOUT_S)
-
-    def _build_retained(self, owner: str, source: Path, max_packet_bytes: int | None) -> Manifest:
-        """Return the manifest for a file's retained chunks, which are larger on a fast link."""
-        chunk_bytes = self.folder.chunk_size(max_packet_bytes)
-        # A broker that announces no limit may still drop large messages.
-        if max_packet_bytes is not None and self.transport.has_fast_uplink:
-            chunk_bytes = chunk_size(max_packet_bytes, INLINE_LIMIT)
-        return build_manifest(owner, source, chunk_bytes=chunk_bytes)
 
     def resume(self, progress_for: Callable[[Path], Progress | None] = lambda _list: None) -> None:
         """Serve the on-demand blobs of all lists again, as is necessary after a restart.
