@@ -2,14 +2,16 @@
 
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 from roost.chassis.errors import FetchTimeoutError
+from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
-from roost.chassis.transfer.fetcher import RetainedFetcher
+from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.inbox import Inbox
 
 NEVER_S = 3600
@@ -60,3 +62,26 @@ def test_waiting_for_a_group_of_live_chunks_counts_as_late(
     monkeypatch.setattr(Inbox, "wait_for_all", drip)
     with pytest.raises(FetchTimeoutError, match="published late"):
         RetainedFetcher(session).fetch_bytes(manifest, 60, late_s=0.2)
+
+
+def test_every_download_starts_with_one_chunk_and_holds_at_most_16(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Requests would time out behind more chunks if the link has slowed (BLOB-005, BLOB-028)."""
+    session, source = MemoryBroker().session(), tmp_path / "source"
+    session.start()
+    source.write_bytes(bytes(64 * 131_072))
+    manifest = build_manifest("owner", source, chunk_bytes=131_072)
+    publish_all(session, blob_messages(manifest, source), 1)
+    fetcher, counts, subscribe = RetainedFetcher(session), [], session.subscribe
+
+    def record(topics: Sequence[str], handler: Handler) -> None:
+        subscribe(topics, handler)
+        counts.append(len(session._filters))
+
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(session, "subscribe", record)
+    for _ in range(2):
+        fetcher.fetch_bytes(manifest, 1)
+        assert (counts[0], max(counts)) == (1, 16)
+        counts.clear()

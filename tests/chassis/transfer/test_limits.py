@@ -14,12 +14,12 @@ from roost.chassis.errors import (
     InsufficientSpaceError,
     UnsupportedDigestError,
 )
-from roost.chassis.pacing import HORIZON_S, MAX_WINDOW_BYTES, MIN_WINDOW_BYTES, Window
 from roost.chassis.ports import PublishCallback
 from roost.chassis.testing import MemoryBroker, MemorySession
 from roost.chassis.transfer import hashing
 from roost.chassis.transfer.blobs import BlobFolder, blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
+from roost.chassis.transfer.pacing import HORIZON_S, MAX_WINDOW_BYTES, MIN_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import MAX_IN_FLIGHT, MAX_QUEUED_PER_READER, BlobServer
 from roost.wire.blob import BLOB_REQUEST, MAX_RANGE_BYTES, BlobRequest, Manifest

@@ -5,18 +5,17 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptBlobError, FetchTimeoutError
-from roost.chassis.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.testing import MemoryBroker, MemoryTransport
 from roost.chassis.transfer import fetcher as fetcher_module
 from roost.chassis.transfer import requester
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher, publish_all
 from roost.chassis.transfer.file_publisher import FilePublisher
+from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.server import BlobServer, _read_piece
 from roost.wire.blob import (
@@ -256,7 +255,7 @@ def test_a_published_file_is_served_across_a_restart(link: Link, tmp_path: Path)
 def test_a_request_on_a_local_link_covers_two_pieces(
     link: Link, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The owner splits the answer, and the reader uses the link's rate (BLOB-022, BLOB-028)."""
+    """The owner splits the answer, which halves the requests (BLOB-022)."""
     content, lengths, sizes = random.Random(2).randbytes(4 * MAX_PIECE_BYTES + 5), [], []
     link.source.write_bytes(content)
     manifest = build_manifest("owner", link.source, on_demand=True, retained=False)
@@ -273,7 +272,6 @@ def test_a_request_on_a_local_link_covers_two_pieces(
     monkeypatch.setattr(requester, "RETRY_S", WAIT_S)
     monkeypatch.setattr(Window, "is_local", True)
     monkeypatch.setattr(Window, "size", lambda *_: MAX_WINDOW_BYTES)
-    link.reader.downlink = Mock(wraps=link.reader.downlink)
     link.server.offer(manifest, link.source)
     try:
         assert link.fetcher().fetch_bytes(manifest, WAIT_S) == content
@@ -281,7 +279,6 @@ def test_a_request_on_a_local_link_covers_two_pieces(
         link.server.withdraw(manifest)
     assert lengths == [2 * MAX_PIECE_BYTES, 2 * MAX_PIECE_BYTES, 5]
     assert sizes == [*[MAX_PIECE_BYTES] * 4, 5]
-    link.reader.downlink.initial_window.assert_called_once()
 
 
 def test_a_truncated_file_is_not_padded_with_zeros(link: Link) -> None:

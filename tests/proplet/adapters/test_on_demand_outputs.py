@@ -1,7 +1,6 @@
 """Large outputs that are served from the device: rules, restarts, progress and disk use."""
 
 import random
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -25,7 +24,7 @@ from roost.proplet.adapters.task_folders import AttemptFolder, TaskFolders
 from roost.proplet.adapters.transfer_progress import TransferMeter
 from roost.proplet.core.effects import Sweep
 from roost.protocol.task.request import TaskOutput, TaskSpec
-from roost.wire.blob import CHUNK_BYTES, INLINE_LIMIT, Manifest
+from roost.wire.blob import INLINE_LIMIT, Manifest
 
 from tests.proplet.sums import private_sums
 
@@ -202,20 +201,6 @@ def test_read_outputs_are_evicted_before_unread_ones(monkeypatch: pytest.MonkeyP
     assert stored.find_excess(300, keep=newest) == []
     assert stored.find_excess(100, keep=newest) == [read]
     assert stored.find_excess(0, keep=newest) == [read, unread]
-
-
-@pytest.mark.parametrize(("on_demand", "expected"), [(True, INLINE_LIMIT), (None, CHUNK_BYTES)])
-def test_only_a_service_gets_large_chunks(
-    device: Device, on_demand: bool | None, expected: int
-) -> None:
-    """Any other reader of a retained output may have a slow link (BLOB-028)."""
-    device.transport.limit, device.transport.has_fast_uplink = 4 * 1024**2, True
-    offers = replace(device.outputs.offers, on_demand_above=len(BODY))
-    output = SPEC.outputs[0].model_copy(update={"on_demand": on_demand})
-    effect = replace(EFFECT, spec=SPEC.model_copy(update={"outputs": (output,)}))
-    replace(device.outputs, offers=offers).send(effect)
-    manifest = Manifest.decode(device.transport.sent[-1].payload)
-    assert (manifest.retained, manifest.chunk_bytes) == (True, expected)
 
 
 def test_listing_attempts_skips_a_task_that_was_just_removed(

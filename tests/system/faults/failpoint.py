@@ -22,13 +22,13 @@ from typing import Any, Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.session import Session
-from roost.chassis.pacing import Window
 from roost.chassis.runner import Runner
 from roost.chassis.runner.effect_execution import EffectPerformer
 from roost.chassis.runner.event_intake import EventIntake
 from roost.chassis.runner.queue import InternalEvent, QueuedMessage
 from roost.chassis.transfer import fetcher
 from roost.chassis.transfer.file_publisher import FilePublisher
+from roost.chassis.transfer.pacing import Window
 from roost.manager.adapters.forwarder import Forwarder
 from roost.model_server.adapters.model_files import ModelFiles
 from roost.proplet.guest.process import _Supervision

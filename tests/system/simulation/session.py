@@ -11,7 +11,6 @@ from random import Random
 
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.incoming import OrderedAcks, as_filter_list
-from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import AckToken, Handler, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
 
@@ -69,7 +68,6 @@ class SimSession:
         self._dead = self._started = False
         self._acks = OrderedAcks(self._send_ack)
         self.generation = 0
-        self.uplink, self.downlink = LinkRate(), LinkRate()
         self.connected = False
         self.on_connected: Callable[[int], None] = lambda _generation: None
         self.on_disconnected: Callable[[], None] = lambda: None

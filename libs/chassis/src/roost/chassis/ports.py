@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeAlias
 
 from roost.chassis.effects import Publish
-from roost.chassis.pacing import LinkRate
 from roost.chassis.received_message import ReceivedMessage
 
 SUBSCRIBE_TIMEOUT_S: Final = 10.0
@@ -42,8 +41,6 @@ class SessionPort(Protocol):
     client_id: str
     max_packet_bytes: int | None
     generation: int
-    uplink: LinkRate
-    downlink: LinkRate
 
     def start(self) -> None:
         """Open the connection, and keep it open until ``stop``."""

@@ -10,7 +10,6 @@ from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError, PacketTooLargeError
 from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.mqtt.packets import check_packet_size, packet_size
-from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import AckToken, Handler, Progress, PublishCallback
 from roost.chassis.received_message import ReceivedMessage
 from roost.wire.blob import INLINE_LIMIT, MAX_BLOB_BYTES
@@ -73,7 +72,6 @@ class MemorySession:
         self._waiting: list[tuple[Publish, PublishCallback | None]] = []
         self._queued: list[Publish] = []
         self.generation = 0
-        self.uplink, self.downlink = LinkRate(), LinkRate()
         self.max_packet_bytes: int | None = None
         self._connected = False
         self.on_connected: Callable[[int], None] = lambda _generation: None
@@ -232,7 +230,6 @@ class MemoryTransport:
         waited: The timeout of each call, in order.
         limit: The maximum packet size in bytes, or None for no limit.
         away: Whether to simulate an unreachable broker.
-        has_fast_uplink: Whether to simulate a fast link.
     """
 
     topics: dict[str, bytes] = field(default_factory=dict)
@@ -243,7 +240,6 @@ class MemoryTransport:
     waited: list[float] = field(default_factory=list)
     limit: int | None = None
     away: bool = False
-    has_fast_uplink: bool = False
 
     def offer(self, owner: str, body: bytes) -> str:
         """Store a blob and return its digest."""

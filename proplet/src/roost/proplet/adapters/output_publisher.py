@@ -157,7 +157,6 @@ class OutputPublisher:
                 before_send,
                 keep_s=keep_s,
                 on_demand=on_demand,
-                large_chunks=bool(output.on_demand),
                 progress=partial(
                     self.stored.record_progress,
                     folder,

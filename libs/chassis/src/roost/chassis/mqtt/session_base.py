@@ -6,7 +6,6 @@ from typing import Final
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.mqtt.incoming import Subscribe, Subscriptions, Unsubscribe, as_filter_list
-from roost.chassis.pacing import LinkRate
 from roost.chassis.ports import Handler
 
 _NO_RETAINED: Final = SubscribeOptions(retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
@@ -17,8 +16,6 @@ class SessionBase:
 
     Attributes:
         generation: The number of the current connection, starting at 1.
-        uplink: The rate of the latest large transfer to the broker on this connection.
-        downlink: The rate of the latest large transfer from it.
         on_connected: Called with each new connection's number, before its first message.
         on_disconnected: Called when the connection is lost.
         on_fatal: Called with the reason for an unrecoverable fault.
@@ -31,7 +28,6 @@ class SessionBase:
         self._subscriptions = Subscriptions(self._subscribe_tracked, self._unsubscribe_held)
         self._connected = threading.Event()
         self.generation = 0
-        self.uplink, self.downlink = LinkRate(), LinkRate()
         self.on_connected: Callable[[int], None] = lambda _generation: None
         self.on_disconnected: Callable[[], None] = lambda: None
         self.on_fatal: Callable[[str], None] = lambda _reason: None
@@ -88,8 +84,6 @@ class SessionBase:
     def _resubscribe(self) -> set[int]:
         """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""
         self._held.clear()
-        self.uplink.forget()
-        self.downlink.forget()
         return self._subscriptions.opened()
 
     def _subscribe_tracked(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:

@@ -16,13 +16,13 @@ from typing import BinaryIO, Final
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError, BrokerUnavailableError, FetchTimeoutError
 from roost.chassis.mqtt.incoming import FILTERS_PER_PACKET
-from roost.chassis.pacing import Window
 from roost.chassis.ports import AckToken, Handler, Progress, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.deadline import ProgressDeadline
 from roost.chassis.transfer.download import Pieces, corrupt_blob_error, write_verified
 from roost.chassis.transfer.inbox import Inbox
+from roost.chassis.transfer.pacing import Window
 from roost.chassis.transfer.partial_files import PartialFiles
 from roost.chassis.transfer.requester import PieceRequester
 from roost.wire.blob import BLOB_CHUNK, BLOB_MANIFEST, MANIFEST_CONTENT_TYPE, Manifest
@@ -306,7 +306,7 @@ class RetainedFetcher:
         self, manifest: Manifest, offset: int, deadline: ProgressDeadline, late_s: float
     ) -> Pieces:
         """Yield a blob's retained chunks from an offset, subscribing as far ahead as fits."""
-        window = Window(time.monotonic(), self._session.downlink)
+        window = Window(time.monotonic())
         subscribed = offset // manifest.chunk_bytes
         opened: deque[Inbox] = deque()
         try:
@@ -401,7 +401,7 @@ def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: fl
     """
     _require_connection(session, timeout_s)
     answers: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-    window = Window(time.monotonic(), session.uplink)
+    window = Window(time.monotonic())
     in_flight: deque[int] = deque()  # The payload sizes.
     for message in messages:
         size = len(message.payload)
@@ -412,9 +412,8 @@ def publish_all(session: SessionPort, messages: Iterable[Publish], timeout_s: fl
             window.record(in_flight.popleft(), time.monotonic())
         session.publish(message, answers.put)
         in_flight.append(size)
-    for size in in_flight:
+    for _ in in_flight:
         _await_ack(answers, timeout_s)
-        window.record(size, time.monotonic())
 
 
 def _await_ack(answers: "queue.SimpleQueue[str | None]", timeout_s: float) -> None:

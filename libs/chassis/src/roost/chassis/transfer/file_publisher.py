@@ -24,7 +24,7 @@ from roost.chassis.transfer.blobs import (
 )
 from roost.chassis.transfer.server import BlobServer
 from roost.chassis.transfer.transport import Transport
-from roost.wire.blob import BLOB_CHUNK, INLINE_LIMIT, Manifest, chunk_size, inline_limit
+from roost.wire.blob import BLOB_CHUNK, Manifest, inline_limit
 from roost.wire.refusal import RejectedError
 
 SEND_TIMEOUT_S: Final = 30.0
@@ -64,7 +64,6 @@ class FilePublisher:
         *,
         keep_s: float | None = None,
         on_demand: bool = False,
-        large_chunks: bool = False,
         progress: Progress | None = None,
     ) -> None:
         """Publish a file on a topic: inline, or as a blob if it is too large for one message.
@@ -80,8 +79,6 @@ class FilePublisher:
                 only current subscribers receive it.
             on_demand: Whether the receiver can request blobs. A large blob is then served until it
                 is withdrawn, from a hard link beside the list, and this returns before it is read.
-            large_chunks: Whether the receiver is a service with a good link to the broker. Retained
-                chunks are then larger if this link is fast too.
             progress: Called as the receiver reads a blob that is served on demand.
 
         Raises:
@@ -101,9 +98,6 @@ class FilePublisher:
         server = self.server if on_demand and size > self.on_demand_above else None
         if server is None:
             chunk_bytes = self.folder.chunk_size(max_packet_bytes)
-            # A broker that announces no limit may still drop large messages.
-            if large_chunks and max_packet_bytes is not None and self.transport.has_fast_uplink:
-                chunk_bytes = chunk_size(max_packet_bytes, INLINE_LIMIT)
             manifest = build_manifest(owner, source, chunk_bytes=chunk_bytes)
             check(blob_topics(manifest))
         else:
@@ -113,7 +107,7 @@ class FilePublisher:
             # Pieces have other topics than chunks, but the same rules for outgoing data apply.
             first_chunk = BLOB_CHUNK.format(owner=owner, sha256=manifest.digest, n=0)
             check([*blob_topics(manifest), first_chunk])
-        manifest = self._record_blob(manifest, listed, inline_limit(max_packet_bytes))
+        self._record_blob(manifest, listed)
         if server is not None:
             server.offer(manifest, _store(source, _served_path(listed, manifest)), progress)
         message = manifest_message(topic, manifest)
@@ -139,27 +133,12 @@ class FilePublisher:
                     if (path := _served_path(listed, manifest)).exists():
                         self.server.offer(manifest, path, progress_for(listed))
 
-    def _record_blob(self, manifest: Manifest, listed: Path, max_chunk_bytes: int) -> Manifest:
-        """Add a blob to a list file before publishing it, so that it can always be withdrawn.
-
-        Returns:
-            The manifest to publish. A blob that is already listed keeps its chunk size unless that
-            exceeds ``max_chunk_bytes``, since readers may have its manifest.
-        """
+    def _record_blob(self, manifest: Manifest, listed: Path) -> None:
+        """Add a blob to a list file before publishing it, so that it can always be withdrawn."""
         with self._offering:
-            if manifest.retained:
-                manifest = self._find_retained(manifest.name, max_chunk_bytes) or manifest
             if manifest not in read_blob_list(listed):
                 with listed.open("ab") as file:
                     file.write(manifest.encode() + b"\n")
-        return manifest
-
-    def _find_retained(self, name: str, max_chunk_bytes: int) -> Manifest | None:
-        with suppress(OSError):  # Another task's folder may be removed meanwhile.
-            for blob in chain.from_iterable(map(read_blob_list, self.lists())):
-                if blob.name == name and blob.retained and blob.chunk_bytes <= max_chunk_bytes:
-                    return blob
-        return None
 
     def withdraw(self, going: Collection[Path]) -> None:
         """Withdraw the blobs named in the given list files, unless another list names them."""

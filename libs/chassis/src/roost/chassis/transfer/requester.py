@@ -10,11 +10,11 @@ from typing import Final
 
 from roost.chassis.effects import Publish
 from roost.chassis.errors import BrokerRejectedError
-from roost.chassis.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.ports import AckToken, SessionPort
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.transfer.deadline import ProgressDeadline
 from roost.chassis.transfer.download import Pieces
+from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,
@@ -90,7 +90,7 @@ class PieceRequester:
             roost.chassis.errors.FetchTimeoutError: If the download stalls or is cancelled.
             BrokerRejectedError: If the broker does not allow this reader to send requests.
         """
-        window = Window(time.monotonic(), self._session.downlink)
+        window = Window(time.monotonic())
         with self._subscription():
             while self.offset < self._manifest.size:
                 piece = self._await_piece(window, deadline)

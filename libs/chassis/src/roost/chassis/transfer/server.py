@@ -11,9 +11,9 @@ from typing import Final, cast
 
 from roost.chassis.effects import Publish
 from roost.chassis.logs import get_logger
-from roost.chassis.pacing import MAX_WINDOW_BYTES
 from roost.chassis.ports import AckToken, Handler, Progress, SessionPort
 from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES
 from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,

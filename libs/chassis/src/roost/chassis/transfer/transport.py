@@ -72,10 +72,6 @@ class Transport(Protocol):
             roost.chassis.errors.FetchTimeoutError: If the broker has never been reachable.
         """
 
-    @property
-    def has_fast_uplink(self) -> bool:
-        """Whether a recent upload was so fast that large chunks would not delay other messages."""
-
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
         """Publish messages and wait until the broker acknowledges them.
 
@@ -171,11 +167,6 @@ class MqttTransport:
     def packet_limit(self, timeout_s: float) -> int | None:
         """Return the broker's packet size limit in bytes, or None if it has none."""
         return packet_limit(self.session, timeout_s)
-
-    @property
-    def has_fast_uplink(self) -> bool:
-        """Whether a recent upload was so fast that large chunks would not delay other messages."""
-        return self.session.uplink.is_fast(time.monotonic())
 
     def send(self, messages: Iterable[Publish], timeout_s: float) -> None:
         """Publish messages and wait until the broker acknowledges them."""
