@@ -318,3 +318,11 @@ def test_scratch_directories_of_killed_processes_are_removed(tmp_path: Path) -> 
         scratch_directory(2**60, tmp_path),
     ):
         pass
+
+
+def test_a_sentence_transformers_configuration_is_not_dropped_silently(folder: Path) -> None:
+    """The pulled directory would load with default pooling, and give other embeddings."""
+    (folder / "modules.json").write_text("[]")
+    warnings: list[str] = []
+    read_checkpoint(folder, warnings.append)
+    assert ["copy modules.json" in warning for warning in warnings] == [True]

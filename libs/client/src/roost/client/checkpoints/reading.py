@@ -42,6 +42,7 @@ _PICKLE_SUFFIXES: Final = (".bin", ".pt", ".pth", ".ckpt")
 _OTHER_SUFFIXES: Final = (".gguf", ".h5", ".msgpack", ".onnx")
 _COMPUTED: Final = re.compile(r".*\.(masked_bias|rotary_emb\.inv_freq|embeddings\.position_ids)")
 _CAUSAL_MASK: Final = re.compile(r".*\.(attn|attention|crossattention)\.(bias|causal_mask)")
+_SENTENCE_MODULES: Final = "modules.json"
 _DOWNLOAD_AGAIN: Final = "download the checkpoint again, for example with `hf download`"
 _CONVERT: Final = (
     "load the model with `from_pretrained` and write it to a new directory with `save_pretrained`"
@@ -115,6 +116,12 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
     config_name = ADAPTER_CONFIG if is_adapter else CONFIG
     files = _read_small_files(folder, skip={BUFFERS, CONFIG, ADAPTER_CONFIG} - {config_name})
     config = _check_config(folder / config_name, files, warn)
+    if (folder / _SENTENCE_MODULES).is_file():
+        warn(
+            "the sentence-transformers configuration is not attached, and embeddings differ "
+            f"without it; copy {_SENTENCE_MODULES}, sentence_bert_config.json, "
+            "config_sentence_transformers.json and the numbered folders to the pulled directory"
+        )
     tensors, metadata = _read_shards(shards)
     weights, buffers = _split_tensors(folder, tensors, warn)
     if is_adapter and config.get("peft_type") == "LORA":
