@@ -30,7 +30,8 @@ METHOD = (
     "chunks, a float64 mean and one fsync. It omits hashes, validation, resumption, the sandbox "
     "and crash recovery, and holds whole models in memory. The 1M-parameter rows use the guest "
     "and the transfer floor of the `rounds` section; rounds, floor and guests alternate in five "
-    "turns. CPU seconds are per round, summed over the devices."
+    "turns. The durable floor adds only a real round's digests and synced files to that loop, "
+    "without tuning. CPU seconds are per round, summed over the devices."
 )
 DEVICES, ROUNDS, FLOWER_ROUNDS = 2, 6, 3
 OF_FLOWER, OF_LOOP, SMALL_OF_FLOOR = 0.2, 1.5, 2
@@ -137,14 +138,18 @@ def small_rounds(devices: int, folder: Path) -> list[Row]:
         session.start()
         try:
             image = small.prepare(session, folder, names, model)
-            versions, rounds, floors, alone = count(), [], [], []
+            versions, rounds, floors, durables, alone = count(), [], [], [], []
             run = partial(small.one_round, session, names=names, image=image)
             for _ in range(SMALL_TURNS):  # The first run of each turn has cold caches.
                 rounds += [run(next(versions)) for _ in range(SMALL_RUNS + 1)][1:]
                 floors.append(run_floor(server.port, devices, model, folder))
+                durables.append(run_floor(server.port, devices, model, folder, durable=True))
                 alone += [small.run_alone(folder, names, model) for _ in range(SMALL_RUNS + 1)][1:]
         finally:
             session.stop()
-    seconds, floor, guests = map(statistics.median, (rounds, floors, alone))
+    seconds, floor, durable, guests = map(statistics.median, (rounds, floors, durables, alone))
     name = f"{devices} × 1M parameters, overhead beyond {guests:.2f} s of guests"
-    return [row(name, seconds - guests, "s", ("transfer floor", floor), max_ratio=SMALL_OF_FLOOR)]
+    return [
+        row(name, seconds - guests, "s", ("transfer floor", floor), max_ratio=SMALL_OF_FLOOR),
+        row(name, seconds - guests, "s", ("durable floor", durable)),
+    ]
