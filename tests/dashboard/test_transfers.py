@@ -27,7 +27,7 @@ def round_with_transfers() -> list[ReceivedMessage]:
     return [
         presence("attic"),
         presence("barn"),
-        launched("r", "attic", "dispatched"),
+        launched("r", "attic", "dispatched", message="its inputs are still on their way"),
         launched("r", "barn", "succeeded"),
         telemetry("attic", transfers=(DOWNLOAD,)),
         telemetry("barn", transfers=(UPLOAD,)),

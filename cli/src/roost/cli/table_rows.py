@@ -261,9 +261,10 @@ def task_rows(site: ReadModel, now: float, names: Iterable[str] | None = None) -
             "seconds": task_duration_s(state, now),
             "away": state.proplet in offline and state.state in _AT_DEVICE,
             "reason": state.reason,
-            "message": state.message
+            # A transfer's progress replaces the message that the task is waiting for its inputs.
+            "message": (None if (transfer := site.transfer(state)) else state.message)
             or held_up(state)
-            or ((transfer := site.transfer(state)) and format_transfer(transfer))
+            or (transfer and format_transfer(transfer))
             or ill.get(state.task_id)
             or format_rolling_update_note(state)
             or (None if state.state.final else format_task_progress_values(state) or None),
