@@ -1,10 +1,12 @@
 """Early writeback of large files."""
 
 import sys
+import threading
 from pathlib import Path
 
 import pytest
 from roost.chassis import writeback
+from roost.chassis.file_locks import try_lock
 from roost.chassis.writeback import STEP_BYTES, Writeback
 
 
@@ -14,7 +16,7 @@ def test_the_disk_write_starts_after_each_step(
     """The kernel must have the bytes by then, so Python's buffer is flushed first."""
     path, sizes = tmp_path / "file", []
     monkeypatch.setattr(
-        writeback, "_load_hint", lambda: lambda _descriptor: sizes.append(path.stat().st_size)
+        writeback, "_submit_hint", lambda _descriptor: sizes.append(path.stat().st_size)
     )
     with path.open("wb") as file:
         writer = Writeback(file)
@@ -25,8 +27,25 @@ def test_the_disk_write_starts_after_each_step(
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has sync_file_range")
-def test_the_kernel_accepts_the_hint(tmp_path: Path) -> None:
-    """Its result is otherwise ignored, so a wrong call would only be slow."""
-    with (tmp_path / "file").open("wb", buffering=0) as file:
-        file.write(b"content")
-        assert writeback._load_hint()(file.fileno()) == 0
+def test_a_busy_disk_blocks_neither_the_writer_nor_the_files_lock(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One hint waits at a time, and the kernel accepts it even after the file is closed."""
+    is_free, results, start_writing = threading.Event(), [], writeback._load_sync_file_range()
+
+    def wait_for_disk(descriptor: int) -> None:
+        is_free.wait(60)
+        results.append(start_writing(descriptor))
+
+    monkeypatch.setattr(writeback, "_load_sync_file_range", lambda: wait_for_disk)
+    with (tmp_path / "file").open("wb") as file:
+        assert try_lock(file.fileno())
+        writer = Writeback(file)
+        for _ in range(3):
+            writer.write(bytes(STEP_BYTES))
+    with (tmp_path / "file").open("r+b") as file:
+        assert try_lock(file.fileno())
+    assert results == []
+    is_free.set()
+    writeback._thread().submit(bool).result()
+    assert results == [0]

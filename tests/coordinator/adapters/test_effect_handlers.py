@@ -420,7 +420,7 @@ def test_aggregation_reuses_the_page_cache_and_writes_back_early(
     spool = said(harness, "fml/updates", payload, properties=source).arrival.spool
     harness.spool.cold_files = Mock()
     monkeypatch.setattr(writeback, "STEP_BYTES", 1)
-    monkeypatch.setattr(writeback, "_load_hint", lambda: hint)
+    monkeypatch.setattr(writeback, "_submit_hint", hint)
     harness.perform(Average("r", BASE, model_digest(content), (SpooledUpdate(spool, 1),)))
     base = harness.models.path(model_digest(content))
     assert harness.spool.cold_files.mock_calls == [

@@ -107,7 +107,7 @@ def test_a_download_makes_room_and_is_written_back_early(
 ) -> None:
     """Both only affect speed, so no other test would notice their absence."""
     downloader, hint = site.start_coordinator(), Mock()
-    monkeypatch.setattr(writeback, "_load_hint", lambda: hint)
+    monkeypatch.setattr(writeback, "_submit_hint", hint)
     site.spool.cold_files = Mock()
     downloader.fetch_update(site.effect)
     site.spool.cold_files.make_room.assert_called_once_with(len(site.content))
