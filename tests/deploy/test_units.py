@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.service_registry import SERVICES
 
 from specs.generate.settings import settings_class
@@ -106,7 +107,7 @@ def test_a_unit_is_started_again_however_often_it_ends(unit: units.Unit) -> None
 def test_every_setting_is_one(unit: units.Unit) -> None:
     """A variable that nobody reads would be a slip of the pen."""
     settings = SETTINGS.get(unit.file.stem.rstrip("@"))
-    names = {key.removeprefix("ROOST_").lower() for key in unit.environment}
+    names = {key.removeprefix("ROOST_").lower() for key in unit.environment.keys() - MOSQUITTO_ENV}
     fields = settings.model_fields.keys() if settings else {"desk_images", "desk_proplets"}
     assert names <= set(fields)
 
