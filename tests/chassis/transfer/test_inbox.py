@@ -33,7 +33,7 @@ def test_a_reader_wakes_when_it_has_what_it_waits_for() -> None:
     inbox = Inbox(["a", "b"])
 
     def put_once_waiting(topic: str) -> None:
-        while not inbox._changed._waiters:
+        while inbox._wakeup is None or inbox._has_awaited():
             pass
         inbox.put(ReceivedMessage(topic, b""))
 

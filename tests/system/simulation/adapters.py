@@ -14,6 +14,7 @@ import numpy as np
 from roost.chassis.files import PendingSyncs
 from roost.coordinator.adapters.aggregation import AggregationResult
 from roost.coordinator.adapters.model_cache import ModelDescription
+from roost.coordinator.adapters.page_cache import ColdFiles
 from roost.coordinator.adapters.update_spool import ReceivedUpdate, summarize_update
 from roost.coordinator.core.participants import StaleUpdateOrigin
 from roost.coordinator.core.weighted_average import weighted_mean
@@ -48,6 +49,7 @@ class MemorySpool:
         self._disk, self._folder, self._nonce = folder.disk, folder.name, nonce
         self._disk.remove_all(f"{self._folder}/.working/")
         self.unsynced = PendingSyncs(Path())  # it stays empty: this disk keeps what was written
+        self.cold_files = ColdFiles()
 
     def store_update(self, round_id: str, sender: str, payload: bytes) -> ReceivedUpdate:
         """Read an update and keep its tensors."""

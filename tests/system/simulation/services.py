@@ -19,7 +19,7 @@ from roost.chassis.metrics import Metrics
 from roost.chassis.objects.durable_files import LOCAL_FILES
 from roost.chassis.service import BackgroundComponent, ServiceComponents, ServiceContext
 from roost.chassis.storage.port import Lease
-from roost.chassis.transfer import fetcher
+from roost.chassis.transfer import fetcher, inbox
 from roost.chassis.transfer.blobs import BlobFolder
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.coordinator import __main__ as coordinator
@@ -71,7 +71,8 @@ def in_memory() -> Iterator[None]:
     with ExitStack() as stack:
         for module, name, stand_in in _IN_MEMORY:
             stack.enter_context(patch.object(module, name, stand_in))
-        stack.enter_context(patch.object(fetcher, "queue", queues))
+        for module in (fetcher, inbox):
+            stack.enter_context(patch.object(module, "queue", queues))
         yield
 
 

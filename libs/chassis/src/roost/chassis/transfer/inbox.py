@@ -1,13 +1,15 @@
 """A mailbox for the retained messages of several topics that are fetched together."""
 
+import queue
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
 
 from roost.chassis.received_message import ReceivedMessage
 
 
 class Inbox:
-    """A thread-safe holder of the first message on each of some topics.
+    """A thread-safe holder of the first message on each of some topics, for one reader.
 
     Later messages are dropped, so flooding a topic cannot exhaust memory.
 
@@ -21,27 +23,38 @@ class Inbox:
         self._missing = set(topics)
         self._messages: dict[str, ReceivedMessage] = {}
         self._awaited: str | None = None
-        self._changed = threading.Condition(threading.Lock())
+        self._wakeup: queue.SimpleQueue[None] | None = None
+        self._lock = threading.Lock()
 
     def put(self, message: ReceivedMessage) -> None:
         """Store a message, and wake the reader only if it has what it is waiting for."""
-        with self._changed:
+        with self._lock:
             if message.topic in self._missing:
                 self._missing.remove(message.topic)
                 self._messages[message.topic] = message
-                if not self._missing or message.topic == self._awaited:
-                    self._changed.notify()
+                if self._wakeup is not None and self._has_awaited():
+                    self._wakeup.put(None)
 
     def wait_for_all(self, timeout_s: float) -> set[str]:
         """Wait until every topic has had a message, and return the topics that have."""
-        with self._changed:
-            self._awaited = None
-            self._changed.wait_for(lambda: not self._missing, timeout_s)
+        self._wait(None, timeout_s)
+        with self._lock:
             return set(self.topics) - self._missing
 
     def take(self, topic: str, timeout_s: float) -> ReceivedMessage | None:
         """Remove and return a topic's message, or return None if it does not arrive in time."""
-        with self._changed:
-            self._awaited = topic
-            self._changed.wait_for(lambda: topic in self._messages, timeout_s)
+        self._wait(topic, timeout_s)
+        with self._lock:
             return self._messages.pop(topic, None)
+
+    def _wait(self, topic: str | None, timeout_s: float) -> None:
+        """Wait for a topic's message, or with None for those of all topics."""
+        with self._lock:
+            self._awaited = topic
+            self._wakeup = None if self._has_awaited() else queue.SimpleQueue()
+        if self._wakeup is not None:
+            with suppress(queue.Empty):
+                self._wakeup.get(timeout=timeout_s)
+
+    def _has_awaited(self) -> bool:
+        return not self._missing if self._awaited is None else self._awaited in self._messages
