@@ -255,7 +255,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         ("subscribe", "nothing is subscribed again after a reconnect", _do_not_subscribe_again, 3),
         ("stale", "a report of another attempt or proplet counts", _believe_anyone, 2),
         ("index", "the index is written before the model", _index_first, 1),
-        ("complete", "a round is complete before the index lists it", _complete_first, 0),
+        ("complete", "a round is complete before the index lists it", _complete_first, 2),
         ("retained", "retained topics are not published again", _do_not_publish_again, 5),
         ("outbox", "what an earlier process left is not done", _forget_the_outbox, 1),
         ("duplicate", "a second update of a participant counts", _count_twice, 1),
