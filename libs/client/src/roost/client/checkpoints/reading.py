@@ -118,8 +118,8 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
     config = _check_config(folder / config_name, files, warn)
     if (folder / _SENTENCE_MODULES).is_file():
         warn(
-            "the sentence-transformers configuration is not attached, and embeddings differ "
-            f"without it; copy {_SENTENCE_MODULES}, sentence_bert_config.json, "
+            "the sentence-transformers configuration is not attached; embeddings may differ "
+            f"without it, so copy {_SENTENCE_MODULES}, sentence_bert_config.json, "
             "config_sentence_transformers.json and the numbered folders to the pulled directory"
         )
     tensors, metadata = _read_shards(shards)
