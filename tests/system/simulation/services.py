@@ -65,9 +65,7 @@ _IN_MEMORY: tuple[tuple[Any, str, Any], ...] = (
 @contextmanager
 def in_memory() -> Iterator[None]:
     """Let the services be built with stand-ins, and transfers wait in virtual time."""
-    queues = SimpleNamespace(
-        SimpleQueue=SimQueue, Queue=SimQueue, Empty=queue.Empty, Full=queue.Full
-    )
+    queues = SimpleNamespace(SimpleQueue=SimQueue, Empty=queue.Empty)
     with ExitStack() as stack:
         for module, name, stand_in in _IN_MEMORY:
             stack.enter_context(patch.object(module, name, stand_in))
