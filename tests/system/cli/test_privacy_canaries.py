@@ -120,12 +120,18 @@ class Study:
 
 @contextmanager
 def recording(fleet):
+    """Collect every distinct message.
+
+    A proplet that finds a new mount reconnects to update its last will, and then sends its
+    unacknowledged messages again (WIRE-005).
+    """
     traffic = []
     with BrokerConnection.connect(resolve_broker_url(None, fleet.state.root)) as wire:
         wire.subscribe("#", retained=False)
         yield traffic
         wire.catch_up()
-        traffic.extend(iter(lambda: wire.next(0), None))
+        received = iter(lambda: wire.next(0), None)
+        traffic.extend({(m.topic, m.payload): m for m in received}.values())
 
 
 def sent_in_the_clear(traffic):
