@@ -265,10 +265,10 @@ BUGS: Final[Mapping[str, Bug]] = {
         ("put off", "a task whose image was slow never gets another turn", _leave_put_off, 7),
         ("launch", "the same launch launches again", _launch_again, 25),
         ("group", "a task for several proplets ends before the last of them", _end_early, 0),
-        ("after", "who waits for a task is not told of its end", _tell_no_follower, 9),
+        ("after", "who waits for a task is not told of its end", _tell_no_follower, 11),
         ("update", "a version that failed stays where it is", _leave_the_new_version, 5),
         ("schedule", "a run does not move its schedule on", _stand_still, 4),
-        ("ask", "the sum server asks a device once", _ask_once, 42),
+        ("ask", "the sum server asks a device once", _ask_once, 137),
         ("masks", "numbers leave a device without masks", _no_masks, 2),
     )
 }
