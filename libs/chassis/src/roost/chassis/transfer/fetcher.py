@@ -281,7 +281,8 @@ class RetainedFetcher:
             yield from self._chunks(manifest, offset, deadline(timeout_s), late_s)
             return
         if manifest.retained:
-            chunks = self._chunks(manifest, offset, deadline(min(timeout_s, FALLBACK_S)), late_s)
+            fallback = deadline(min(timeout_s, FALLBACK_S))
+            chunks = self._chunks(manifest, offset, fallback, late_s, partial(deadline, timeout_s))
             try:
                 with contextlib.closing(chunks):
                     for chunk in chunks:
@@ -291,7 +292,7 @@ class RetainedFetcher:
                 raise
             except FetchTimeoutError:
                 pass
-            else:
+            if offset >= manifest.size:
                 return
         requester = PieceRequester(self._session, self.reader, manifest, offset)
         try:
@@ -303,17 +304,27 @@ class RetainedFetcher:
             yield from self._chunks(manifest, requester.offset, deadline(timeout_s), late_s)
 
     def _chunks(
-        self, manifest: Manifest, offset: int, deadline: ProgressDeadline, late_s: float
+        self,
+        manifest: Manifest,
+        offset: int,
+        deadline: ProgressDeadline,
+        late_s: float,
+        in_flight_deadline: Callable[[], ProgressDeadline] | None = None,
     ) -> Pieces:
-        """Yield a blob's retained chunks from an offset, subscribing as far ahead as fits."""
+        """Yield a blob's retained chunks from an offset, subscribing as far ahead as fits.
+
+        With ``in_flight_deadline``, a chunk that misses ``deadline`` gets that second deadline if
+        it may be in flight. The generator then ends after the chunks that it has subscribed to.
+        """
         window = Window(time.monotonic())
         subscribed = offset // manifest.chunk_bytes
         opened: deque[Inbox] = deque()
+        limit = manifest.chunks
         try:
-            while offset < manifest.size:
+            while offset < min(manifest.size, limit * manifest.chunk_bytes):
                 room = max(1, window.size(time.monotonic()) // manifest.chunk_bytes)
                 first = offset // manifest.chunk_bytes
-                end = min(manifest.chunks, first + min(room, MAX_CHUNKS_AHEAD))
+                end = min(limit, first + min(room, MAX_CHUNKS_AHEAD))
                 while subscribed < end:
                     group = range(subscribed, min(subscribed + FILTERS_PER_PACKET, end))
                     opened.append(self._open([_chunk_topic(manifest, n) for n in group]))
@@ -323,7 +334,13 @@ class RetainedFetcher:
                 group_wait_s = time.monotonic() - began
                 for topic in inbox.topics:
                     began = time.monotonic()
-                    chunk = self._take_chunk(inbox, topic, deadline)
+                    try:
+                        chunk = self._take_chunk(inbox, topic, deadline)
+                    except FetchTimeoutError:
+                        if in_flight_deadline is None or not self._session.connected:
+                            raise
+                        chunk = self._take_in_flight(manifest, inbox, topic, in_flight_deadline())
+                        limit = subscribed
                     if not chunk.retain:
                         late_s -= group_wait_s + time.monotonic() - began
                         group_wait_s = 0.0
@@ -354,6 +371,30 @@ class RetainedFetcher:
             is_same = connection == (self._session.generation, self._session.connected)
             if is_same and remaining_s <= step_s:
                 raise deadline.error(topic)
+
+    def _take_in_flight(
+        self, manifest: Manifest, inbox: Inbox, topic: str, deadline: ProgressDeadline
+    ) -> ReceivedMessage:
+        """Wait for a late chunk for as long as it may be in flight on a slow link (BLOB-025).
+
+        The SUBACK of a new subscription is queued behind the chunks that the broker has sent. If it
+        arrives first, the chunk is missing. The topic after the last chunk adds no other traffic.
+
+        Raises:
+            FetchTimeoutError: If the chunk is missing or times out, or the fetch is cancelled.
+        """
+        barrier = self._open([_chunk_topic(manifest, manifest.chunks)])
+        try:
+            while True:
+                deadline.check_cancelled(topic)
+                remaining_s = deadline.remaining_s()
+                is_drained = self._session.wait_subscribed(min(remaining_s, CANCEL_POLL_S))
+                if chunk := inbox.take(topic, 0):
+                    return chunk
+                if is_drained or remaining_s <= 0:
+                    raise FetchTimeoutError(f"the broker did not deliver {topic}")
+        finally:
+            self._close(barrier)
 
 
 def _chunk_topic(manifest: Manifest, n: int) -> str:

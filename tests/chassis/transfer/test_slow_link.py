@@ -1,0 +1,160 @@
+"""Downloads of a blob that is both retained and on demand, over a link that slows down."""
+
+import random
+import time
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import pytest
+from roost.chassis.effects import Publish
+from roost.chassis.errors import FetchTimeoutError
+from roost.chassis.ports import Handler
+from roost.chassis.received_message import ReceivedMessage
+from roost.chassis.testing import MemoryBroker
+from roost.chassis.transfer.blobs import blob_messages, build_manifest
+from roost.chassis.transfer.fetcher import FALLBACK_S, RetainedFetcher
+from roost.chassis.transfer.inbox import Inbox
+from roost.chassis.transfer.requester import PieceRequester
+from roost.wire.blob import BLOB_CHUNK, BLOB_PIECE, CHUNK_BYTES, PIECE_HEADER, BlobRequest
+
+CONTENT = random.Random(1).randbytes(30 * CHUNK_BYTES + 7)
+TIMEOUT_S = 30.0
+FAST_BYTES_PER_S = 1e8
+
+
+class Downlink:
+    """A first-in, first-out link from the broker to a reader, on a simulated clock.
+
+    Attributes:
+        fast_bytes: The number of bytes that arrive before the rate drops to `slow_bytes_per_s`.
+        requests: The time and the offset of each request to the owner.
+    """
+
+    def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.now, self.sent_bytes = 0.0, 0
+        self.fast_bytes, self.slow_bytes_per_s = 10 * CHUNK_BYTES, 32_000.0
+        self.requests: list[tuple[float, int]] = []
+        self._queue: deque[tuple[float, Callable[[], object]]] = deque()
+        self._pending_subacks = 0
+        source = folder / "source"
+        source.write_bytes(CONTENT)
+        self.manifest = build_manifest("owner", source, on_demand=True)
+        self.broker = MemoryBroker()
+        for message in blob_messages(self.manifest, source):
+            self.broker.route(message)
+        self.session = session = self.broker.session()
+        session.start()
+        self.fetcher = RetainedFetcher(session, reader="reader")
+        hand_over, subscribe, take = session._hand_over, session.subscribe, PieceRequester._take
+
+        def deliver(received: ReceivedMessage, handler: Handler) -> None:
+            self._send(len(received.payload), partial(hand_over, received, handler))
+
+        def subscribe_with_suback(topics: str, handler: Handler, **options: bool) -> None:
+            self._pending_subacks += 1
+            self._send(0, self._receive_suback)
+            subscribe(topics, handler, **options)
+
+        def wait_for_chunk(inbox: Inbox, topic: str | None, timeout_s: float) -> None:
+            inbox._awaited = topic
+            self._wait(inbox._has_awaited, timeout_s)
+
+        def take_piece(requester: PieceRequester, timeout_s: float) -> memoryview | None:
+            self._wait(requester._has_next, timeout_s)
+            return take(requester, 0)
+
+        monkeypatch.setattr(time, "monotonic", lambda: self.now)
+        monkeypatch.setattr(session, "_hand_over", deliver)
+        monkeypatch.setattr(session, "subscribe", subscribe_with_suback)
+        monkeypatch.setattr(
+            session, "wait_subscribed", partial(self._wait, lambda: not self._pending_subacks)
+        )
+        monkeypatch.setattr(session, "publish", self._answer)
+        monkeypatch.setattr(Inbox, "_wait", wait_for_chunk)
+        monkeypatch.setattr(PieceRequester, "_take", take_piece)
+
+    def fetch(self) -> None:
+        """Fetch the blob, and check its content and that no subscription remains."""
+        assert self.fetcher.fetch_bytes(self.manifest, TIMEOUT_S) == CONTENT
+        assert self.session._filters == {}
+
+    def _send(self, size: int, arrive: Callable[[], object]) -> None:
+        self.sent_bytes += size
+        rate = FAST_BYTES_PER_S if self.sent_bytes <= self.fast_bytes else self.slow_bytes_per_s
+        starts_at = self._queue[-1][0] if self._queue else self.now
+        self._queue.append((starts_at + size / rate, arrive))
+
+    def _receive_suback(self) -> None:
+        self._pending_subacks -= 1
+
+    def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
+        end = self.now + timeout_s
+        while not is_done():
+            if not self._queue or self._queue[0][0] > end:
+                self.now = end
+                return False
+            self.now, arrive = self._queue.popleft()
+            arrive()
+        return True
+
+    def _answer(self, message: Publish, _done: object) -> None:
+        request = BlobRequest.decode(message.payload)
+        self.requests.append((self.now, request.offset))
+        topic = BLOB_PIECE.format(
+            owner="owner", sha256=request.digest, reader="reader", stream=request.stream
+        )
+        data = CONTENT[request.offset : request.offset + request.length]
+        self.broker.route(Publish(topic, PIECE_HEADER.pack(request.offset) + data))
+
+
+@pytest.fixture
+def link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Downlink:
+    """Return a link that drops to 256 kbit/s after ten chunks."""
+    return Downlink(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("bytes_per_s", [125_000, 32_000])
+@pytest.mark.parametrize("fast_chunks", [0, 10, 25])
+def test_chunks_in_flight_are_not_requested_again(
+    link: Downlink, fast_chunks: int, bytes_per_s: int
+) -> None:
+    """The duplicates would wait behind them for longer than the timeout (BLOB-025)."""
+    link.fast_bytes, link.slow_bytes_per_s = fast_chunks * CHUNK_BYTES, bytes_per_s
+    link.fetch()
+    assert link.sent_bytes < 1.01 * len(CONTENT)
+
+
+def test_a_slow_link_switches_to_requests(link: Downlink) -> None:
+    """Pieces are smaller than chunks, so other messages wait less (BLOB-025, BLOB-028)."""
+    link.fast_bytes = 0
+    link.fetch()
+    assert link.requests[0][1] == CHUNK_BYTES
+
+
+def test_a_missing_chunk_is_requested_without_waiting_for_the_timeout(link: Downlink) -> None:
+    """The broker's SUBACK shows that the chunk is not in flight (BLOB-025)."""
+    link.fast_bytes = 2 * len(CONTENT)
+    del link.broker.retained[BLOB_CHUNK.format(owner="owner", sha256=link.manifest.digest, n=3)]
+    link.fetch()
+    requested_at, offset = link.requests[0]
+    assert offset == 3 * CHUNK_BYTES
+    assert requested_at < 2 * FALLBACK_S
+
+
+def test_a_stalled_link_times_out(link: Downlink) -> None:
+    """The wait for a chunk in flight is limited too (BLOB-013)."""
+    link.slow_bytes_per_s = 1
+    with pytest.raises(FetchTimeoutError, match="timed out after 30 s"):
+        link.fetch()
+    assert link.session._filters == {}
+
+
+def test_waiting_for_a_chunk_in_flight_can_be_cancelled(link: Downlink) -> None:
+    """The fetch stops before that chunk arrives."""
+    link.fetcher = link.fetcher.until(lambda: link.now > 2 * FALLBACK_S)
+    with pytest.raises(FetchTimeoutError, match="cancelled"):
+        link.fetch()
+    assert link.now < CHUNK_BYTES / link.slow_bytes_per_s
+    assert link.session._filters == {}
