@@ -22,7 +22,7 @@ from roost.agent.events import (
 )
 from roost.agent.lifecycle import TransitionResult
 from roost.agent.task import DataAccess, HeldTask, Phase
-from roost.chassis.effects import ClearTimer, SetTimer
+from roost.chassis.effects import ClearTimer, Note, SetTimer
 from roost.protocol.task.outcome import AttemptOutcome
 from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason
@@ -300,6 +300,24 @@ def test_a_stop_is_logged_once(agent: Agent) -> None:
         again = agent.step(once.held, *STOP)
         later = agent.step(again.held, StopRequested, 3, StopReason.CANCELLED)
         assert [len(reasons(made)) for made in (once, again, later)] == [1, 0, 1]
+
+
+@pytest.mark.parametrize(
+    ("phase", "attempt", "why"),
+    [
+        (Phase.RECORDED, 2, "outputs_discarded"),
+        (Phase.RECORDED, 3, "expired"),
+        (Phase.ENDED, 2, "expired"),
+        (Phase.RUNNING, 2, "expired"),
+    ],
+)
+def test_discarding_outputs_is_not_logged_as_expiry(
+    agent: Agent, phase: Phase, attempt: int, why: str
+) -> None:
+    """The manager sends the same stop request for a missed deadline and for unneeded outputs."""
+    made = agent.step(agent.held(phase), StopRequested, attempt, StopReason.EXPIRED)
+    (logged,) = [effect for effect in made.effects if isinstance(effect, Note)]
+    assert (logged.event, dict(logged.fields)["why"]) == ("task.stopped", why)
 
 
 def test_recorded_without_an_end_is_a_stop(agent: Agent) -> None:

@@ -28,6 +28,7 @@ from roost.agent.reports import build_report, final_report, task_ended_log_event
 from roost.agent.task import AgentIdentity, HeldTask, Phase
 from roost.chassis.effects import ClearTimer, Effect, Note, SetTimer, note
 from roost.protocol.task.outcome import AttemptOutcome
+from roost.protocol.task.proplet_requests import StopReason
 from roost.protocol.task.report import FailureReason, ReportStatus
 from roost.protocol.task.timeouts import FOREVER_S, TOMBSTONE_S, backoff_s
 
@@ -111,8 +112,11 @@ def stop_attempt(held: HeldTask, event: StopRequested, _me: AgentIdentity) -> Tr
     """Stop a task attempt and record it as stopped, so a late start request does not run it."""
     is_service = held.spec is not None and held.spec.is_service
     until = max(0.0 if is_service else held.deadline, event.at + TOMBSTONE_S)
+    why = event.reason.value
     if held.phase is Phase.RECORDED and held.attempt == event.attempt:
         until = held.deadline  # Its start already arrived, so none can be delivered late.
+        if event.reason is StopReason.EXPIRED:
+            why = "outputs_discarded"  # The task has finished; only its stored outputs expire.
     tombstone = type(held)(held.task_id, event.attempt, Phase.STOPPED, until, device=held.device)
     # The manager repeats the stop for every report that was in flight when it sent the first.
     repeated = held.phase is Phase.STOPPED and held.attempt == event.attempt
@@ -121,7 +125,7 @@ def stop_attempt(held: HeldTask, event: StopRequested, _me: AgentIdentity) -> Tr
         "task.stopped" if held.attempt else "task.stopped_early",
         **log_fields,
         attempt=event.attempt,
-        why=event.reason.value,
+        why=why,
     )
     return TransitionResult(
         tombstone,
