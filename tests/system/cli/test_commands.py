@@ -87,7 +87,7 @@ def test_a_round_is_averaged_again(running: RunningRoost, roost: Roost) -> None:
     )
     told = roost("round", "verify", "r-again", *running.at)
     assert told.code == 0, told
-    assert "is the average of these updates" in told.out
+    assert "is the result of applying fedavgm to these updates" in told.out
     (verified,) = roost("round", "verify", "r-again", "--json", *running.at).json
     assert [each["participant"] for each in verified["updates"]] == list(PROPLETS)
     assert verified["model_digest"] in told.out

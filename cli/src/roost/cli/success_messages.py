@@ -76,7 +76,7 @@ KAFKA_TASK = SuccessMessage("{task}: done")
 # Starting, verifying and restoring.
 UP = SuccessMessage("Roost is up: {proplets} on {url}, state in {folder}")
 ROUND_VERIFIED = SuccessMessage(
-    "{model} is the average of these updates on {base}, bit for bit: {digest}"
+    "{model} is the result of applying {strategy} to these updates on {base}, bit for bit: {digest}"
 )
 SIGNED = SuccessMessage("{image} is signed by {key}")
 RESTORED = SuccessMessage("{folder} was restored to its state at {at:%Y-%m-%d %H:%M} UTC")

@@ -31,6 +31,7 @@ from roost.client.state.queries import get_task_states, load_snapshot
 from roost.client.state.read_model import EntityKind
 from roost.client.state.watch import subscribe_round
 from roost.protocol.round.messages import (
+    DEFAULT_STRATEGY,
     CoordinatorState,
     ExperimentState,
     RoundComplete,
@@ -188,7 +189,10 @@ def verify(call: CommandContext, round_id: str) -> None:
     verified = {"round_id", "base_model", "model_topic", "model_digest"}
     call.out.result({**outcome.model_dump(mode="json", include=verified), "updates": rows})
     model, base, digest = outcome.model_topic, outcome.base_model, outcome.model_digest
-    call.out.line(success_messages.ROUND_VERIFIED(model=model, base=base, digest=digest))
+    strategy = outcome.strategy or DEFAULT_STRATEGY
+    call.out.line(
+        success_messages.ROUND_VERIFIED(model=model, strategy=strategy, base=base, digest=digest)
+    )
     if summed is not None:
         devices, agreed = summed
         call.out.line(
