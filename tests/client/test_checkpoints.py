@@ -59,12 +59,13 @@ def test_round_trip_keeps_weights_and_data_files_only(folder: Path, tmp_path: Pa
         (folder / stray).write_text("stray")
     (folder / "tokenizer.model").write_bytes(bytes(range(256)))
     pulled = tmp_path / "pulled"
-    names = write(read(folder), pulled)
+    checkpoint = read_checkpoint(folder, Mock())
+    names = write(checkpoint, pulled)
     assert names == {"model.safetensors", "config.json", "tokenizer.json", "tokenizer.model"}
     assert digest(map_model(pulled / "model.safetensors").tensors) == digest(TENSORS)
     for name in names - {"model.safetensors"}:
         assert (pulled / name).read_bytes() == (folder / name).read_bytes()
-    assert encode_model(read(pulled).model) == encode_model(read(folder).model)
+    assert encode_model(read(pulled).model) == encode_model(checkpoint.model)
 
 
 def test_hub_cache_is_read_through_its_links(folder: Path, tmp_path: Path) -> None:
@@ -320,9 +321,37 @@ def test_scratch_directories_of_killed_processes_are_removed(tmp_path: Path) -> 
         pass
 
 
-def test_a_sentence_transformers_configuration_is_not_dropped_silently(folder: Path) -> None:
-    """The pulled directory would load with default pooling, and give other embeddings."""
-    (folder / "modules.json").write_text("[]")
+def add_files(folder: Path, *names: str) -> None:
+    """Create placeholder files in a checkpoint directory."""
+    for name in names:
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text("{}")
+
+
+@pytest.mark.parametrize(
+    ("added", "named"),
+    [
+        (["modules.json", "1_Pooling/config.json"], "1_Pooling/, modules.json"),
+        (["2_Dense/config.json", "2_Dense/model.safetensors"], "2_Dense/"),
+        (["additional_chat_templates/tools.jinja"], "additional_chat_templates/"),
+        (["modeling.py", "settings.yaml"], "modeling.py, settings.yaml"),
+        ([f"{number}.json" for number in range(10)], "6.json, 7.json and 2 more"),
+    ],
+)
+def test_omitted_configuration_is_named(folder: Path, added: list[str], named: str) -> None:
+    """MODEL-082: the pulled directory may load differently, such as with default pooling."""
+    add_files(folder, *added)
     warnings: list[str] = []
     read_checkpoint(folder, warnings.append)
-    assert ["copy modules.json" in warning for warning in warnings] == [True]
+    assert [f"{named}; copy" in warning for warning in warnings] == [True]
+
+
+def test_files_that_do_not_affect_loading_cause_no_warning(folder: Path) -> None:
+    """MODEL-082: documentation, hidden files, other weights and training records."""
+    add_files(folder, "README.md", "LICENSE", "LICENSE-MODEL.txt", "assets/logo.png")
+    add_files(folder, ".gitattributes", ".cache/state.json", ".eval.yaml", "requirements.txt")
+    add_files(folder, "pytorch_model.bin", "pytorch_model.bin.index.json", "tf_model.h5")
+    add_files(folder, "onnx/model.onnx", "onnx/config.json", "original/params.json")
+    add_files(folder, "original/consolidated.00.pth", "trainer_state.json", "all_results.json")
+    add_files(folder, "checkpoint-500/config.json", "checkpoint-500/model.safetensors")
+    read(folder)

@@ -23,6 +23,7 @@ from roost.protocol.round.tensorfile import (
     read_layout,
     view,
 )
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.refusal import RejectedError
 from safetensors.numpy import save
 
@@ -42,7 +43,13 @@ _PICKLE_SUFFIXES: Final = (".bin", ".pt", ".pth", ".ckpt")
 _OTHER_SUFFIXES: Final = (".gguf", ".h5", ".msgpack", ".onnx")
 _COMPUTED: Final = re.compile(r".*\.(masked_bias|rotary_emb\.inv_freq|embeddings\.position_ids)")
 _CAUSAL_MASK: Final = re.compile(r".*\.(attn|attention|crossattention)\.(bias|causal_mask)")
-_SENTENCE_MODULES: Final = "modules.json"
+_CONFIG_SUFFIXES: Final = (".json", ".yaml", ".yml", ".toml", ".jinja", ".py")
+# Hidden files, shard indexes, the records of a training run, and exports to other formats.
+_NOT_LOADED: Final = re.compile(
+    r"\..*|.*\.index\.json|trainer_state\.json|.*_results\.json|checkpoint-\d+"
+    r"|onnx|openvino|coreml|original"
+)
+_MAX_NAMES_SHOWN: Final = 8
 _DOWNLOAD_AGAIN: Final = "download the checkpoint again, for example with `hf download`"
 _CONVERT: Final = (
     "load the model with `from_pretrained` and write it to a new directory with `save_pretrained`"
@@ -116,11 +123,11 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
     config_name = ADAPTER_CONFIG if is_adapter else CONFIG
     files = _read_small_files(folder, skip={BUFFERS, CONFIG, ADAPTER_CONFIG} - {config_name})
     config = _check_config(folder / config_name, files, warn)
-    if (folder / _SENTENCE_MODULES).is_file():
+    if omitted := _find_omitted_configuration(folder, files):
         warn(
-            "the sentence-transformers configuration is not attached; embeddings may differ "
-            f"without it, so copy {_SENTENCE_MODULES}, sentence_bert_config.json, "
-            "config_sentence_transformers.json and the numbered folders to the pulled directory"
+            "left out files that may affect how the model loads: "
+            f"{abbreviate_names(omitted, _MAX_NAMES_SHOWN)}; copy them into any directory that "
+            "you pull"
         )
     tensors, metadata = _read_shards(shards)
     weights, buffers = _split_tensors(folder, tensors, warn)
@@ -295,6 +302,16 @@ def _read_small_files(folder: Path, skip: set[str]) -> dict[str, bytes]:
         )
     _check_attachment_size(folder, sum(map(len, contents.values())), {})
     return {name: bytes(content) for name, content in contents.items()}
+
+
+def _find_omitted_configuration(folder: Path, attached: Mapping[str, bytes]) -> list[str]:
+    """Return the unattached configuration and code files, and the subdirectories that hold any."""
+    return [
+        f"{entry.name}/" if entry.is_dir() else entry.name
+        for entry in sorted(folder.iterdir())
+        if entry.name not in attached and not _NOT_LOADED.fullmatch(entry.name)
+        if any(file.suffix in _CONFIG_SUFFIXES for file in (entry, *entry.glob("*")))
+    ]
 
 
 def _check_attachment_size(folder: Path, file_bytes: int, buffers: Mapping[str, Array]) -> None:
