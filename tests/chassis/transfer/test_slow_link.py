@@ -1,4 +1,4 @@
-"""Downloads of a blob that is both retained and on demand, over a link that slows down."""
+"""Downloads of retained chunks and on-demand pieces over a link that slows down."""
 
 import random
 import time
@@ -16,8 +16,16 @@ from roost.chassis.testing import MemoryBroker
 from roost.chassis.transfer.blobs import blob_messages, build_manifest
 from roost.chassis.transfer.fetcher import FALLBACK_S, RetainedFetcher
 from roost.chassis.transfer.inbox import Inbox
+from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.chassis.transfer.requester import PieceRequester
-from roost.wire.blob import BLOB_CHUNK, BLOB_PIECE, CHUNK_BYTES, PIECE_HEADER, BlobRequest
+from roost.wire.blob import (
+    BLOB_CHUNK,
+    BLOB_PIECE,
+    CHUNK_BYTES,
+    MAX_PIECE_BYTES,
+    PIECE_HEADER,
+    BlobRequest,
+)
 
 CONTENT = random.Random(1).randbytes(30 * CHUNK_BYTES + 7)
 TIMEOUT_S = 30.0
@@ -30,6 +38,7 @@ class Downlink:
     Attributes:
         fast_bytes: The number of bytes that arrive before the rate drops to `slow_bytes_per_s`.
         requests: The time and the offset of each request to the owner.
+        served_bytes: The offset from which the owner no longer answers.
     """
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,7 +47,8 @@ class Downlink:
         self.requests: list[tuple[float, int]] = []
         self._queue: deque[tuple[float, Callable[[], object]]] = deque()
         self._pending_subacks = 0
-        source = folder / "source"
+        self.served_bytes = len(CONTENT)
+        self.source = source = folder / "source"
         source.write_bytes(CONTENT)
         self.manifest = build_manifest("owner", source, on_demand=True)
         self.broker = MemoryBroker()
@@ -105,14 +115,25 @@ class Downlink:
         topic = BLOB_PIECE.format(
             owner="owner", sha256=request.digest, reader="reader", stream=request.stream
         )
-        data = CONTENT[request.offset : request.offset + request.length]
-        self.broker.route(Publish(topic, PIECE_HEADER.pack(request.offset) + data))
+        end = min(request.offset + request.length, self.served_bytes)
+        for start in range(request.offset, end, MAX_PIECE_BYTES):
+            data = CONTENT[start : min(end, start + MAX_PIECE_BYTES)]
+            self.broker.route(Publish(topic, PIECE_HEADER.pack(start) + data))
 
 
 @pytest.fixture
 def link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Downlink:
     """Return a link that drops to 256 kbit/s after ten chunks."""
     return Downlink(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def local_link(link: Downlink, monkeypatch: pytest.MonkeyPatch) -> Downlink:
+    """Return the same link with a blob that is only served on demand, in the largest pieces."""
+    monkeypatch.setattr(Window, "is_local", True)
+    monkeypatch.setattr(Window, "size", lambda *_: MAX_WINDOW_BYTES)
+    link.manifest = build_manifest("owner", link.source, on_demand=True, retained=False)
+    return link
 
 
 @pytest.mark.parametrize("bytes_per_s", [125_000, 32_000])
@@ -158,3 +179,25 @@ def test_waiting_for_a_chunk_in_flight_can_be_cancelled(link: Downlink) -> None:
         link.fetch()
     assert link.now < CHUNK_BYTES / link.slow_bytes_per_s
     assert link.session._filters == {}
+
+
+def test_a_large_piece_in_flight_outlasts_the_timeout(local_link: Downlink) -> None:
+    """A piece of 1 MiB takes 33 s at 256 kbit/s (BLOB-013)."""
+    local_link.fetch()
+    assert local_link.sent_bytes < 1.05 * len(CONTENT)
+
+
+def test_a_silent_owner_gets_no_extra_time(local_link: Downlink) -> None:
+    """The broker's SUBACK shows that no piece is in flight (BLOB-013)."""
+    local_link.served_bytes = 2 * MAX_PIECE_BYTES
+    with pytest.raises(FetchTimeoutError, match="check that owner is online"):
+        local_link.fetch()
+    assert local_link.now < TIMEOUT_S + 1
+
+
+def test_the_wait_for_a_large_piece_is_limited(local_link: Downlink) -> None:
+    """It gets one timeout for each chunk that it could hold (BLOB-013)."""
+    local_link.slow_bytes_per_s = 1
+    with pytest.raises(FetchTimeoutError, match="timed out"):
+        local_link.fetch()
+    assert local_link.now == pytest.approx(4 * TIMEOUT_S, abs=1)

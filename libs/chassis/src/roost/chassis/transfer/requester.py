@@ -18,6 +18,8 @@ from roost.chassis.transfer.pacing import MAX_WINDOW_BYTES, Window
 from roost.wire.blob import (
     BLOB_PIECE,
     BLOB_REQUEST,
+    CHUNK_BYTES,
+    MAX_PIECE_BYTES,
     MAX_RANGE_BYTES,
     PIECE_HEADER,
     TRANSFER_EXPIRY_S,
@@ -73,7 +75,8 @@ class PieceRequester:
             offset: The first byte to download.
         """
         self._session, self._reader, self._manifest = session, reader, manifest
-        self._stream = ""
+        self._stream = self._piece_topic = ""
+        self._largest_request = 0
         self._request_topic = BLOB_REQUEST.format(reader=reader, owner=manifest.owner)
         self.offset = self._requested = offset
         self._probe_end: int | None = None
@@ -105,17 +108,20 @@ class PieceRequester:
     def _subscription(self) -> Iterator[None]:
         manifest = self._manifest
         with _reserve_stream(self._session.client_id, manifest.name) as self._stream:
-            topic = BLOB_PIECE.format(
+            self._piece_topic = BLOB_PIECE.format(
                 owner=manifest.owner,
                 sha256=manifest.digest,
                 reader=self._reader,
                 stream=self._stream,
             )
-            self._session.subscribe(topic, self._receive, retained=False, queued=False)
+            self._subscribe()
             try:
                 yield
             finally:
-                self._session.unsubscribe(topic)
+                self._session.unsubscribe(self._piece_topic)
+
+    def _subscribe(self) -> None:
+        self._session.subscribe(self._piece_topic, self._receive, retained=False, queued=False)
 
     def _await_piece(self, window: Window, deadline: ProgressDeadline) -> memoryview:
         retry_s, retry_at = RETRY_S, time.monotonic() + RETRY_S
@@ -137,10 +143,33 @@ class PieceRequester:
                     "the broker's ACL must let this user publish on that topic"
                 )
             if remaining_s <= 0:
-                raise deadline.error(
-                    f"byte {self.offset} of blob {self._manifest.name}; "
-                    f"check that {self._manifest.owner} is online"
-                )
+                if piece := self._take_in_flight(deadline):
+                    return piece
+                if deadline.remaining_s() <= 0:  # It restarts if the connection has changed.
+                    raise deadline.error(
+                        f"byte {self.offset} of blob {self._manifest.name}; "
+                        f"check that {self._manifest.owner} is online"
+                    )
+
+    def _take_in_flight(self, deadline: ProgressDeadline) -> memoryview | None:
+        """Wait past the deadline for a piece larger than a chunk; None if none arrives (BLOB-013).
+
+        Such a piece was requested before the link slowed down. It may be in flight until the SUBACK
+        of a repeated subscription arrives. Smaller pieces do not count, so they cannot be dripped.
+        """
+        chunks = min(self._largest_request, MAX_PIECE_BYTES) / CHUNK_BYTES
+        if chunks <= 1 or not self._session.connected:
+            return None
+        end = time.monotonic() + (chunks - 1) * deadline.timeout_s
+        self._subscribe()
+        while (remaining_s := end - time.monotonic()) > 0:
+            deadline.check_cancelled(f"blob {self._manifest.name}")
+            is_drained = self._session.wait_subscribed(min(remaining_s, _POLL_S))
+            if piece := self._take(0):
+                return piece if len(piece) > CHUNK_BYTES else None
+            if is_drained:
+                break
+        return None
 
     def _fill(self, window: Window) -> None:
         """Send requests until the window is full."""
@@ -157,6 +186,7 @@ class PieceRequester:
     def _request(self, offset: int, length: int) -> int:
         """Request a range of the blob, and return its end."""
         length = min(length, self._manifest.size - offset)
+        self._largest_request = max(self._largest_request, length)
         request = BlobRequest(
             digest=self._manifest.digest, stream=self._stream, offset=offset, length=length
         )
