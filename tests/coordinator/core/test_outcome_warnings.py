@@ -7,13 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.coordinator.core.effects import PublishModel
-from roost.coordinator.core.events import SecureSumFinished, SecureTotalArrived
 from roost.coordinator.core.round.training_warnings import (
     ACCURACY_DROP_THRESHOLD,
     describe_degradation,
 )
-from roost.coordinator.core.secure_aggregation import SecureSum
-from roost.protocol.round.messages import OnWorse, UpdateType
+from roost.protocol.round.messages import OnWorse
 
 from tests.coordinator.world import World, version
 
@@ -43,25 +41,6 @@ def finish(
     )
 
 
-def run_on(world: World, round_id: str, **metrics: dict[str, float]) -> None:
-    """Complete a round on the newest version, with the given training metrics of each device."""
-    world.order(round_id, ("a", "b"), len(metrics), model_uri=world.versions[-1].topic)
-    for device, trained in metrics.items():
-        finish(world, round_id, trained, who=device)
-
-
-def run_secure(world: World, round_id: str, loss: float, missing: tuple[str, ...]) -> None:
-    """Complete a round with secure aggregation, whose training and held-out losses are equal."""
-    devices, spool, metrics = ("a", "b", "c", "d"), f"{round_id}/total.1", {"loss": loss}
-    world.see(*devices)
-    base = world.versions[-1].topic
-    world.order(round_id, devices, 3, model_uri=base, update_type=UpdateType.SUM, max_samples=100)
-    world.spools[spool] = round_id
-    total = SecureSum(spool, 2.0, 0.2, 2, metrics, dict(metrics), 48)
-    world.happen(SecureTotalArrived(world.now, round_id, total))
-    world.happen(SecureSumFinished(world.now, round_id, missing, None))
-
-
 def lively() -> World:
     """Return a world that is connected and knows a, b and version 0."""
     world = World()
@@ -88,11 +67,24 @@ def test_a_training_that_ruins_the_model_is_told_at_once() -> None:
     assert world.outcome("r3").worse_than == 1, "not 2, which is ruined itself"
 
 
+@pytest.mark.parametrize(("device", "is_named"), [("a", False), ("b", True)])
+def test_a_device_that_missed_the_earlier_round_is_named(device: str, is_named: bool) -> None:
+    """Its data may have ruined the model or only be harder, so the warning stays (ROUND-060)."""
+    world = lively()
+    run(world, "r1", GOOD)
+    run(world, "r2", BAD, who=device)
+    outcome = world.outcome("r2")
+    assert outcome.worse_than == 1
+    assert (f"earlier results do not include {device}," in (outcome.message or "")) == is_named
+
+
 def test_whose_data_ruins_the_model_is_named() -> None:
     """Such as one device with grams where all others have kilograms (ROUND-060)."""
     world = lively()
-    run_on(world, "r1", a=GOOD, b=GOOD)
-    run_on(world, "r2", a=GOOD, b=BAD)
+    run(world, "r1", GOOD)
+    world.order("r2", ("a", "b"), 2, model_uri=world.versions[-1].topic)
+    finish(world, "r2", GOOD)
+    finish(world, "r2", BAD, who="b")
     assert "4e+10 on b, against a median of 0.03" in (world.outcome("r2").message or "")
 
 
@@ -145,70 +137,6 @@ def test_what_others_measured_says_nothing_of_a_model() -> None:
     run(world, "r2", GOOD, GOOD)
     run(world, "r3", GOOD, BAD, who="b")
     assert world.outcome("r3").worse_than is None
-
-
-LOW, HIGH = {"loss": 0.1}, {"loss": 50.0}
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "change"),
-    [
-        ({"a": LOW}, {"a": LOW, "b": HIGH}, None),
-        ({"a": LOW}, {"b": HIGH}, None),
-        ({"a": LOW, "b": {"mae": 7.0}}, {"a": LOW, "b": HIGH}, None),
-        ({"a": LOW, "b": HIGH}, {"a": HIGH}, "loss from 0.1 to 50."),
-    ],
-)
-def test_training_losses_are_compared_on_the_same_devices(
-    first: Any, second: Any, change: str | None
-) -> None:
-    """A device with a high loss that misses a round neither causes nor hides a warning."""
-    world = lively()
-    run_on(world, "r1", **first)
-    run_on(world, "r2", **second)
-    outcome = world.outcome("r2")
-    assert outcome.worse_than == (1 if change else None)
-    assert change in (outcome.message or "") if change else outcome.message is None
-
-
-def test_training_loss_is_compared_with_the_same_devices_evaluation() -> None:
-    """Device b has no held-out data, so its training loss has no baseline (ROUND-060)."""
-    world = lively()
-    world.order("r1", ("a", "b"), 2)
-    finish(world, "r1", LOW, LOW)
-    finish(world, "r1", HIGH, who="b")
-    assert world.outcome("r1").message is None
-
-
-def test_new_devices_are_compared_with_their_own_evaluation() -> None:
-    """With client sampling, consecutive rounds may share no device (ROUND-060)."""
-    world = lively()
-    run(world, "r1", GOOD)
-    run(world, "r2", BAD, GOOD, who="b")
-    assert world.outcome("r2").worse_than == 1
-
-
-@pytest.mark.parametrize(("missing", "worse_than"), [(("d",), 1), (("c",), None)])
-def test_secure_sums_are_compared_only_if_their_devices_match(
-    missing: tuple[str, ...], worse_than: int | None
-) -> None:
-    """A sum cannot be restricted to the devices that two rounds share (ROUND-060)."""
-    world = lively()
-    run_secure(world, "r1", 0.1, ("d",))
-    run_secure(world, "r2", 0.1, ("d",))
-    run_secure(world, "r3", 50.0, missing)
-    assert world.outcome("r3").worse_than == worse_than
-
-
-def test_a_restored_version_keeps_its_baseline() -> None:
-    """The baseline outlives the participant records of the round that trained the version."""
-    world = lively()
-    run(world, "r0", LOW)
-    for number in range(1, world.keep.spools + 3):
-        run(world, f"r{number}", HIGH, on_worse=OnWorse.ROLL_BACK)
-        assert world.outcome(f"r{number}").worse_than is not None
-    run(world, "other", HIGH, who="b")
-    assert world.outcome("other").worse_than is None
 
 
 def test_who_asked_for_it_gets_the_good_version_back() -> None:

@@ -4,16 +4,16 @@ The main one reports that the model became much worse, and names the rollback ta
 """
 
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from statistics import median_low
-from typing import Final, TypeAlias
+from typing import Final
 
 from roost.coordinator.core.model.versioning import model_name
-from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.reports import (
     ACCEPTED,
+    base_evaluation,
     mean_metrics,
     participants_with_unchanged_weights,
     total_samples,
@@ -38,9 +38,6 @@ _BASELINE_LOSS_FLOOR: Final = 1.0
 """The floor for the baseline loss. Growth below it is harmless while the accuracy holds."""
 _MIN_STANDARD_ERRORS: Final = 3.0
 """The standard errors by which accuracy must drop, since it is noisy with few samples."""
-_COMPARED_METRICS: Final[tuple[str, ...]] = ("accuracy", "loss")
-_Pair: TypeAlias = tuple[Evaluation, Evaluation]
-"""A baseline and the metrics to check against it, each with its sample count."""
 _MAX_NAMES_SHOWN: Final = 3
 _UNCHANGED_HINT: Final = (
     "Check that the script trains the same object that it passes to the round, and does not resume "
@@ -70,9 +67,6 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
     is worse than each of its inputs is reported by the next round. A base model without training
     metrics is judged by its evaluation instead. For regression that only causes a warning, because
     a few outliers in the training data can dominate the loss.
-
-    Both sides of a comparison come from the same participants, because a model may do much better
-    or worse on other data. If the rounds share none, the base model's evaluation is the baseline.
     """
     round_, index = context.round, context.index
     line = index.models.get(model_name(round_.model_uri)) if index else None
@@ -81,26 +75,22 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
     if base is None:
         return None
     parent = versions.get(base.parent) if base.parent is not None else None
-    if parent is not None:
-        change = _compare(_paired_evaluations(context, base.publish_id))
+    pairs = list(_paired_evaluations(context, base.publish_id))
+    if parent is not None and pairs:
+        earlier, now = (mean_evaluation(evaluations) for evaluations in zip(*pairs, strict=True))
+        change = describe_degradation(
+            earlier, now, int(min(earlier[NUM_SAMPLES], now[NUM_SAMPLES]))
+        )
         if change is not None:
             message = f"the base model {base.topic} is much worse than {parent.topic}: {change}"
             return _degradation(context, parent, message)
-    # A rollback copies a version with its metrics, which belong to the original's round.
-    original = next(
-        version
-        for version in versions.values()
-        if (version.digest, version.metrics) == (base.digest, base.metrics)
-    )
-    trained = _paired_training_metrics(context, original) if base.metrics else []
-    pairs = trained or _shared_metrics(
-        (update.base_evaluation, _training_metrics(update)) for update in context.accepted_updates()
-    )
-    change = _compare(pairs)
+    before = base.metrics or base_evaluation(context)
+    change = describe_degradation(before, mean_metrics(context), total_samples(context))
     if change is None:
         return None
-    if trained or any("accuracy" in before for before, _ in pairs):
-        return _degradation(context, base, f"training results are much worse than before: {change}")
+    if base.metrics or "accuracy" in before:
+        message = f"training results are much worse than before: {change}"
+        return _degradation(context, base, message + _describe_newcomers(context, base))
     return ModelDegradation(
         None,
         f"training results are far worse than the base model's held-out results: {change}"
@@ -109,77 +99,25 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
     )
 
 
-def _compare(pairs: list[_Pair]) -> str | None:
-    """Describe how the pairs' mean metrics changed if they became much worse, or return None."""
-    if not pairs:
-        return None
-    before, now = (mean_evaluation(side) for side in zip(*pairs, strict=True))
-    return describe_degradation(before, now, int(min(before[NUM_SAMPLES], now[NUM_SAMPLES])))
-
-
-def _shared_metrics(pairs: Iterable[_Pair]) -> list[_Pair]:
-    """Restrict each pair to the metrics on both sides, and drop pairs with nothing to compare."""
-    shared = []
-    for before, now in pairs:
-        names = [name for name in _COMPARED_METRICS if name in before and name in now]
-        if names and before.get(NUM_SAMPLES) and now.get(NUM_SAMPLES):
-            names.append(NUM_SAMPLES)
-            shared.append(({n: before[n] for n in names}, {n: now[n] for n in names}))
-    return shared
-
-
-def _training_metrics(update: AcceptedUpdate) -> Evaluation:
-    return {**update.metrics, NUM_SAMPLES: update.num_samples}
-
-
-def _paired_updates(
+def _paired_evaluations(
     context: RoundContext, earlier: str
-) -> Iterator[tuple[AcceptedUpdate, AcceptedUpdate]]:
-    """Yield each participant's updates from round `earlier` and this round, if it sent both."""
+) -> Iterator[tuple[Evaluation, Evaluation]]:
+    """Yield each participant's model evaluations from round `earlier` and this round, as a pair.
+
+    Different participants have different data, on which a model may do much better or worse.
+    """
+    first, second = get_secure_sum(context.changes, earlier), context.secure_sum
+    if first is not None and second is not None:
+        max_samples = context.round.policy.max_samples
+        pair = first.base_evaluation(max_samples), second.base_evaluation(max_samples)
+        yield from [pair] if all(pair) else []
+        return
     for proplet_id, participant in context.participants():
         before = context.participant_in_round(earlier, proplet_id)
         if participant.accepted and before and before.accepted:
-            yield before.accepted, participant.accepted
-
-
-def _has_same_contributors(context: RoundContext, earlier: str) -> bool:
-    """Return whether round `earlier` is known to have accepted the same participants' updates."""
-    outcome: PublishedRoundOutcome | None = context.changes.get("outcome", earlier)
-    if outcome is None:
-        return False
-    verdicts = RoundComplete.decode(outcome.payload.encode()).verdicts
-    return {name for name, verdict in verdicts.items() if verdict == ACCEPTED} == {
-        name for name, participant in context.participants() if participant.accepted
-    }
-
-
-def _paired_evaluations(context: RoundContext, earlier: str) -> list[_Pair]:
-    """Pair each participant's model evaluations from round `earlier` and this round."""
-    first, second = get_secure_sum(context.changes, earlier), context.secure_sum
-    if first is not None and second is not None and _has_same_contributors(context, earlier):
-        max_samples = context.round.policy.max_samples
-        pair = first.base_evaluation(max_samples), second.base_evaluation(max_samples)
-        return _shared_metrics([pair])
-    return _shared_metrics(
-        (before.base_evaluation, now.base_evaluation)
-        for before, now in _paired_updates(context, earlier)
-    )
-
-
-def _paired_training_metrics(context: RoundContext, version: ModelVersion) -> list[_Pair]:
-    """Pair each participant's training metrics from the round that made `version` and this round.
-
-    Secure aggregation and evicted participant records leave only the means. Those form one pair if
-    both rounds had the same contributors.
-    """
-    pairs = _shared_metrics(
-        (_training_metrics(before), _training_metrics(now))
-        for before, now in _paired_updates(context, version.publish_id)
-    )
-    if pairs or not _has_same_contributors(context, version.publish_id):
-        return pairs
-    count = {NUM_SAMPLES: total_samples(context)}
-    return _shared_metrics([({**version.metrics, **count}, {**mean_metrics(context), **count})])
+            pair = before.accepted.base_evaluation, participant.accepted.base_evaluation
+            if all(pair):
+                yield pair
 
 
 def _degradation(context: RoundContext, better: ModelVersion, message: str) -> ModelDegradation:
@@ -190,6 +128,25 @@ def _degradation(context: RoundContext, better: ModelVersion, message: str) -> M
     option = "" if name == DEFAULT_MODEL_NAME else f" --name {name}"
     advice = f"Run `roost model rollback {better.version}{option}` to restore {better.topic}"
     return ModelDegradation(better.version, f"{message}. {advice}")
+
+
+def _describe_newcomers(context: RoundContext, base: ModelVersion) -> str:
+    """Name the participants that did not train the base model, since their data may be harder."""
+    outcome: PublishedRoundOutcome | None = context.changes.get("outcome", base.publish_id)
+    if outcome is None:
+        return ""
+    verdicts = RoundComplete.decode(outcome.payload.encode()).verdicts
+    newcomers = tuple(
+        proplet_id
+        for proplet_id, participant in context.participants()
+        if participant.accepted and verdicts.get(proplet_id) != ACCEPTED
+    )
+    if not newcomers:
+        return ""
+    return (
+        f". The earlier results do not include {format_participants(newcomers)}, so different "
+        "data may explain the change"
+    )
 
 
 def _describe_outliers(context: RoundContext) -> str:
@@ -225,7 +182,7 @@ def describe_degradation(
         now: The metrics to check.
         count: The smaller of the two sample counts.
     """
-    shared = [name for name in _COMPARED_METRICS if name in before and name in now]
+    shared = [name for name in ("accuracy", "loss") if name in before and name in now]
     is_worse = "accuracy" in shared and _accuracy_dropped(
         before["accuracy"], now["accuracy"], count
     )
