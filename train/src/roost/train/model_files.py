@@ -19,6 +19,7 @@ from roost.train.errors import InvalidModelError
 from roost.train.stored_tensors import StoredTensor
 from roost.train.tensors import AnyTensors, Tensor, Views, as_views, map_blocks, to_arrays
 from roost.train.tensors import Array as Array  # noqa: PLC0414 - part of this module's API
+from roost.train.writeback import write_blocks
 from safetensors import safe_open
 
 Tensors = Mapping[str, Array]
@@ -180,9 +181,8 @@ def _write(file: Path, start: bytes, tensors: Views) -> None:
     try:
         with unfinished.open("wb") as out:
             out.write(start)
-            for tensor in tensors.values():
-                for block in tensor.blocks():
-                    out.write(block.view(np.uint8).data)
+            blocks = (block for tensor in tensors.values() for block in tensor.blocks())
+            write_blocks(out, (block.view(np.uint8).data for block in blocks))
         os.replace(unfinished, file)  # noqa: PTH105 - says that it replaces
     finally:
         unfinished.unlink(missing_ok=True)
