@@ -302,3 +302,16 @@ def test_a_wait_for_acknowledgements_ignores_later_subscriptions() -> None:
 
     subscriptions._answered.wait_for = download_meanwhile
     assert subscriptions.wait_acknowledged(0)
+
+
+def test_a_wait_for_one_filter_ignores_other_changes() -> None:
+    """A download polls for its own SUBACK while another one keeps subscribing (BLOB-025)."""
+    subscriptions = (wire := Wire()).subscriptions
+    wire.add("barrier")
+    wire.reconnect()
+    wire.add("chunk")
+    subscriptions.remove(["earlier-chunk"])
+    assert not subscriptions.wait_acknowledged(0, "barrier")
+    subscriptions.on_suback(1)
+    assert subscriptions.wait_acknowledged(0, "barrier")
+    assert not subscriptions.wait_acknowledged(0)

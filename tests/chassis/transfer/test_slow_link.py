@@ -3,13 +3,14 @@
 import random
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
 import pytest
 from roost.chassis.effects import Publish
 from roost.chassis.errors import FetchTimeoutError
+from roost.chassis.mqtt.incoming import as_filter_list
 from roost.chassis.ports import Handler
 from roost.chassis.received_message import ReceivedMessage
 from roost.chassis.testing import MemoryBroker
@@ -36,6 +37,7 @@ class Downlink:
     """A first-in, first-out link from the broker to a reader, on a simulated clock.
 
     Attributes:
+        is_shared: Whether another download always has a subscription change pending.
         fast_bytes: The number of bytes that arrive before the rate drops to `slow_bytes_per_s`.
         requests: The time and the offset of each request to the owner.
         served_bytes: The offset from which the owner no longer answers.
@@ -46,7 +48,8 @@ class Downlink:
         self.fast_bytes, self.slow_bytes_per_s = 10 * CHUNK_BYTES, 32_000.0
         self.requests: list[tuple[float, int]] = []
         self._queue: deque[tuple[float, Callable[[], object]]] = deque()
-        self._pending_subacks = 0
+        self._pending_subacks: list[str | Sequence[str]] = []
+        self.is_shared = False
         self.served_bytes = len(CONTENT)
         self.source = source = folder / "source"
         source.write_bytes(CONTENT)
@@ -63,8 +66,8 @@ class Downlink:
             self._send(len(received.payload), partial(hand_over, received, handler))
 
         def subscribe_with_suback(topics: str, handler: Handler, **options: bool) -> None:
-            self._pending_subacks += 1
-            self._send(0, self._receive_suback)
+            self._pending_subacks.append(topics)
+            self._send(0, partial(self._pending_subacks.remove, topics))
             subscribe(topics, handler, **options)
 
         def wait_for_chunk(inbox: Inbox, topic: str | None, timeout_s: float) -> None:
@@ -78,9 +81,7 @@ class Downlink:
         monkeypatch.setattr(time, "monotonic", lambda: self.now)
         monkeypatch.setattr(session, "_hand_over", deliver)
         monkeypatch.setattr(session, "subscribe", subscribe_with_suback)
-        monkeypatch.setattr(
-            session, "wait_subscribed", partial(self._wait, lambda: not self._pending_subacks)
-        )
+        monkeypatch.setattr(session, "wait_subscribed", self._wait_subscribed)
         monkeypatch.setattr(session, "publish", self._answer)
         monkeypatch.setattr(Inbox, "_wait", wait_for_chunk)
         monkeypatch.setattr(PieceRequester, "_take", take_piece)
@@ -96,8 +97,13 @@ class Downlink:
         starts_at = self._queue[-1][0] if self._queue else self.now
         self._queue.append((starts_at + size / rate, arrive))
 
-    def _receive_suback(self) -> None:
-        self._pending_subacks -= 1
+    def _wait_subscribed(self, timeout_s: float, topic_filter: str | None = None) -> bool:
+        def is_acknowledged() -> bool:
+            if topic_filter is None:
+                return not (self._pending_subacks or self.is_shared)
+            return all(topic_filter not in as_filter_list(names) for names in self._pending_subacks)
+
+        return self._wait(is_acknowledged, timeout_s)
 
     def _wait(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
         end = self.now + timeout_s
@@ -154,8 +160,12 @@ def test_a_slow_link_switches_to_requests(link: Downlink) -> None:
     assert link.requests[0][1] == CHUNK_BYTES
 
 
-def test_a_missing_chunk_is_requested_without_waiting_for_the_timeout(link: Downlink) -> None:
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_missing_chunk_is_requested_without_waiting_for_the_timeout(
+    link: Downlink, is_shared: bool
+) -> None:
     """The broker's SUBACK shows that the chunk is not in flight (BLOB-025)."""
+    link.is_shared = is_shared
     link.fast_bytes = 2 * len(CONTENT)
     del link.broker.retained[BLOB_CHUNK.format(owner="owner", sha256=link.manifest.digest, n=3)]
     link.fetch()
@@ -187,8 +197,10 @@ def test_a_large_piece_in_flight_outlasts_the_timeout(local_link: Downlink) -> N
     assert local_link.sent_bytes < 1.05 * len(CONTENT)
 
 
-def test_a_silent_owner_gets_no_extra_time(local_link: Downlink) -> None:
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_silent_owner_gets_no_extra_time(local_link: Downlink, is_shared: bool) -> None:
     """The broker's SUBACK shows that no piece is in flight (BLOB-013)."""
+    local_link.is_shared = is_shared
     local_link.served_bytes = 2 * MAX_PIECE_BYTES
     with pytest.raises(FetchTimeoutError, match="check that owner is online"):
         local_link.fetch()

@@ -169,7 +169,7 @@ class SimSession:
             self._say(lambda link: self._broker.subscribe(self.name, link, wanted))
         self._say(lambda link: self._broker.unsubscribe(self.name, link, unwanted))
 
-    def wait_subscribed(self, _timeout_s: float) -> bool:
+    def wait_subscribed(self, _timeout_s: float, _topic_filter: str | None = None) -> bool:
         """Nothing is refused here."""
         return True
 

@@ -69,8 +69,11 @@ class SessionPort(Protocol):
     def unsubscribe(self, topic_filters: str | Sequence[str]) -> None:
         """Remove subscriptions."""
 
-    def wait_subscribed(self, timeout_s: float) -> bool:
-        """Wait until the subscription changes so far are active; False on timeout (WIRE-029)."""
+    def wait_subscribed(self, timeout_s: float, topic_filter: str | None = None) -> bool:
+        """Wait until the subscription changes so far are active; False on timeout (WIRE-029).
+
+        With ``topic_filter``, wait only for the subscription to that filter.
+        """
 
     def publish(self, message: Publish, done: PublishCallback | None = None) -> None:
         """Publish at QoS 1, and call ``done`` with the broker's response."""

@@ -141,7 +141,7 @@ class MemorySession:
                 if self._connected:
                     self._send_retained(topic_filter)
 
-    def wait_subscribed(self, timeout_s: float) -> bool:  # noqa: ARG002 - never waits
+    def wait_subscribed(self, timeout_s: float, topic_filter: str | None = None) -> bool:  # noqa: ARG002 - never waits
         """Return True, because subscriptions take effect immediately."""
         return True
 

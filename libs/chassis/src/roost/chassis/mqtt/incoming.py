@@ -129,13 +129,17 @@ class Subscriptions:
                 self._gone.pop(name, None)
             self._answered.notify_all()
 
-    def wait_acknowledged(self, timeout_s: float) -> bool:
+    def wait_acknowledged(self, timeout_s: float, name: str | None = None) -> bool:
         """Wait until the changes so far are acked or the connection closes; False on timeout.
 
         Later changes do not count, because another thread's download makes them continuously.
+        With ``name``, only subscriptions to that filter count.
         """
         with self._lock:
-            awaited = {*self._joining, *self._leaving}
+            if name is None:
+                awaited = {*self._joining, *self._leaving}
+            else:
+                awaited = {mid for mid, names in self._joining.items() if name in names}
             return self._answered.wait_for(
                 lambda: not self._open or awaited.isdisjoint((*self._joining, *self._leaving)),
                 timeout_s,

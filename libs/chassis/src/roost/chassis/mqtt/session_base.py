@@ -73,13 +73,14 @@ class SessionBase:
         """Remove subscriptions, after the next connect if currently disconnected."""
         self._subscriptions.remove(as_filter_list(topic_filters))
 
-    def wait_subscribed(self, timeout_s: float) -> bool:
+    def wait_subscribed(self, timeout_s: float, topic_filter: str | None = None) -> bool:
         """Wait until the broker acknowledges the subscription changes so far; False on timeout.
 
         This returns immediately while disconnected, because the next connection sends them first.
-        Do not call it on the network thread.
+        Do not call it on the network thread. With ``topic_filter``, it waits only for the
+        subscription to that filter, so that polling ends while other threads keep subscribing.
         """
-        return self._subscriptions.wait_acknowledged(timeout_s)
+        return self._subscriptions.wait_acknowledged(timeout_s, topic_filter)
 
     def _resubscribe(self) -> set[int]:
         """Send all subscription changes on a new connection; return the SUBSCRIBE packets' IDs."""

@@ -383,12 +383,14 @@ class RetainedFetcher:
         Raises:
             FetchTimeoutError: If the chunk is missing or times out, or the fetch is cancelled.
         """
-        barrier = self._open([_chunk_topic(manifest, manifest.chunks)])
+        barrier_topic = _chunk_topic(manifest, manifest.chunks)
+        barrier = self._open([barrier_topic])
         try:
             while True:
                 deadline.check_cancelled(topic)
                 remaining_s = deadline.remaining_s()
-                is_drained = self._session.wait_subscribed(min(remaining_s, CANCEL_POLL_S))
+                step_s = min(remaining_s, CANCEL_POLL_S)
+                is_drained = self._session.wait_subscribed(step_s, barrier_topic)
                 if chunk := inbox.take(topic, 0):
                     return chunk
                 if is_drained or remaining_s <= 0:

@@ -164,7 +164,7 @@ class PieceRequester:
         self._subscribe()
         while (remaining_s := end - time.monotonic()) > 0:
             deadline.check_cancelled(f"blob {self._manifest.name}")
-            is_drained = self._session.wait_subscribed(min(remaining_s, _POLL_S))
+            is_drained = self._session.wait_subscribed(min(remaining_s, _POLL_S), self._piece_topic)
             if piece := self._take(0):
                 return piece if len(piece) > CHUNK_BYTES else None
             if is_drained:
