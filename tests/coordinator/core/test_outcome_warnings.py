@@ -1,5 +1,6 @@
 """Rounds that ruin the model: they say so, and how to go back; on the coordinator's core."""
 
+import json
 from dataclasses import replace
 from typing import Any
 
@@ -12,6 +13,7 @@ from roost.coordinator.core.round.training_warnings import (
     describe_degradation,
 )
 from roost.protocol.round.messages import OnWorse
+from roost.wire.json import MAX_DEPTH
 
 from tests.coordinator.world import World, version
 
@@ -76,6 +78,33 @@ def test_a_device_that_missed_the_earlier_round_is_named(device: str, is_named: 
     outcome = world.outcome("r2")
     assert outcome.worse_than == 1
     assert (f"earlier results do not include {device}," in (outcome.message or "")) == is_named
+
+
+def test_a_new_device_is_named_after_a_rollback() -> None:
+    """A rollback has the training metrics of the version that it restores (ROUND-060)."""
+    world = lively()
+    run(world, "r1", GOOD)
+    for round_id in ("r2", "r3", "r4"):
+        run(world, round_id, BAD, who="b", on_worse=OnWorse.ROLL_BACK)
+        assert "earlier results do not include b," in (world.outcome(round_id).message or "")
+
+
+def test_no_device_is_called_new_if_it_measured_the_baseline() -> None:
+    """Without earlier training metrics, the baseline is this round's evaluation (ROUND-060)."""
+    world = lively()
+    run(world, "r1", {})
+    run(world, "r2", BAD, GOOD, who="b")
+    assert world.outcome("r2").worse_than == 1
+    assert "earlier results" not in (world.outcome("r2").message or "")
+
+
+def test_an_earlier_outcome_beyond_the_limits_for_input_is_still_read() -> None:
+    """An outcome nests its request one level deeper than the request itself may be."""
+    world = lively()
+    levels = MAX_DEPTH - 2
+    run(world, "r1", GOOD, hyperparams={"nested": json.loads("[" * levels + "]" * levels)})
+    run(world, "r2", BAD, who="b")
+    assert "earlier results do not include b," in (world.outcome("r2").message or "")
 
 
 def test_whose_data_ruins_the_model_is_named() -> None:

@@ -28,6 +28,7 @@ from roost.protocol.round.messages import (
     RoundComplete,
 )
 from roost.protocol.round.metric_aggregation import mean_evaluation
+from roost.protocol.round.model_label import is_rollback_publish_id
 from roost.protocol.round.update import NUM_SAMPLES
 
 ACCURACY_DROP_THRESHOLD: Final = 0.3
@@ -90,7 +91,9 @@ def find_degradation(context: RoundContext) -> ModelDegradation | None:
         return None
     if base.metrics or "accuracy" in before:
         message = f"training results are much worse than before: {change}"
-        return _degradation(context, base, message + _describe_newcomers(context, base))
+        if base.metrics:  # Otherwise this round's participants measured the baseline.
+            message += _describe_newcomers(context, _skip_rollbacks(base, versions))
+        return _degradation(context, base, message)
     return ModelDegradation(
         None,
         f"training results are far worse than the base model's held-out results: {change}"
@@ -130,12 +133,21 @@ def _degradation(context: RoundContext, better: ModelVersion, message: str) -> M
     return ModelDegradation(better.version, f"{message}. {advice}")
 
 
+def _skip_rollbacks(version: ModelVersion, versions: Mapping[int, ModelVersion]) -> ModelVersion:
+    """Return the listed version that a rollback restored, or any other version unchanged."""
+    for number in sorted(versions, reverse=True):
+        if number == version.parent and is_rollback_publish_id(version.publish_id):
+            version = versions[number]
+    return version
+
+
 def _describe_newcomers(context: RoundContext, base: ModelVersion) -> str:
     """Name the participants that did not train the base model, since their data may be harder."""
     outcome: PublishedRoundOutcome | None = context.changes.get("outcome", base.publish_id)
     if outcome is None:
         return ""
-    verdicts = RoundComplete.decode(outcome.payload.encode()).verdicts
+    # `decode` would apply the limits for untrusted input, which a stored outcome may exceed.
+    verdicts = RoundComplete.model_validate_json(outcome.payload).verdicts
     newcomers = tuple(
         proplet_id
         for proplet_id, participant in context.participants()
