@@ -355,3 +355,18 @@ def test_files_that_do_not_affect_loading_cause_no_warning(folder: Path) -> None
     add_files(folder, "original/consolidated.00.pth", "trainer_state.json", "all_results.json")
     add_files(folder, "checkpoint-500/config.json", "checkpoint-500/model.safetensors")
     read(folder)
+
+
+def test_the_configuration_of_an_omitted_adapter_causes_no_warning(folder: Path) -> None:
+    """Copied without the adapter's weights, it would make the pulled directory fail to load."""
+    add_files(folder, "adapter_config.json", "adapter_model.safetensors")
+    read(folder)
+
+
+@pytest.mark.skipif(os.name == "nt", reason="symbolic links need a privilege on Windows")
+def test_an_inaccessible_entry_does_not_prevent_a_push(folder: Path) -> None:
+    """A name that is too long fails like another user's directory, but also for root."""
+    (folder / "logs").symlink_to("x" * 300)
+    (folder / "loop").symlink_to("loop")
+    (folder / "dangling").symlink_to("missing")
+    read(folder)

@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -121,9 +122,10 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
     shards = _find_shards(folder)
     is_adapter = list(shards) == [folder / ADAPTER_WEIGHTS]
     config_name = ADAPTER_CONFIG if is_adapter else CONFIG
-    files = _read_small_files(folder, skip={BUFFERS, CONFIG, ADAPTER_CONFIG} - {config_name})
+    skipped = {BUFFERS, CONFIG, ADAPTER_CONFIG} - {config_name}
+    files = _read_small_files(folder, skipped)
     config = _check_config(folder / config_name, files, warn)
-    if omitted := _find_omitted_configuration(folder, files):
+    if omitted := _find_omitted_configuration(folder, {*files, *skipped}):
         warn(
             "left out files that may affect how the model loads: "
             f"{abbreviate_names(omitted, _MAX_NAMES_SHOWN)}; copy them into any directory that "
@@ -304,14 +306,18 @@ def _read_small_files(folder: Path, skip: set[str]) -> dict[str, bytes]:
     return {name: bytes(content) for name, content in contents.items()}
 
 
-def _find_omitted_configuration(folder: Path, attached: Mapping[str, bytes]) -> list[str]:
-    """Return the unattached configuration and code files, and the subdirectories that hold any."""
-    return [
-        f"{entry.name}/" if entry.is_dir() else entry.name
-        for entry in sorted(folder.iterdir())
-        if entry.name not in attached and not _NOT_LOADED.fullmatch(entry.name)
-        if any(file.suffix in _CONFIG_SUFFIXES for file in (entry, *entry.glob("*")))
-    ]
+def _find_omitted_configuration(folder: Path, known: set[str]) -> list[str]:
+    """Return the configuration and code files not in `known`, and subdirectories that hold any."""
+    omitted = []
+    for entry in sorted(folder.iterdir()):
+        if entry.name in known or _NOT_LOADED.fullmatch(entry.name):
+            continue
+        with suppress(OSError):  # An inaccessible entry cannot affect how the model loads.
+            if not entry.is_dir():
+                omitted += [entry.name] if entry.suffix in _CONFIG_SUFFIXES else []
+            elif any(file.suffix in _CONFIG_SUFFIXES for file in entry.iterdir()):
+                omitted.append(f"{entry.name}/")
+    return omitted
 
 
 def _check_attachment_size(folder: Path, file_bytes: int, buffers: Mapping[str, Array]) -> None:
