@@ -320,6 +320,13 @@ def test_discarding_outputs_is_not_logged_as_expiry(
     assert (logged.event, dict(logged.fields)["why"]) == ("task.stopped", why)
 
 
+def test_a_finished_attempt_logs_any_other_stop_reason(agent: Agent) -> None:
+    """Only an expiry stands for discarded outputs."""
+    made = agent.step(agent.held(Phase.RECORDED), StopRequested, 2, StopReason.CANCELLED)
+    (logged,) = [effect for effect in made.effects if isinstance(effect, Note)]
+    assert dict(logged.fields)["why"] == "cancelled"
+
+
 def test_recorded_without_an_end_is_a_stop(agent: Agent) -> None:
     """The manager knows an end that this agent does not: it waits for nothing more."""
     for phase in agent.phases:

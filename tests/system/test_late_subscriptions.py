@@ -96,6 +96,17 @@ def test_messages_are_sent_although_a_subscription_is_never_acknowledged(
             assert peer.next(DEADLINE_S) is not None
 
 
+def test_a_wait_for_one_filter_ignores_other_subscriptions(broker):
+    """A download's barrier does not depend on other downloads (BLOB-025)."""
+    with (
+        late_subscriptions(broker.port, 10 * DEADLINE_S) as url,
+        connected(make_session(url)) as session,
+    ):
+        session.subscribe("pending", Mock())
+        assert not session.wait_subscribed(0, "pending")
+        assert session.wait_subscribed(0, "other")
+
+
 def test_a_stream_receives_its_first_message(url, peer, tmp_path: Path):
     """Regression: the task was reported as running before the SUBACK (STREAM-001)."""
     stream = TaskStream(topics=("sensors/+",), to="alarms")

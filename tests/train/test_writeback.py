@@ -45,5 +45,16 @@ def test_a_script_that_cannot_start_threads_still_writes_its_output(tmp_path, mo
         raise RuntimeError("can't start new thread")
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
+    descriptors = len(os.listdir("/proc/self/fd"))  # noqa: PTH208
     write_model(tmp_path / "model", LARGE)
+    assert len(os.listdir("/proc/self/fd")) <= descriptors  # noqa: PTH208
     assert np.array_equal(read_model(tmp_path / "model")["w"], LARGE["w"])
+
+
+def test_a_c_library_without_the_function_causes_no_traceback(tmp_path, monkeypatch):
+    errors = []
+    monkeypatch.setattr(threading, "excepthook", errors.append)
+    monkeypatch.setattr(writeback.ctypes, "CDLL", lambda _name: object())
+    write_model(tmp_path / "model", LARGE)
+    join_hints()
+    assert errors == []

@@ -213,3 +213,36 @@ def test_the_wait_for_a_large_piece_is_limited(local_link: Downlink) -> None:
     with pytest.raises(FetchTimeoutError, match="timed out"):
         local_link.fetch()
     assert local_link.now == pytest.approx(4 * TIMEOUT_S, abs=1)
+
+
+def test_waiting_for_a_large_piece_can_be_cancelled(local_link: Downlink) -> None:
+    """A closed round does not wait for the extra timeouts."""
+    local_link.slow_bytes_per_s = 1
+    local_link.fetcher = local_link.fetcher.until(lambda: local_link.now > TIMEOUT_S + 1)
+    with pytest.raises(FetchTimeoutError, match="cancelled"):
+        local_link.fetch()
+    assert local_link.now < TIMEOUT_S + 2
+
+
+def test_a_small_piece_gets_no_extra_time(local_link: Downlink) -> None:
+    """Otherwise an owner could stay far below the minimum rate (BLOB-013)."""
+    local_link.fast_bytes, local_link.served_bytes = 0, CHUNK_BYTES
+    local_link.slow_bytes_per_s = CHUNK_BYTES / (TIMEOUT_S + 5)
+    with pytest.raises(FetchTimeoutError, match="waiting for byte 0 "):
+        local_link.fetch()
+
+
+def test_a_reconnect_while_a_large_piece_is_in_flight_restarts_the_timeout(
+    local_link: Downlink, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The wait for the SUBACK ends with the connection, but the download continues (BLOB-013)."""
+
+    def reconnect(_timeout_s: float, _topic_filter: str) -> bool:
+        local_link.served_bytes, local_link.fast_bytes = len(CONTENT), 9 * len(CONTENT)
+        local_link.session.drop()
+        local_link.session.start()
+        return True
+
+    local_link.served_bytes = 0
+    monkeypatch.setattr(local_link.session, "wait_subscribed", reconnect)
+    local_link.fetch()
