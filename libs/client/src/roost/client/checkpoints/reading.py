@@ -4,7 +4,6 @@ import contextlib
 import json
 import re
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -312,7 +311,7 @@ def _find_omitted_configuration(folder: Path, known: set[str]) -> list[str]:
     for entry in sorted(folder.iterdir()):
         if entry.name in known or _NOT_LOADED.fullmatch(entry.name):
             continue
-        with suppress(OSError):  # An inaccessible entry cannot affect how the model loads.
+        with contextlib.suppress(OSError):  # An inaccessible entry cannot affect loading.
             if not entry.is_dir():
                 omitted += [entry.name] if entry.suffix in _CONFIG_SUFFIXES else []
             elif any(file.suffix in _CONFIG_SUFFIXES for file in entry.iterdir()):
