@@ -17,6 +17,7 @@ from roost.chassis.transfer.blobs import file_sha256
 from roost.cli.workload_folders import find_workload_folders
 from roost.client import RoostError, connect
 from roost.client.mqtt.connection import BrokerConnection
+from roost.protocol.round.messages import ModelIndex
 from roost.protocol.round.model import parse_model
 from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.topics import PRESENCE
@@ -77,6 +78,25 @@ def test_a_round_from_start_to_show(running: RunningRoost, roost: Roost) -> None
     assert shown.json[-1]["verdicts"] == dict.fromkeys(PROPLETS, "accepted")
     assert roost("round", "watch", "r-cli", *running.at).code == 0
     assert roost("round", "show", "r-nobody", *running.at).code == 1
+
+
+def test_verify_names_a_deleted_version(
+    running: RunningRoost, roost: Roost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A round's updates can outlive its base model, and also its result."""
+    assert roost("model", "pull", "0", "-o", "initial", *running.at).code == 0
+    assert roost("model", "push", "initial", "--name", "pruned", *running.at).code == 0
+    for round_id in ("r-first", "r-second"):
+        assert roost("round", "start", "--id", round_id, "--model", "pruned", *running.at).code == 0
+    expected = "fl/models/pruned_v1 does not exist, or has been deleted"
+    find = ModelIndex.find
+    with monkeypatch.context() as retention:  # Unlike a deletion, it keeps the round's updates.
+        retention.setattr(
+            ModelIndex, "find", lambda index, topic: None if "_v1" in topic else find(index, topic)
+        )
+        assert expected in roost("round", "verify", "r-first", *running.at).err
+    assert roost("model", "delete", "pruned", 1, "--yes", *running.at).code == 0
+    assert expected in roost("round", "verify", "r-second", *running.at).err
 
 
 @breaks("ROUND_VERIFIED")

@@ -88,6 +88,7 @@ def verify_round(
 
     Raises:
         CliError: If the models differ, or their inputs are no longer stored.
+        NotFound: If the round's base model or its result has been deleted.
         WaitTimeoutError: If a model does not arrive in time.
     """
     with TemporaryDirectory(prefix="roost-") as folder:
@@ -98,7 +99,9 @@ def verify_round(
             return path
 
         assert outcome.base_model is not None
+        assert outcome.model_topic is not None
         base = find_version(connection, DEFAULT_MODEL_NAME, outcome.base_model)
+        find_version(connection, DEFAULT_MODEL_NAME, outcome.model_topic)  # It may be deleted too.
         base_file = download(base.topic)
         models_dir = None
         if outcome.strategy_resumed:

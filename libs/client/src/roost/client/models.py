@@ -198,6 +198,11 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
         )
     if (by_topic := index.find(which)) is not None:
         return by_topic
+    if "/" in which:
+        raise NotFound(
+            f"{which} does not exist, or has been deleted by `roost model delete` or by the limits "
+            "ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; `roost model list` shows the stored versions"
+        )
     versions = model_versions(index, name)
     if which == "best" and versions:
         if (best := index.models[name].best) is not None:
