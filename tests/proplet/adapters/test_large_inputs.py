@@ -110,5 +110,5 @@ def test_only_long_transfers_are_reported() -> None:
     assert measure() is None
     meter.record("long", DOWNLOAD, 1000, 1000)
     meter.abandon("long", DOWNLOAD)
-    assert measure() == [("long", 1000, 250)]
+    assert measure() == [("long", 1000, 83)]  # These bytes took three intervals to arrive.
     assert measure() == []

@@ -27,7 +27,7 @@ class TransferProgress(MessagePart):
     direction: TransferDirection
     bytes: Count = Field(description="bytes transferred so far, including those before a resume")
     total: Count = Field(description="size of the file in bytes")
-    rate: Count = Field(description="bytes per second since the previous report; 0 if stalled")
+    rate: Count = Field(description="bytes per second since the last progress; 0 if stalled")
 
     @property
     def time_left_s(self) -> float | None:

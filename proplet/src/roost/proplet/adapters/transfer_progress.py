@@ -75,7 +75,8 @@ class TransferMeter:
                         rate=round(max(0, transfer.done - transfer.measured_bytes) / elapsed_s),
                     )
                 )
-                transfer.measured_at, transfer.measured_bytes = now, transfer.done
+                if transfer.done != transfer.measured_bytes:  # A slow piece spans several reports.
+                    transfer.measured_at, transfer.measured_bytes = now, transfer.done
                 transfer.is_reported = True
                 if transfer.done >= transfer.total:
                     del self._transfers[task_id, direction]
