@@ -142,6 +142,19 @@ def test_auto_keeps_on_looking(here: int, said: list[str]) -> None:
     assert (net.looks, locator.server_name) == (4, "127.0.0.1")
 
 
+def test_an_unreachable_configured_broker_is_named(said: list[str]) -> None:
+    """Advice to set ROOST_BROKER alone would mislead during an outage."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{closed.getsockname()[1]}"
+        locator = BrokerLocator(settings(broker=f"mqtts://{address}"), Net())
+        for _ in range(2):
+            with pytest.raises(ConnectionRefusedError):
+                locator.dial(DIAL_S)
+    [message] = said
+    assert f"cannot reach the broker at {address}; retrying. If it has moved: no broker" in message
+
+
 def test_commands_are_told_a_url() -> None:
     """Or why there is none (BROKER-031)."""
     assert discover_broker_url(settings(broker="auto"), Net(at(8883, address="10.0.0.1"))) == (

@@ -117,9 +117,12 @@ class BrokerLocator:
         try:
             brokers = _matching_brokers(self._settings, self._look)
         except BrokerNotFoundError as error:
-            self._log_once("broker.not_found", str(error))
             if not self._home:
+                self._log_once("broker.not_found", str(error))
                 raise
+            host, port = self._home[0]
+            why = f"cannot reach the broker at {host}:{port}; retrying. If it has moved: {error}"
+            self._log_once("broker.not_found", why)
             return list(self._home)
         self._said = None
         advertised = dict.fromkeys(
