@@ -164,13 +164,18 @@ def test_the_connection_tells_refusals_and_outlives_its_broker(
 @pytest.mark.slow
 @pytest.mark.extra
 def test_the_notebook_draws_the_curve(running: RunningRoost) -> None:
-    """With four rounds instead of the demo's fifteen."""
+    """With four rounds instead of the demo's fifteen, and a fixed seed.
+
+    By default, the seed follows from the generated experiment ID, and 1 in 150 misses 80 %.
+    """
     nbclient, nbformat = pytest.importorskip("nbclient"), pytest.importorskip("nbformat")
     notebook = nbformat.read(NOTEBOOK, as_version=4)
     ours = next(cell for cell in notebook.cells if "parameters" in cell.metadata.get("tags", ()))
     ours.source += f"\nstate, rounds = {str(running.state.root)!r}, 4"
+    ours.source += "\nHYPERPARAMS = {**HYPERPARAMS, 'seed': 0}"
     checked = (
-        "assert len(frame) == 4 and frame.accuracy.iloc[-1] > max(0.8, frame.accuracy.iloc[0])"
+        "assert len(frame) == 4, frame\n"
+        "assert frame.accuracy.iloc[-1] > max(0.8, frame.accuracy.iloc[0]), frame.accuracy"
     )
     notebook.cells.append(nbformat.v4.new_code_cell(checked))
     nbclient.NotebookClient(notebook, timeout=300, startup_timeout=300).execute()

@@ -158,7 +158,8 @@ def test_as_the_page_says(roost: Roost, running: RunningRoost, tmp_path: Path) -
     """The best rate is found, the worst dropped, and the model itself stays as it was."""
     block = re.search(r"<!-- run: tune -->\n```sh\nroost (.*?)\n```", PAGE.read_text())
     assert block is not None
-    answer = roost(*shlex.split(block[1]), "--json", *running.at)
+    # The seeds follow from the ID, so a fixed ID makes the ranking reproducible.
+    answer = roost(*shlex.split(block[1]), "--id", "tune", "--json", *running.at)
     assert answer.code == 0, answer.err
     *rows, end = answer.json
     assert [(row["lr"], row["message"]) for row in rows] == [

@@ -83,7 +83,7 @@ def test_a_script_a_guest_and_a_phone_teach_one_model(
                 "--image",
                 guest,
                 "--hyperparams",
-                '{"holdout": 0.2}',
+                '{"holdout": 0.2, "seed": 0}',
                 *at,
             )
             rounds = [roost("round", "start", "--json", *order) for _ in range(2)]

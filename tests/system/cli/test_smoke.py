@@ -139,7 +139,7 @@ def test_a_table_answers_for_its_rows(site: Site, roost: Roost, tmp_path: Path) 
     fruit = ["--label", "kind", "--proplet", "proplet-1", "--mount", "fruit"]
     imported = roost("data", "import", "attic.csv", *fruit, *site.at)
     assert imported.code == 0, imported
-    learn = ["--rounds", 2, "--hyperparams", '{"epochs": 20, "batch_size": 2}']
+    learn = ["--rounds", 2, "--hyperparams", '{"epochs": 20, "batch_size": 2, "seed": 0}']
     who = ["--data", "fruit", "--participants", "proplet-1"]
     learned = roost("experiment", "start", *who, *learn, *site.at)
     assert learned.code == 0, learned
