@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from roost.proplet.adapters.startup_delay import AFTER_CONNECT_S
 from roost.protocol.round.messages import RoundStatus
 
 from benchmarks.faults.desk import Client
@@ -73,6 +74,7 @@ class Probe:
         updates: The expected number of updates.
         max_delay_s: The maximum acceptable delay, in seconds.
         why: The justification of that delay.
+        next_delay_s: The expected delay of the following fault-free round, in seconds.
         inject: The action that injects the fault while the guests run.
         recover: The action that recovers after each round.
         guest: Hyperparameters that instruct the guest.
@@ -86,6 +88,7 @@ class Probe:
     updates: int = 4
     max_delay_s: float = TOLERANCE_S
     why: str = "no delay"
+    next_delay_s: float = 0.0
     inject: Action = no_op
     recover: Action = no_op
     guest: Mapping[str, str] = field(default_factory=dict)
@@ -130,7 +133,14 @@ PROBES = (
         guest={"hangs": VICTIM},
         policy={"timeout_s": TIMEOUT_S},
     ),
-    Probe("proplet killed permanently, k = 3", 3, "43 s", updates=3, inject=kill(VICTIM)),
+    Probe(
+        "proplet killed permanently, k = 3",
+        3,
+        "43 s",
+        updates=3,
+        next_delay_s=AFTER_CONNECT_S,
+        inject=kill(VICTIM),
+    ),
     Probe(
         f"proplet killed permanently, k = 4, timeout_s = {TIMEOUT_S:g}",
         4,
@@ -139,6 +149,7 @@ PROBES = (
         3,
         max_delay_s=TIMEOUT_S - GUEST_S,
         why="timeout_s, since it may reconnect",
+        next_delay_s=AFTER_CONNECT_S,
         inject=kill(VICTIM),
         recover=restart_victim,
         policy={"timeout_s": TIMEOUT_S},

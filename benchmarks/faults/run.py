@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from roost.proplet.adapters.startup_delay import AFTER_CONNECT_S
 from roost.protocol.round.messages import RoundComplete, RoundStatus
 
 from benchmarks.faults.desk import Client
@@ -45,8 +46,10 @@ METHOD = (
     f"sleeps for {GUEST_S:g} s. Each fault is injected halfway through three consecutive rounds, "
     "followed by a fault-free round. Delays are medians; the target also requires the same "
     "outcome in all three rounds, attributed only to the faulty device. Killed processes restart "
-    f"after {RESTART_S:g} s, as previously healthy ones do under `roost up`. The baseline was "
-    f"measured on Flower 1.41 in deployment mode, with the same faults.{priority()}"
+    f"after {RESTART_S:g} s, as previously healthy ones do under `roost up`. A permanently "
+    "killed proplet is restarted just before the fault-free round, which may therefore be "
+    f"{AFTER_CONNECT_S:g} s late: a proplet first waits that long for pending cancellations. The "
+    f"baseline was measured on Flower 1.41 in deployment mode, with the same faults.{priority()}"
 )
 PEER = "Flower 1.41"
 LAYERS = (64, 128, 10)
@@ -166,7 +169,7 @@ def measure_one(harness: Harness, probe: Probe, reference: float) -> dict[str, A
     restart_victim(harness.fleet, harness.desk)
     after = harness.run(f"{name}-after")
     late = after.seconds - reference
-    fine = late <= TOLERANCE_S and after.result == (COMPLETED, len(PROPLETS))
+    is_complete = after.result == (COMPLETED, len(PROPLETS))
     lost = max(0.0, statistics.median(each.seconds for each in ended) - reference)
     same = {each.result for each in ended} == {(probe.expected, probe.updates)}
     what = [f"{each.seconds - reference:.2f} s: {each}" for each in ended]
@@ -175,7 +178,7 @@ def measure_one(harness: Harness, probe: Probe, reference: float) -> dict[str, A
     return {
         "row": probe.name,
         "value": f"{lost:.2f} s; {summary}; next round "
-        + ("normal" if fine else f"{late:.2f} s late, {after}"),
+        + ("normal" if is_complete and late <= TOLERANCE_S else f"{late:.2f} s late, {after}"),
         "unit": "s",
         "peer": PEER,
         "peer_value": probe.flower,
@@ -183,7 +186,8 @@ def measure_one(harness: Harness, probe: Probe, reference: float) -> dict[str, A
         "budget": f"{probe.max_delay_s:g} s: {probe.why}",
         "met": lost <= probe.max_delay_s
         and same
-        and fine
+        and is_complete
+        and late <= probe.next_delay_s + TOLERANCE_S
         and all(each.blames_only_victim for each in ended),
     }
 
