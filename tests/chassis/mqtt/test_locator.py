@@ -1,5 +1,6 @@
 """A broker that is looked for, and one that moved."""
 
+import contextlib
 import socket
 import ssl
 from collections.abc import Iterator
@@ -147,12 +148,33 @@ def test_an_unreachable_configured_broker_is_named(said: list[str]) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{closed.getsockname()[1]}"
-        locator = BrokerLocator(settings(broker=f"mqtts://{address}"), Net())
+        locator = BrokerLocator(settings(broker=f"mqtts://{address}", site="hub"), Net())
         for _ in range(2):
             with pytest.raises(ConnectionRefusedError):
                 locator.dial(DIAL_S)
     [message] = said
     assert f"cannot reach the broker at {address}; retrying. If it has moved: no broker" in message
+
+
+def test_a_broker_with_an_invalid_certificate_is_not_called_unreachable(here, said):
+    """The certificate error is logged once, until the cause of the failure changes."""
+    locator = BrokerLocator(settings(broker=f"mqtts://127.0.0.1:{here}", site="hub"), Net())
+    error = ssl.SSLCertVerificationError(1, "no")
+    error.verify_message = "self-signed certificate"
+    for failure in (error, error, error, ConnectionResetError()):
+        locator.dial(DIAL_S).close()
+        locator.discard_address(failure)
+    assert [message.split()[0] for message in said] == ["broker.distrusted"]
+    locator.dial(DIAL_S).close()
+    assert "cannot reach the broker" in said[1]
+
+
+def test_an_ipv6_address_is_logged_in_brackets(said):
+    locator = BrokerLocator(settings(broker=f"mqtts://[::1]:{free_port()}", site="hub"), Net())
+    for _ in range(2):
+        with contextlib.suppress(OSError):
+            locator.dial(DIAL_S)
+    assert "cannot reach the broker at [::1]:" in said[0]
 
 
 def test_commands_are_told_a_url() -> None:

@@ -74,6 +74,7 @@ class BrokerLocator:
             address for address in known_addresses(settings) if address not in self._home
         ]
         self._places = list(self._home)
+        self._is_home_distrusted = False
         self._said: str | None = None
         self._log = get_logger()
         self.server_name = settings.server_name
@@ -98,11 +99,13 @@ class BrokerLocator:
 
     def discard_address(self, error: OSError) -> None:
         """Discard the last dialed address, and log the error if certificate verification failed."""
-        host, port = self._places.pop(0)
+        address = self._places.pop(0)
+        if [address] == self._home[:1]:
+            self._is_home_distrusted = isinstance(error, ssl.SSLCertVerificationError)
         if isinstance(error, ssl.SSLCertVerificationError):
             self._log_once(
                 "broker.distrusted",
-                f"cannot verify the broker at {host}:{port}: {error.verify_message}. "
+                f"cannot verify the broker at {_format_address(*address)}: {error.verify_message}. "
                 + (wrong_clock_hint(error) or self._certificate_hint()),
             )
 
@@ -120,9 +123,10 @@ class BrokerLocator:
             if not self._home:
                 self._log_once("broker.not_found", str(error))
                 raise
-            host, port = self._home[0]
-            why = f"cannot reach the broker at {host}:{port}; retrying. If it has moved: {error}"
-            self._log_once("broker.not_found", why)
+            if not self._is_home_distrusted:  # Otherwise it responded, and the cause is logged.
+                home = _format_address(*self._home[0])
+                why = f"cannot reach the broker at {home}; retrying. If it has moved: {error}"
+                self._log_once("broker.not_found", why)
             return list(self._home)
         self._said = None
         advertised = dict.fromkeys(
@@ -140,6 +144,10 @@ class BrokerLocator:
         if why != self._said:
             self._said = why
             self._log.error(event, why=why)
+
+
+def _format_address(host: str, port: int) -> str:
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def discover_broker_url(settings: BrokerSettings, look: Browse = discover_services) -> str:
