@@ -14,6 +14,7 @@ import pytest
 from roost.client.errors import UsageError
 from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import fill_round_defaults
+from roost.protocol.round.messages import ModelIndex
 from roost.site.state_dir import StateDir
 
 from tests.support.cli import CommandResult, start, up
@@ -42,7 +43,10 @@ pathlib.Path(os.environ["ROOST_OUT"], "update").write_text(json.dumps(update))
 
 @pytest.mark.system
 def test_a_slow_device_counts_in_the_next_round(
-    state: StateDir, roost: Callable[..., CommandResult], tmp_path: Path
+    state: StateDir,
+    roost: Callable[..., CommandResult],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its step is added to the model that the other one made meanwhile (EXP-011, ROUND-072)."""
     (tmp_path / "train.py").write_text(SCRIPT)
@@ -68,6 +72,13 @@ def test_a_slow_device_counts_in_the_next_round(
             assert experiment.wait(60) == 0, second
         verified = roost("round", "verify", "e:0002", *at)
         model = roost("model", "pull", "latest", "--name", "gated", "-o", "-", *at)
+        with monkeypatch.context() as retention:  # It deletes the base of the stale update.
+            find = ModelIndex.find
+            retention.setattr(
+                ModelIndex, "find", lambda index, uri: None if "_v0" in uri else find(index, uri)
+            )
+            without_base = roost("round", "verify", "e:0002", *at)
+    assert "fl/models/gated_v0 does not exist, or has been deleted" in without_base.err
     assert (first["updates"], first["staleness"]) == (1, {})
     assert (second["updates"], second["staleness"]) == (1, {slow: 1})
     assert verified.code == 0, verified

@@ -300,6 +300,10 @@ def test_models_are_listed_pulled_and_rolled_back(
     missing = roost("model", "pull", "999", *running.at)
     assert missing.code == 1
     assert "there is no version 999 of global_model; the newest are" in missing.err
+    path = roost("model", "pull", "./tuned", *running.at)
+    assert "there is no version ./tuned of global_model; the newest are" in path.err
+    topic = roost("model", "pull", "fl/models/global_model_v999", *running.at)
+    assert "ROOST_KEEP_GB; the newest are fl/models/global_model_v" in topic.err
     nobody = roost("model", "pull", "latest", "--name", "nope", *running.at)
     assert nobody.code == 1
     assert re.search("there is no model 'nope'; available models: .*global_model", nobody.err)

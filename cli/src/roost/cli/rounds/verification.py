@@ -88,20 +88,19 @@ def verify_round(
 
     Raises:
         CliError: If the models differ, or their inputs are no longer stored.
-        NotFound: If the round's base model or its result has been deleted.
+        NotFound: If the round's result, or a version that an update was based on, is deleted.
         WaitTimeoutError: If a model does not arrive in time.
     """
     with TemporaryDirectory(prefix="roost-") as folder:
 
         def download(topic: str) -> Path:
+            find_version(connection, DEFAULT_MODEL_NAME, topic)  # Do not wait for a deleted one.
             path = Path(folder, topic.rpartition("/")[2])
             connection.download(topic, path, timeout_s)
             return path
 
         assert outcome.base_model is not None
-        assert outcome.model_topic is not None
         base = find_version(connection, DEFAULT_MODEL_NAME, outcome.base_model)
-        find_version(connection, DEFAULT_MODEL_NAME, outcome.model_topic)  # It may be deleted too.
         base_file = download(base.topic)
         models_dir = None
         if outcome.strategy_resumed:

@@ -30,7 +30,13 @@ from roost.protocol.round.model_label import ModelLabel, read_label, rollback_pu
 from roost.protocol.round.privacy import Spent
 from roost.protocol.round.refusals import UNKNOWN_LINEAGE, UNKNOWN_VERSION, VERSION_TAKEN
 from roost.protocol.round.tensorfile import Array
-from roost.protocol.round.topics import COORDINATOR_STATE, MODEL_ADOPT, MODEL_INDEX, MODEL_ROLLBACK
+from roost.protocol.round.topics import (
+    COORDINATOR_STATE,
+    MODEL,
+    MODEL_ADOPT,
+    MODEL_INDEX,
+    MODEL_ROLLBACK,
+)
 from roost.wire.blob import INLINE_LIMIT
 
 _MAX_VERSIONS_SHOWN = 5
@@ -198,10 +204,10 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
         )
     if (by_topic := index.find(which)) is not None:
         return by_topic
-    if "/" in which:
+    if (topic := MODEL.match(which)) is not None:
         raise NotFound(
             f"{which} does not exist, or has been deleted by `roost model delete` or by the limits "
-            "ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; `roost model list` shows the stored versions"
+            f"ROOST_KEEP_VERSIONS and ROOST_KEEP_GB; {_describe_stored(index, topic['name'])}"
         )
     versions = model_versions(index, name)
     if which == "best" and versions:
@@ -215,12 +221,15 @@ def find_version(wire: BrokerConnection, name: str, which: str) -> ModelVersion:
     for version in versions:
         if str(version.version) == wanted.removeprefix("v"):
             return version
-    if not versions:
-        raise NotFound(
-            f"there is no model {name!r}; available models: {', '.join(sorted(index.models))}"
-        )
-    shown = ", ".join(v.topic for v in versions[-_MAX_VERSIONS_SHOWN:])
-    raise NotFound(f"there is no version {which} of {name}; the newest are {shown}")
+    missing = f"version {which} of {name}" if versions else f"model {name!r}"
+    raise NotFound(f"there is no {missing}; {_describe_stored(index, name)}")
+
+
+def _describe_stored(index: ModelIndex, name: str) -> str:
+    """List a model's newest versions or, if it has none, the stored models."""
+    if versions := model_versions(index, name):
+        return "the newest are " + ", ".join(v.topic for v in versions[-_MAX_VERSIONS_SHOWN:])
+    return f"available models: {', '.join(sorted(index.models))}"
 
 
 def await_version(
