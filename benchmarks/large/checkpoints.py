@@ -28,6 +28,8 @@ PYTHON = VENV / "bin/python"
 SCRIPT = SCRIPTS / "language_model.py"
 DISTILGPT2, SMOLLM2 = "distilbert/distilgpt2", "HuggingFaceTB/SmolLM2-135M-Instruct"
 ROUNDS, OUTAGE_ROUNDS = 2, 10
+EXPERIMENT_ID = "fine-tuning"
+"""The devices' seeds derive from it, so the enrolled cases repeat exactly on one machine."""
 _DOWNLOAD = """
 import sys
 from huggingface_hub import snapshot_download
@@ -85,7 +87,7 @@ def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path)
             server.add_device([PYTHON, SCRIPT, checkpoint], read=sorted(read), port=port)
         with UsageMonitor() as usage:
             server.roost("model", "push", checkpoint, "--name", PROGRAM)
-            outcomes = server.train(rounds)
+            outcomes = server.train(rounds, "--id", EXPERIMENT_ID)
             (folder / "result").mkdir()
             result = server.pull(folder / "result")
     assert link.outages == bool(outage_s), f"{link.outages} outages happened"
