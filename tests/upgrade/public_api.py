@@ -20,7 +20,7 @@ from types import ModuleType
 ROOT = Path(__file__).parents[2]
 RECORDS = Path(__file__).with_name("api")
 PACKAGES = ("roost.client", "roost.train")
-_IMPORT = re.compile(r"\bfrom (roost[\w.]*) import (\([^)]*\)|\w+(?:, \w+)*)")
+_IMPORT = re.compile(r"\bfrom (roost(?:\.\w+)*) import (\([^)]*\)|\w+(?:, \w+)*)")
 _PROTOCOL_METHODS = frozenset(
     {"__call__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__iter__", "__aiter__"}
 )
@@ -102,6 +102,13 @@ def _inventory(checkout: Path) -> Iterator[str]:
             yield name
             for export in _exported(module):
                 yield from _describe(module, export)
+    page = (checkout / "docs/reference/public-api.md").read_text(encoding="utf-8")
+    table = page.partition("## Other modules")[2].partition("\n## ")[0]
+    for name, exports in re.findall(r"^\| `(roost[\w.]+)` \|(.*)", table, re.MULTILINE):
+        module = import_module(name)
+        yield name
+        for export in re.findall(r"`(\w+)`", exports) or _exported(module):
+            yield from _describe(module, export)
     documents = {*checkout.rglob("*.md"), *checkout.glob("examples/**/*.py")}
     for document in documents | set(checkout.glob("examples/**/*.ipynb")):
         for name, exports in _IMPORT.findall(document.read_text(encoding="utf-8")):

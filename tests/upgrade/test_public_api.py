@@ -29,6 +29,7 @@ ENTRY_POINTS = (
     "roost.sum_server", "roost.train", "roost.updater",
 )  # fmt: skip
 """Modules that systemd units, containers, stored files or the manual start with ``python -m``."""
+NO_PYTORCH = "No module named 'torch'"
 RELEASES = sorted(RECORDS.glob("*.txt"))
 
 
@@ -80,7 +81,10 @@ def _lines(record: Path) -> list[str]:
 @pytest.mark.parametrize("record", RELEASES, ids=lambda path: path.stem)
 def test_released_names_resolve_and_accept_their_parameters(record: Path) -> None:
     """To fix a failure, keep the old name as an alias or give the new parameter a default."""
-    assert {line: error for line in _lines(record) if (error := incompatibility(line))} == {}
+    errors = {line: error for line in _lines(record) if (error := incompatibility(line))}
+    assert {line: error for line, error in errors.items() if error != NO_PYTORCH} == {}
+    if errors:
+        pytest.skip(f"{len(errors)} names need PyTorch: run `make torch`")
 
 
 def test_documented_names_resolve() -> None:
