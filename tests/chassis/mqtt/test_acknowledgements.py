@@ -4,8 +4,10 @@ import queue
 import random
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from paho.mqtt.client import MQTTMessage
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.incoming import OrderedAcks
 from roost.chassis.mqtt.session import Session
@@ -66,3 +68,22 @@ def test_a_session_keeps_the_order(broker: Any) -> None:
     session.ack(first)
     assert sent == [first.mid, second.mid]
     session.stop()
+
+
+@pytest.mark.parametrize(("is_resent", "expected"), [(True, [1, 2, 3]), (False, [1, 2, 1, 2, 3])])
+def test_repeated_pending_packet_ids_do_not_block_later_acks(
+    is_resent: bool, expected: list[int]
+) -> None:
+    """A resent packet is ignored. One without the DUP flag is a new message, and is handled."""
+    session = Session(BrokerSettings(), "one", rng=random.Random(1))
+    tokens: list[AckToken] = []
+    sent: list[int] = []
+    session.subscribe("a", lambda _received, token: tokens.append(token))
+    session._client.ack = lambda mid, _qos: sent.append(mid)
+    for mid, dup in [(1, False), (2, False), (1, is_resent), (2, is_resent), (3, True)]:
+        message = MQTTMessage(mid, b"a")
+        message.qos, message.dup = 1, dup
+        session.dispatch_message(message)
+    for token in reversed(tokens):
+        session.ack(token)
+    assert sent == [token.mid for token in tokens] == expected

@@ -65,11 +65,10 @@ def _words(pid: int) -> list[str]:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """The demo of three rounds."""
     state = StateDir.at(tmp_path_factory.mktemp("smoke") / "state")
+    broker = ("--broker", "embedded", "--port", free_port())
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("ROOST_DASHBOARD_PORT", str(free_port()))
-        process = start(
-            "demo", "--rounds", 3, "--stay", "--port", free_port(), "--state", state.root
-        )
+        process = start("demo", "--rounds", 3, "--stay", *broker, "--state", state.root)
     with process:
         try:
             assert process.stdout is not None

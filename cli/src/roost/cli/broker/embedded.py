@@ -14,6 +14,7 @@ LIMITATIONS = (
 
 # A log segment must hold the largest burst, or messages are dropped silently. Measured: 100 MB by
 # 10 is safe, 10 MB by 3 is not. Segments take memory only as they fill.
+# `max_outgoing_packet_count` caps the retained messages of a QoS 0 subscription (WIRE-035).
 _TEMPLATE = """\
 # Written by `roost up`; changes are overwritten.
 id = 0
@@ -21,7 +22,7 @@ id = 0
 [router]
 id = 0
 max_connections = 1000
-max_outgoing_packet_count = 200
+max_outgoing_packet_count = 1000000000
 max_segment_size = 104857600
 max_segment_count = 10
 

@@ -98,8 +98,7 @@ class Subscriptions:
             self._awaiting_retained = {
                 name
                 for name, (_, options) in self._wanted.items()
-                if options.retainHandling == options.RETAIN_SEND_ON_SUBSCRIBE
-                and not options.retainAsPublished
+                if is_state_subscription(options)
             }
             self._leave(list(self._gone))
             self._send(list(self._wanted))
@@ -188,8 +187,8 @@ class Subscriptions:
             return True
 
     def _find_wild(self, changed: Iterable[str]) -> None:
-        if any(map(_has_wildcard, changed)):
-            self._wild = _WildcardMatcher(filter(_has_wildcard, self._wanted))
+        if any(map(has_wildcard, changed)):
+            self._wild = _WildcardMatcher(filter(has_wildcard, self._wanted))
 
     def _send(self, names: Sequence[str]) -> None:
         for batch in _packets(names):
@@ -219,7 +218,13 @@ class _WildcardMatcher:
         return None if match is None or not match.lastindex else self._names[match.lastindex - 1]
 
 
-def _has_wildcard(name: str) -> bool:
+def is_state_subscription(options: SubscribeOptions) -> bool:
+    """Return whether a subscription reads retained state, as opposed to requests or events."""
+    wants_retained = options.retainHandling == options.RETAIN_SEND_ON_SUBSCRIBE
+    return wants_retained and not options.retainAsPublished
+
+
+def has_wildcard(name: str) -> bool:
     """Return whether a filter has a wildcard or is shared, and so differs from its topics."""
     return "+" in name or "#" in name or name.startswith(_SHARED)
 
@@ -258,7 +263,7 @@ class OrderedAcks:
         self._send = send
         self._lock = threading.Lock()
         self._came: deque[int] = deque()
-        self._finished: set[int] = set()
+        self._unfinished: dict[int, int] = {}  # The number of messages, by packet ID.
         self._generation = 0
 
     def restart(self, generation: int) -> None:
@@ -266,20 +271,25 @@ class OrderedAcks:
         with self._lock:
             self._generation = generation
             self._came.clear()
-            self._finished.clear()
+            self._unfinished.clear()
+
+    def is_pending(self, mid: int) -> bool:
+        """Return whether a message with this packet ID has arrived and is not acknowledged yet."""
+        with self._lock:
+            return mid in self._came
 
     def record_arrival(self, mid: int) -> None:
         """Record a message's position in the arrival order, which its ack must follow."""
         with self._lock:
             self._came.append(mid)
+            self._unfinished[mid] = self._unfinished.get(mid, 0) + 1
 
     def finish(self, generation: int, mid: int) -> None:
         """Acknowledge a message once all earlier ones are, unless its connection was replaced."""
         with self._lock:
             if generation != self._generation:
                 return
-            self._finished.add(mid)
-            while self._came and self._came[0] in self._finished:
-                first = self._came.popleft()
-                self._finished.discard(first)
-                self._send(first)
+            if (count := self._unfinished.pop(mid, 0)) > 1:
+                self._unfinished[mid] = count - 1
+            while self._came and self._came[0] not in self._unfinished:
+                self._send(self._came.popleft())
