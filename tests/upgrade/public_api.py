@@ -1,5 +1,8 @@
 """Record the public Python API of a release: ``python -m tests.upgrade.public_api COMMIT``.
 
+A record holds the names that the release's API reference lists. Records up to 74215343 also hold
+every name in the submodules of ``roost.client`` and ``roost.train``, and must not be regenerated.
+
 Each line of a record is a module, ``module:name`` or ``module:Class.member``. Callables are
 followed by their parameter names, as in a signature; ``=`` marks an optional parameter and
 ``_`` a positional-only one. Lines that start with ``#`` are not checked.
@@ -12,15 +15,18 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
 
 ROOT = Path(__file__).parents[2]
 RECORDS = Path(__file__).with_name("api")
-PACKAGES = ("roost.client", "roost.train")
-_IMPORT = re.compile(r"\bfrom (roost(?:\.\w+)*) import (\([^)]*\)|\w+(?:, \w+)*)")
+PACKAGES = ("roost.client", "roost.client.aio", "roost.train")
+"""Packages in which a listed name is also public if they export it."""
+_ENTRY = re.compile(r"^::: (roost\.[\w.]+)\n((?: +.*\n)*)", re.MULTILINE)
+_MEMBERS = re.compile(r" members:( *\[[^\]]*\]|(?:\n +- \w+)+)")
+_TABLE_ROW = re.compile(r"^\| `(roost\.[\w.]+)` \|(.*)", re.MULTILINE)
 _PROTOCOL_METHODS = frozenset(
     {"__call__", "__enter__", "__exit__", "__aenter__", "__aexit__", "__iter__", "__aiter__"}
 )
@@ -79,56 +85,60 @@ def _exported(module: ModuleType) -> set[str]:
     return names | set(getattr(module, "__all__", ()))
 
 
-def _describe(module: ModuleType, name: str) -> Iterator[str]:
+def _describe(module: ModuleType, name: str, only: Collection[str] = ()) -> Iterator[str]:
+    """Yield the lines for a name and, for a class, its members: those in `only`, or else all."""
     value = getattr(module, name)
-    yield f"{module.__name__}:{name}{_parameters(value)}"
+    yield module.__name__
+    yield f"{module.__name__}:{name}{'' if only else _parameters(value)}"
     if inspect.isclass(value):
-        for member in members(value):
+        for member in members(value) & set(only) if only else members(value):
             yield f"{module.__name__}:{name}.{member}{_parameters(getattr(value, member, None))}"
 
 
-def _inventory(checkout: Path) -> Iterator[str]:
-    """Yield the lines of a record for the release in `checkout`."""
-    sys.path[:] = [
-        *map(str, checkout.glob("**/src")),
-        *(entry for entry in sys.path if not Path(entry, "roost").is_dir()),
-    ]
-    for package in PACKAGES:
-        if not any(checkout.glob(f"**/src/{package.replace('.', '/')}")):
-            continue
-        submodules = pkgutil.walk_packages(import_module(package).__path__, f"{package}.")
-        for name in (package, *(info.name for info in submodules if "._" not in info.name)):
-            module = import_module(name)
-            yield name
-            for export in _exported(module):
-                yield from _describe(module, export)
-    page = (checkout / "docs/reference/public-api.md").read_text(encoding="utf-8")
-    table = page.partition("## Other modules")[2].partition("\n## ")[0]
-    for name, exports in re.findall(r"^\| `(roost[\w.]+)` \|(.*)", table, re.MULTILINE):
-        module = import_module(name)
-        yield name
-        for export in re.findall(r"`(\w+)`", exports) or _exported(module):
-            yield from _describe(module, export)
-    documents = {*checkout.rglob("*.md"), *checkout.glob("examples/**/*.py")}
-    for document in documents | set(checkout.glob("examples/**/*.ipynb")):
-        for name, exports in _IMPORT.findall(document.read_text(encoding="utf-8")):
-            module = import_module(name)
-            yield name
-            for export in re.findall(r"\w+", exports):
-                if inspect.ismodule(getattr(module, export, module)):
-                    yield import_module(f"{name}.{export}").__name__
-                else:
-                    yield from _describe(module, export)
+def _describe_entry(path: str, only: Collection[str]) -> Iterator[str]:
+    """Yield the lines for a ``::: path`` entry, whose `members` option is `only`."""
+    if inspect.ismodule(value := pkgutil.resolve_name(path)):
+        module, names, only = value, only or _exported(value), ()
+    else:
+        parent, _, name = path.rpartition(".")
+        module, names = import_module(parent), [name]
+    for name in names:
+        yield from _describe(module, name, only)
+    for package in map(import_module, PACKAGES):
+        if package.__name__.split(".")[1] == path.split(".")[1]:
+            for name in _exported(package) & {*names, *only}:
+                yield from _describe(package, name, only if name in names else ())
+
+
+def listed_api(reference: Path) -> set[str]:
+    """Return the lines of a record for the names that the pages in `reference` list."""
+    lines: set[str] = set()
+    for page in reference.rglob("*.md"):
+        for path, settings in _ENTRY.findall(page.read_text(encoding="utf-8")):
+            only = re.findall(r"\w+", "".join(_MEMBERS.findall(settings)))
+            lines.update(_describe_entry(path, only))
+    text = (reference / "public-api.md").read_text(encoding="utf-8")
+    for path, cell in _TABLE_ROW.findall(text.partition("## Other modules")[2].split("\n## ")[0]):
+        module = import_module(path)
+        for name in re.findall(r"`(\w+)`", cell) or _exported(module):
+            lines.update(_describe(module, name))
+    return lines
 
 
 def record(commit: str) -> None:
     """Write the record of a released commit."""
+    file = RECORDS / f"{commit}.txt"
+    if file.exists():
+        sys.exit(f"{file} already exists, and the record of a release must not change")
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True)
     with tempfile.TemporaryDirectory() as checkout:
         subprocess.run(["tar", "-xC", checkout], input=archive.stdout, check=True)
-        lines = sorted(set(_inventory(Path(checkout))))
-    RECORDS.mkdir(exist_ok=True)
-    (RECORDS / f"{commit}.txt").write_text("\n".join(lines) + "\n", encoding="utf-8")
+        sys.path[:] = [
+            *map(str, Path(checkout).glob("**/src")),
+            *(entry for entry in sys.path if not Path(entry, "roost").is_dir()),
+        ]
+        lines = sorted(listed_api(Path(checkout, "docs", "reference")))
+    file.write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 
 if __name__ == "__main__":

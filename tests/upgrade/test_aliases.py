@@ -38,6 +38,27 @@ assert isinstance(error, fl.Misused) and isinstance(error, fl.TrainError)
 import roost.train as fl, roost.train.parts, roost.train.steps, roost.train.epochs
 assert callable(fl.steps) and callable(fl.epochs)
 """,
+    "old table names are the current objects": """
+from roost.tables import *
+assert LIMITS is BOUND_POLICIES
+assert Answers is ReadOptions
+assert Imported is ImportedTable
+assert Input is InputColumn
+assert Label is LabelColumn
+assert Note is ImportNote
+assert OpenQuestions is AmbiguousTableError
+assert Output is OutputColumn
+assert Predict is PredictionType
+assert Question is AmbiguityQuestion
+assert TableProblem is TableError
+assert agree is merge_schemas
+assert as_one is combine_table_summaries
+assert as_text is open_as_text
+assert encoded is encode_table
+assert encoded_record is encode_record
+assert knowing_classes is add_label_classes
+assert misfit is describe_schema_mismatch
+""",
     "aliases load nothing": """
 import sys, roost.client
 assert "numpy" not in sys.modules and "roost.client.rounds" not in sys.modules

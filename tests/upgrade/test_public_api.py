@@ -1,6 +1,7 @@
 """The public API of every release still resolves and accepts the same arguments."""
 
 import inspect
+import re
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
@@ -9,19 +10,10 @@ import numpy as np
 import pytest
 from roost.train.totals import share_of, write_total
 
-from .public_api import RECORDS, ROOT, members, signature
+from .public_api import RECORDS, ROOT, listed_api, members, signature
 
 pytestmark = pytest.mark.extra
 
-DOCUMENTED = (
-    "roost.cli.chart:draw",
-    "roost.client_wasm.reference",
-    "roost.site.acl:mosquitto_acl",
-    "roost.specs.acl:mosquitto_acl",
-    "roost.specs.workloads:WorkloadTopics",
-    "roost.specs.workloads:topics_of",
-)
-"""Names that a released manual mentions without an import statement, so no record has them."""
 ENTRY_POINTS = (
     "roost.cli", "roost.cli.desk", "roost.cli.readiness", "roost.cli.upstream.site_round",
     "roost.coordinator", "roost.dashboard", "roost.ios_bridge", "roost.manager",
@@ -87,11 +79,6 @@ def test_released_names_resolve_and_accept_their_parameters(record: Path) -> Non
         pytest.skip(f"{len(errors)} names need PyTorch: run `make torch`")
 
 
-def test_documented_names_resolve() -> None:
-    """The manual tells users to call these."""
-    assert [line for line in DOCUMENTED if incompatibility(line)] == []
-
-
 @pytest.mark.parametrize("module", ENTRY_POINTS)
 def test_entry_point_can_be_started(module: str) -> None:
     """``python -m`` needs a real file, and an alias that only re-exports names runs nothing."""
@@ -106,10 +93,48 @@ def test_entry_point_can_be_started(module: str) -> None:
 def test_reference_page_lists_every_public_module() -> None:
     """The page and the records declare the same API."""
     page = (ROOT / "docs" / "reference" / "public-api.md").read_text(encoding="utf-8")
-    lines = [*DOCUMENTED, *ENTRY_POINTS, *(line for each in RELEASES for line in _lines(each))]
+    lines = [*ENTRY_POINTS, *(line for each in RELEASES for line in _lines(each))]
     modules = {line.partition(":")[0] for line in lines}
     others = {name for name in modules if not name.startswith(("roost.client.", "roost.train."))}
     assert {name for name in others if f"`{name}`" not in page} == set()
+
+
+def test_only_names_that_the_reference_lists_are_recorded(tmp_path: Path) -> None:
+    (tmp_path / "train.md").write_text(
+        "::: roost.train.trainer.Trainer\n    options:\n      members: [log]\n"
+    )
+    (tmp_path / "public-api.md").write_text(
+        "## Other modules\n| `roost.cli.ports` | `free_port` |\n"
+    )
+    names = {line.partition("(")[0] for line in listed_api(tmp_path) if ":" in line}
+    assert {name for name in names if not name.startswith("roost.train:Trainer")} == {
+        "roost.cli.ports:free_port",
+        "roost.train.trainer:Trainer",
+        "roost.train.trainer:Trainer.log",
+        "roost.train:log",
+    }
+
+
+def test_names_that_the_reference_lists_resolve() -> None:
+    assert list(filter(incompatibility, listed_api(ROOT / "docs" / "reference"))) == []
+
+
+def test_manual_and_examples_import_only_public_names() -> None:
+    """To fix a failure, list the name in the API reference."""
+    lines = listed_api(ROOT / "docs" / "reference").union(*map(_lines, RELEASES))
+    public = {line.partition("(")[0].replace(":", ".") for line in lines}
+    statement = re.compile(r"\bfrom (roost(?:\.\w+)*) import (\([^)]*\)|\w+(?:, \w+)*)")
+    patterns = ("*.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "examples/*.ipynb")
+    imported = {
+        f"{module}.{name}"
+        for pattern in patterns
+        for file in ROOT.glob(pattern)
+        if "site-packages" not in file.parts
+        for module, names in statement.findall(file.read_text(encoding="utf-8"))
+        for name in re.findall(r"\w+", names)
+    }
+    assert "roost.client.connect" in imported
+    assert imported - public == set()
 
 
 @pytest.mark.parametrize(

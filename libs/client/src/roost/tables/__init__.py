@@ -49,7 +49,42 @@ __all__ = [
     "schema_from_json",
 ]
 
-# Earlier names of the classes that `roost.client` accepts and raises.
+# Names that Roost 0.2.0 exported.
+LIMITS = BOUND_POLICIES
 Answers = ReadOptions
+Imported = ImportedTable
+Input = InputColumn
+Label = LabelColumn
+Note = ImportNote
 OpenQuestions = AmbiguousTableError
+Output = OutputColumn
+Predict = PredictionType
+Question = AmbiguityQuestion
 TableProblem = TableError
+agree = merge_schemas
+as_one = combine_table_summaries
+as_text = open_as_text
+encoded = encode_table
+encoded_record = encode_record
+knowing_classes = add_label_classes
+misfit = describe_schema_mismatch
+__all__ += [
+    "LIMITS",
+    "Answers",
+    "Imported",
+    "Input",
+    "Label",
+    "Note",
+    "OpenQuestions",
+    "Output",
+    "Predict",
+    "Question",
+    "TableProblem",
+    "agree",
+    "as_one",
+    "as_text",
+    "encoded",
+    "encoded_record",
+    "knowing_classes",
+    "misfit",
+]
