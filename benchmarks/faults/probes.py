@@ -1,4 +1,4 @@
-"""The injected faults, with each round's expected outcome and Flower's observed behavior."""
+"""The injected faults, with each round's expected outcome."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -69,7 +69,6 @@ class Probe:
     Attributes:
         name: The description in the results table.
         k: The quorum, out of four updates.
-        flower: Flower's behavior under this fault.
         expected: The expected outcome: `completed`, or a failure reason.
         updates: The expected number of updates.
         max_delay_s: The maximum acceptable delay, in seconds.
@@ -83,7 +82,6 @@ class Probe:
 
     name: str
     k: int
-    flower: str
     expected: str = COMPLETED
     updates: int = 4
     max_delay_s: float = TOLERANCE_S
@@ -95,26 +93,23 @@ class Probe:
     policy: Mapping[str, Any] = field(default_factory=dict)
 
 
-_DIES, _HANGS = "70 s", "full timeout in all three rounds"
 _STARTS = f"{RESTART_S:g} s restart delay plus startup"
 PROBES = (
-    Probe("guest traps, k = 3", 3, _DIES, updates=3, guest={"dies": VICTIM}),
-    Probe("guest killed with kill -9, k = 3", 3, _DIES, updates=3, inject=kill_guest),
+    Probe("guest traps, k = 3", 3, updates=3, guest={"dies": VICTIM}),
+    Probe("guest killed with kill -9, k = 3", 3, updates=3, inject=kill_guest),
     Probe(
         "guest traps, k = 4",
         4,
-        _DIES,
         "quorum_unreachable",
         3,
         max_delay_s=2.0,
         why="grace period for an update in flight",
         guest={"dies": VICTIM},
     ),
-    Probe("guest hangs, k = 3", 3, _HANGS, updates=3, guest={"hangs": VICTIM}),
+    Probe("guest hangs, k = 3", 3, updates=3, guest={"hangs": VICTIM}),
     Probe(
         f"guest hangs, k = 4, guest_s = {LIMIT_S:g}",
         4,
-        _HANGS,
         "quorum_unreachable",
         3,
         max_delay_s=LIMIT_S - GUEST_S + 2.0 + TOLERANCE_S,
@@ -125,7 +120,6 @@ PROBES = (
     Probe(
         f"guest hangs, k = 4, timeout_s = {TIMEOUT_S:g}",
         4,
-        _HANGS,
         "timed_out",
         3,
         max_delay_s=TIMEOUT_S - GUEST_S,
@@ -136,7 +130,6 @@ PROBES = (
     Probe(
         "proplet killed permanently, k = 3",
         3,
-        "43 s",
         updates=3,
         next_delay_s=AFTER_CONNECT_S,
         inject=kill(VICTIM),
@@ -144,7 +137,6 @@ PROBES = (
     Probe(
         f"proplet killed permanently, k = 4, timeout_s = {TIMEOUT_S:g}",
         4,
-        "never ends",
         "timed_out",
         3,
         max_delay_s=TIMEOUT_S - GUEST_S,
@@ -157,7 +149,6 @@ PROBES = (
     Probe(
         "proplet killed and restarted, k = 4",
         4,
-        "never ends",
         max_delay_s=3.0,
         why=f"{_STARTS}, and rerunning the guest",
         inject=restart(VICTIM),
@@ -167,7 +158,6 @@ PROBES = (
         Probe(
             f"{name.replace('-', ' ')} killed and restarted, k = 4",
             4,
-            {"coordinator": "run lost"}.get(name, "not tested"),
             max_delay_s=2.0,
             why=_STARTS,
             inject=restart(name),
@@ -177,7 +167,6 @@ PROBES = (
     Probe(
         "broker killed and restarted, k = 4",
         4,
-        "not tested",
         max_delay_s=5.0,
         why="lost updates are re-requested within 4 s",
         inject=restart(BROKER),

@@ -48,10 +48,9 @@ METHOD = (
     "outcome in all three rounds, attributed only to the faulty device. Killed processes restart "
     f"after {RESTART_S:g} s, as previously healthy ones do under `roost up`. A permanently "
     "killed proplet is restarted just before the fault-free round, which may therefore be "
-    f"{AFTER_CONNECT_S:g} s late: a proplet first waits that long for pending cancellations. The "
-    f"baseline was measured on Flower 1.41 in deployment mode, with the same faults.{priority()}"
+    f"{AFTER_CONNECT_S:g} s late: a proplet first waits that long for pending cancellations."
+    f"{priority()}"
 )
-PEER = "Flower 1.41"
 LAYERS = (64, 128, 10)
 REPEATS = 3
 ROUND_TIMEOUT_S = 60.0
@@ -180,8 +179,8 @@ def measure_one(harness: Harness, probe: Probe, reference: float) -> dict[str, A
         "value": f"{lost:.2f} s; {summary}; next round "
         + ("normal" if is_complete and late <= TOLERANCE_S else f"{late:.2f} s late, {after}"),
         "unit": "s",
-        "peer": PEER,
-        "peer_value": probe.flower,
+        "peer": "–",
+        "peer_value": None,
         "ratio": None,
         "budget": f"{probe.max_delay_s:g} s: {probe.why}",
         "met": lost <= probe.max_delay_s

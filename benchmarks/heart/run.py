@@ -8,17 +8,18 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+FLAMBY: Final = "[FLamby](https://github.com/owkin/FLamby)"
 METHOD: Final = (
     "The heart disease example, run as its README describes: final accuracy compared with "
-    "published results or with centralized training, and total run time."
+    f"the published results of {FLAMBY} or with centralized training, and total run time."
 )
 EXAMPLE: Final = Path(__file__).parents[2] / "examples/heart"
 CENTRAL: Final = "all in one place"
 #: Published results on the same data, in percent.
 PUBLISHED: Final = {
-    "together, FedAvg": ("FLamby, FedAvg", 74.8),
-    "together, FedAdam": ("FLamby, FedAdam", 77.9),
-    CENTRAL: ("FLamby, pooled", 79.5),
+    "together, FedAvg": (f"{FLAMBY}, FedAvg", 74.8),
+    "together, FedAdam": (f"{FLAMBY}, FedAdam", 77.9),
+    CENTRAL: (f"{FLAMBY}, pooled", 79.5),
 }
 LONGEST_S: Final = 300
 RESULT_LINE: Final = re.compile(r"^(.+?) +([0-9.]+)%$", re.MULTILINE)

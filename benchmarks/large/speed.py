@@ -26,15 +26,17 @@ METHOD = (
     "Time from the end of one round to the end of the next (median, without the first round), "
     "with float32 NumPy clients that only add a constant. Every final model is checked. Devices "
     "share no directory with the server, and no system uses TLS. Flower runs deployed, with a "
-    "SuperLink and SuperNodes. The paho loop uses Roost's broker, a process per device, QoS 1 "
+    "SuperLink and SuperNodes, which restart the client every round; Roost's script is preloaded "
+    "(`--stay`). The paho loop uses Roost's broker, a process per device, QoS 1 "
     "chunks, a float64 mean and one fsync. It omits hashes, validation, resumption, the sandbox "
     "and crash recovery, and holds whole models in memory. The 1M-parameter rows use the guest "
     "and the transfer floor of the `rounds` section; rounds, floor and guests alternate in five "
     "turns. The durable floor adds only a real round's digests and synced files to that loop, "
-    "without tuning. CPU seconds are per round, summed over the devices."
+    "without tuning; the ratio to it varies between runs, and can fall on either side of the "
+    "target. CPU seconds are per round, summed over the devices."
 )
 DEVICES, ROUNDS, FLOWER_ROUNDS = 2, 6, 3
-OF_FLOWER, OF_LOOP, SMALL_OF_FLOOR = 0.2, 1.5, 2
+OF_FLOWER, OF_LOOP, OF_DURABLE_FLOOR = 0.2, 1.5, 1.5
 SMALL_TURNS, SMALL_RUNS = 5, 5
 SMALL_LAYERS = (784, 1000, 200, 10)
 _SAMPLE_S = 0.1
@@ -150,6 +152,6 @@ def small_rounds(devices: int, folder: Path) -> list[Row]:
     seconds, floor, durable, guests = map(statistics.median, (rounds, floors, durables, alone))
     name = f"{devices} × 1M parameters, overhead beyond {guests:.2f} s of guests"
     return [
-        row(name, seconds - guests, "s", ("transfer floor", floor), max_ratio=SMALL_OF_FLOOR),
-        row(name, seconds - guests, "s", ("durable floor", durable)),
+        row(name, seconds - guests, "s", ("transfer floor", floor)),
+        row(name, seconds - guests, "s", ("durable floor", durable), max_ratio=OF_DURABLE_FLOOR),
     ]

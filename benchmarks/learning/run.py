@@ -27,7 +27,8 @@ from .mnist import deal, fetch
 METHOD = (
     "Convergence of FedAvg: rounds to 97% accuracy on MNIST's 10,000 test images. Each round "
     "samples 10 of 100 proplets with 600 images each, which train a 784-200-200-10 MLP for one "
-    "epoch with batch size 10."
+    "epoch with batch size 10. The paper uses the same algorithm, so reaching the accuracy within "
+    "its number of rounds shows correctness, not speed."
 )
 CLIENTS = 100
 PER_ROUND = 10
@@ -86,7 +87,7 @@ def measure_case(
         "row": f"{label}; final accuracy {reached:.1%}",
         "value": rounds,
         "unit": "rounds",
-        "peer": "McMahan et al. 2017, table 2",
+        "peer": "[McMahan et al. 2017](https://arxiv.org/abs/1602.05629), table 2",
         "peer_value": paper,
         "ratio": rounds / paper,
         "budget": "≤ 1",

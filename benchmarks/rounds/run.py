@@ -2,8 +2,7 @@
 
 The real guest trains on a single sample, so its own work is negligible. Two lower bounds are
 measured in the same run: the guest processes alone, run concurrently without any service, and the
-transfer floor (see floor.py) for the remaining overhead. The target column quotes Flower's
-published deployment-mode figures for the same sizes. Services on one machine normally exchange
+transfer floor (see floor.py) for the remaining overhead. Services on one machine normally exchange
 large files through a shared folder; alternating runs disable that, as on separate machines.
 """
 
@@ -48,16 +47,16 @@ from benchmarks.rounds.floor import run_floor
 METHOD = (
     "Round latency, from publishing the request to receiving `complete`, with every service in "
     "its own process. The transfer floor moves the same bytes with bare paho clients, averages "
-    "them and calls fsync once; it validates nothing and stores no recovery state."
+    "them and calls fsync once; it validates nothing and stores no recovery state. The overhead "
+    "of 1M-parameter rounds, with its target, is in [large-speed](#large-speed)."
 )
 BIN = Path(sys.executable).parent
 DEADLINE_S = 120.0
 ROUNDS = 15
-ABOVE_THE_FLOOR = 1.5
 CASES = (
-    ("4 × 10k parameters", 4, (64, 128, 10), 0.5, "0.5 s; Flower 6.3 to 8.2 s (published)"),
-    ("4 × 1M parameters", 4, (784, 1000, 200, 10), 0.7, "0.7 s; Flower 6.3 s (published)"),
-    ("10 × 1M parameters", 10, (784, 1000, 200, 10), 1.5, "1.5 s; Flower 12.8 s (published)"),
+    ("4 × 10k parameters", 4, (64, 128, 10), 0.5),
+    ("4 × 1M parameters", 4, (784, 1000, 200, 10), 0.7),
+    ("10 × 1M parameters", 10, (784, 1000, 200, 10), 1.5),
 )
 BROKER_ALONE = {"ROOST_BLOBS_DIR": os.devnull}
 
@@ -70,12 +69,12 @@ class RunRound(Protocol):
 
 
 def measure() -> list[dict[str, Any]]:
-    """Return two rows per case, or three if the model is large enough for the shared folder."""
+    """Return two rows per case."""
     return [row for case in CASES for row in measure_case(*case)]
 
 
 def measure_case(
-    name: str, proplets: int, layers: tuple[int, ...], budget_s: float, budget: str
+    name: str, proplets: int, layers: tuple[int, ...], budget_s: float
 ) -> list[dict[str, Any]]:
     """Measure one case's rounds and their lower bounds."""
     names = [f"proplet-{n}" for n in range(1, proplets + 1)]
@@ -92,48 +91,35 @@ def measure_case(
         runs = [[run(n) for _, run in sites] for n in range(ROUNDS + 1)]
         # Skip the first run, which has cold caches.
         value, *through_broker = map(statistics.median, zip(*runs[1:], strict=True))
-        floor = run_floor(sites[0][0], proplets, model, state)
+        floor = None if through_broker else run_floor(sites[0][0], proplets, model, state)
         stack.close()
         # Skip the first run, which includes compilation.
         here = state / "here"
         alone = statistics.median([run_alone(here, names, model) for _ in range(6)][1:])
-    above = value - alone
-    return [
-        {
-            "row": name,
-            "value": value,
-            "unit": "s",
-            "peer": "guest processes only",
-            "peer_value": alone,
-            "ratio": value / alone,
-            "budget": budget,
-            "met": value <= budget_s,
-        },
-        {
-            "row": f"{name}, overhead beyond the guests",
-            "value": above,
-            "unit": "s",
-            "peer": "transfer floor",
-            "peer_value": floor,
-            "ratio": above / floor,
-            # Small models have no target, because the floor transfers almost nothing.
-            "budget": f"{ABOVE_THE_FLOOR} ×" if through_broker else "–",
-            "met": not through_broker or above <= ABOVE_THE_FLOOR * floor,
-        },
-        *(
-            {
-                "row": f"{name}, all files through the broker",
-                "value": seconds,
-                "unit": "s",
-                "peer": "large files through a shared folder",
-                "peer_value": value,
-                "ratio": seconds / value,
-                "budget": budget,
-                "met": seconds <= budget_s,
-            }
-            for seconds in through_broker
-        ),
-    ]
+    if through_broker:
+        label = f"{name}, all files through the broker"
+        baseline = "large files through a shared folder", value
+        detail = time_row(label, through_broker[0], baseline, budget_s)
+    else:  # No target, because the floor of a small model transfers almost nothing.
+        label = f"{name}, overhead beyond the guests"
+        detail = time_row(label, value - alone, ("transfer floor", floor), None)
+    return [time_row(name, value, ("guest processes only", alone), budget_s), detail]
+
+
+def time_row(
+    name: str, seconds: float, baseline: tuple[str, float], budget_s: float | None
+) -> dict[str, Any]:
+    """Return a result row, without a target if `budget_s` is None."""
+    return {
+        "row": name,
+        "value": seconds,
+        "unit": "s",
+        "peer": baseline[0],
+        "peer_value": baseline[1],
+        "ratio": seconds / baseline[1],
+        "budget": "–" if budget_s is None else f"≤ {budget_s:g} s",
+        "met": budget_s is None or seconds <= budget_s,
+    }
 
 
 @contextmanager

@@ -29,7 +29,8 @@ METHOD = (
     "thread per processor, no evaluation. Roost starts the script afresh for each client; Flower's "
     "workers cache the data. Overhead is the time above the same training in a plain loop, spread "
     "over the processors. Memory is the peak proportional set size of all processes. Each "
-    "simulator first runs one unmeasured round."
+    "simulator first runs one unmeasured round. The dataset is tiny, which favors Roost: a script "
+    "that is slow to load its data pays that time again for every client in every round."
 )
 HERE = Path(__file__).parent
 VENV = ROOT / "build" / f"flower-simulation-{VERSION}"

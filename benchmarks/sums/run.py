@@ -20,7 +20,8 @@ from benchmarks.training.flower.deployment import VENV, VERSION, install
 
 METHOD: Final = (
     "Overhead of secure aggregation: a device's CPU time for masking, round latency, and a "
-    "secure sum over 100 devices of which 10 drop out."
+    "secure sum over 100 devices of which 10 drop out. Roost and Flower mask the same number of "
+    "parameters, each in its own encoding: four values per parameter in Roost, one in Flower."
 )
 NUMBERS: Final = 1_000_000
 MASKS: Final = ((4, 1 / 3), (30, 1 / 2))
