@@ -162,6 +162,7 @@ nav:
       - reference/experiments.md
       - Benchmarks: repository/benchmarks/results.md
       - Changelog: repository/CHANGELOG.md
+      - Security policy: repository/SECURITY.md
   - Specifications:
       - repository/specs/README.md
       - repository/specs/wire.md

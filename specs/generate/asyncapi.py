@@ -7,7 +7,7 @@ action: ``manager sends tasks/{task_id}/state``. Payloads refer to the JSON Sche
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from roost.chassis.version import roost_version
+from roost.chassis.version import VERSION
 from roost.site.topic_filters import template_fields
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN
 from roost.wire.message import Message
@@ -38,7 +38,7 @@ def document(title: str, about: str, topics: Iterable[Topic]) -> dict[str, Any]:
         "asyncapi": "3.0.0",
         "info": {
             "title": title,
-            "version": roost_version(),
+            "version": VERSION,
             "description": about,
             "license": {"name": "Apache-2.0"},
         },

@@ -129,7 +129,6 @@ def test_the_boards_distribution_has_the_same_packages_and_needs_less() -> None:
     packages = WHOLE["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
     assert included == {f"../../{folder}": "roost" for folder in packages}
     assert set(board["project"]["dependencies"]) < set(WHOLE["project"]["dependencies"])
-    assert board["project"]["version"] == WHOLE["project"]["version"]
 
 
 def test_no_member_takes_the_namespace_for_itself() -> None:

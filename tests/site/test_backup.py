@@ -19,6 +19,7 @@ import pytest
 from pydantic import TypeAdapter
 from roost.chassis.storage.schema import SCHEMA_VERSION
 from roost.chassis.storage.store import Store
+from roost.chassis.version import roost_version
 from roost.cli.doctor import models_and_backups
 from roost.cli.errors import CliError
 from roost.cli.rounds.secure_sum_verification import verify_secure_sum
@@ -588,3 +589,13 @@ def test_only_open_sums_bring_their_masked_inputs(
     assert files(tmp_path / "new/sum-server/parts") == set(Phase) - {Phase.ENDED}
     with pytest.raises(CliError, match=r"no longer stored.*backups omit them"):
         verify_secure_sum(StateDir.at(tmp_path / "new"), "ended", tmp_path / "u", tmp_path / "m")
+
+
+def test_backup_and_restore_name_the_version_that_wrote_the_backup(
+    roost: Roost, site: StateDir
+) -> None:
+    written_by = f"written by Roost {roost_version()}"
+    assert written_by in roost("backup", "b.tar", "--state", site.root).out
+    assert written_by in roost("restore", "b.tar", "--state", "new").out
+    recorded = Path(__file__).parents[1] / "upgrade/state_folder/1/backup.tar"
+    assert "written by Roost 0.2.0" in roost("restore", recorded, "--state", "old").out

@@ -36,7 +36,7 @@ def test_the_same_roost_is_the_same_version(
     monkeypatch.setenv("PATH", str(Path(find_uv()).parent), prepend=":")
     first, again = (build_release(tmp_path / name, [KIND]) for name in ("first", "again"))
     assert first == again
-    assert first.release.startswith(f"{roost_version()}+")
+    assert re.fullmatch(rf"{re.escape(roost_version())}[.+][0-9a-f]{{8}}", first.release)
     mine = first.builds[KIND][-1]
     with zipfile.ZipFile(tmp_path / "first" / mine.sha256) as archive:
         assert {"roost/proplet/__main__.py", "roost/updater/launch.py"} <= set(archive.namelist())

@@ -12,6 +12,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from roost.chassis.version import roost_version
 from roost.cli.app import cli
 from roost.site.mosquitto import find_mosquitto
 
@@ -271,3 +272,8 @@ def test_propellers_demo_beside_a_binding_of_the_user(server):
         lines = (user.home / f".roost/logs/{name}.log").read_text().splitlines()
         assert all("event" in json.loads(line) for line in lines)
         assert lines
+
+
+def test_wheels_report_the_commit_that_they_were_built_from(server: User, owner: User) -> None:
+    for user in (server, owner):
+        assert user.run("roost --version").strip() == f"roost, version {roost_version()}"

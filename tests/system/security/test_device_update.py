@@ -47,7 +47,7 @@ def test_a_board_gets_what_the_server_has(tmp_path: Path, monkeypatch: pytest.Mo
             assert updating.returncode == 0, said + log.read_text()
             assert "updated: 1 of 1" in said
             new = releases(*at)["attic"]
-            assert re.fullmatch(rf"{re.escape(before)}\+[0-9a-f]{{8}}", new)
+            assert re.fullmatch(rf"{re.escape(before)}[.+][0-9a-f]{{8}}", new)
 
             broken = tmp_path / "broken/roost/proplet/adapters/update_trial.py"
             broken.parent.mkdir(parents=True)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from roost.chassis.version import roost_version
 from roost.site.mosquitto import find_mosquitto
 
 from tests.support.enrolled_devices import answer, await_online, command, kept_up, up
@@ -84,7 +85,7 @@ def test_a_fleet_of_ten(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
         assert updating.returncode == 0, said
         found = releases(*at)
         new = found["board-1"]
-        assert "+" in new
+        assert new != roost_version()
         assert {found[name] for name in BOARDS if name != "board-7"} == {new}, said
         plugs["board-7"].enter_context(kept_up(tmp_path / "board-7" / "proplet.env"))
         await_release("board-7", new, *at)

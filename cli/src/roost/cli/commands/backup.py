@@ -145,8 +145,10 @@ def _report_backup(
             "bytes": size,
             "with_data": with_data,
             "skipped": skipped,
+            "release": roost_version(),
         },
-        f"{file}: {written.files} files{omitted}, {size:,} bytes, {data}\n{_SECRETS_WARNING}",
+        f"{file}: {written.files} files{omitted}, {size:,} bytes, {data}; "
+        f"written by Roost {roost_version()}\n{_SECRETS_WARNING}",
     )
 
 
@@ -193,8 +195,14 @@ def restore(call: CommandContext, file: Path, store_url: str | None, blob_url: s
         )
     missing = "" if label.with_data else "; the backup has no private data"
     call.out.result(
-        {"state": str(root), "made_at": label.made_at.isoformat(), "with_data": label.with_data},
-        success_messages.RESTORED(folder=root, at=label.made_at) + missing,
+        {
+            "state": str(root),
+            "made_at": label.made_at.isoformat(),
+            "with_data": label.with_data,
+            "release": label.roost,
+        },
+        success_messages.RESTORED(folder=root, at=label.made_at)
+        + f" (written by Roost {label.roost}){missing}",
     )
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 import roost
-from roost.chassis.version import roost_version
+from roost.chassis.version import release_name
 from roost.cli.errors import CliError
 from roost.protocol.task.release import PYTHON, Package, Release
 
@@ -60,7 +60,7 @@ def build_release(folder: Path, platforms: Collection[str]) -> Release:
         package.sha256.encode() for build in builds.values() for package in build
     ]
     digest = hashlib.sha256(b"".join(hashlib.sha256(part).digest() for part in parts)).hexdigest()
-    name = f"{roost_version().partition('+')[0]}+{digest[:8]}"
+    name = release_name(digest)
     info = f"{_ROOST.replace('-', '_')}-{name}.dist-info"
     code[f"{info}/METADATA"] = f"Metadata-Version: 2.1\nName: {_ROOST}\nVersion: {name}\n".encode()
     roost_package = _pack(folder, _ROOST, code.items())
