@@ -6,10 +6,12 @@ import shutil
 import subprocess
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from benchmarks.environments import create_environment
 from benchmarks.large.cases import Case, Options, Row, memory_rows, row, run_cases
-from benchmarks.large.deployment import PROGRAM, ROOT, SCRIPTS, Deployment
+from benchmarks.large.deployment import PROGRAM, ROOT, SCRIPTS, Deployment, Event
+from benchmarks.large.lineage import check_lineage
 from benchmarks.large.link import OUTAGE_S
 from benchmarks.large.shaped_link import ShapedLink
 from benchmarks.large.sizes import DEVICES, simulate, time_row
@@ -20,7 +22,9 @@ METHOD = (
     "with default settings, for two SGD steps of 32 tokens per round, on text from Python's "
     "documentation. Enrolled devices start from `roost model push` of the checkpoint's directory. "
     "With SmolLM2, one of them loses its connection halfway through its first upload. The result "
-    "is loaded with `from_pretrained`, and evaluated on 256 held-out tokens."
+    "is loaded with `from_pretrained`, and evaluated on 256 held-out tokens. With enrolled "
+    "devices, every version is evaluated, and its checksum must match the parameters that both "
+    "devices held at the start of the next round."
 )
 TRANSFORMERS = "5.27.1"
 VENV = ROOT / "build" / f"transformers-{TRANSFORMERS}"
@@ -66,7 +70,7 @@ def simulated(repository: str, rounds: int, folder: Path) -> list[Row]:
     result.mkdir()
     shutil.copy(checkpoint / "config.json", result)
     model.rename(result / "model.safetensors")
-    return [loss_row(name, checkpoint, result), *rows]
+    return [loss_row(name, *evaluate(checkpoint, result)), *rows]
 
 
 def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path) -> list[Row]:
@@ -90,14 +94,35 @@ def enrolled(repository: str, rounds: int, outage_s: float | None, folder: Path)
             outcomes = server.train(rounds, "--id", EXPERIMENT_ID)
             (folder / "result").mkdir()
             result = server.pull(folder / "result")
+        losses = check_versions(name, server, outcomes, checkpoint, result)
     assert link.outages == bool(outage_s), f"{link.outages} outages happened"
     assert not outage_s or link.up.sent > 0.9 * rounds * size, "the link was bypassed"
-    return [loss_row(name, checkpoint, result), time_row(name, outcomes), *memory_rows(name, usage)]
+    return [*losses, time_row(name, outcomes), *memory_rows(name, usage)]
 
 
-def loss_row(name: str, checkpoint: Path, result: Path) -> Row:
+def check_versions(
+    name: str, server: Deployment, outcomes: list[Event], checkpoint: Path, result: Path
+) -> list[Row]:
+    """Assert that every version builds on the previous one, and return their held-out losses."""
+    folders = [server.folder / f"version-{version}" for version in range(len(outcomes) + 1)]
+    for version, folder in enumerate(folders):
+        folder.mkdir()
+        server.pull(folder, version)
+    before, *versions, after = evaluate(checkpoint, *folders, result)
+    checksums = [version["checksum"] for version in versions]
+    assert checksums[0] == before["checksum"], "version 0 differs from the checkpoint"
+    check_lineage(outcomes, checksums, after["checksum"])
+    losses = ", ".join(f"{version['loss']:.3f}" for version in versions)
+    return [loss_row(name, before, after), row(f"{name}: held-out loss by version", losses)]
+
+
+def evaluate(*checkpoints: Path) -> list[dict[str, Any]]:
+    """Return the held-out loss, data type and checksum of each of two or more checkpoints."""
+    return json.loads(subprocess.check_output([PYTHON, SCRIPT, *checkpoints]))
+
+
+def loss_row(name: str, before: dict[str, Any], after: dict[str, Any]) -> Row:
     """Compare the held-out loss before and after training."""
-    before, after = json.loads(subprocess.check_output([PYTHON, SCRIPT, checkpoint, result]))
     assert after["dtype"] == before["dtype"], f"{before['dtype']} became {after['dtype']}"
     loss = row(f"{name}: held-out loss", after["loss"], "", ("pretrained", before["loss"]))
     return {**loss, "budget": "< 1 ×", "met": after["loss"] < before["loss"]}

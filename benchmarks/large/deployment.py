@@ -186,9 +186,9 @@ class Deployment:
         events = self.roost("experiment", "start", *request)
         return _completed_rounds(events, rounds, len(self.devices))
 
-    def pull(self, target: Path) -> Path:
-        """Download the latest version."""
-        self.roost("model", "pull", "--name", PROGRAM, "-o", target)
+    def pull(self, target: Path, version: int | str = "latest") -> Path:
+        """Download a version of the model."""
+        self.roost("model", "pull", version, "--name", PROGRAM, "-o", target)
         return target
 
     def _start(self, command: list[str], log: Path, env: Mapping[str, str]) -> None:

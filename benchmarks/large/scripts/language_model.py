@@ -1,7 +1,7 @@
 """Full fine-tuning of a language model on Python's built-in documentation.
 
 Arguments: the checkpoint's directory. With more directories, the script instead prints the
-held-out loss and the data type of each.
+held-out loss, the data type and the checksum of each.
 """
 
 import json
@@ -10,9 +10,11 @@ from pydoc_data.topics import topics
 
 import roost.train as fl
 import torch
+from checksum import checksum
 from transformers import AutoModelForCausalLM, AutoTokenizer
 
 TOKENS, STEPS, HELD_OUT = 32, 2, 8
+CHECKSUM_STRIDE = 101
 
 tokenizer = AutoTokenizer.from_pretrained(sys.argv[1])
 ids = tokenizer(topics["specialnames"][:30_000], return_tensors="pt", verbose=False).input_ids[0]
@@ -21,15 +23,21 @@ rows = rows[torch.randperm(len(rows), generator=torch.Generator().manual_seed(0)
 test_rows, train_rows = rows[:HELD_OUT], rows[HELD_OUT:]
 
 
+def model_checksum(module: torch.nn.Module) -> int:
+    """Return the checksum of a sample of each tensor, which adds little to a round's time."""
+    samples = (tensor.detach().flatten()[::CHECKSUM_STRIDE] for tensor in module.parameters())
+    return checksum(sample.float().numpy() for sample in samples)
+
+
 def evaluate(directory: str) -> dict[str, float | str]:
-    """Return a checkpoint's held-out loss, computed in float32, and its stored data type."""
+    """Return a checkpoint's held-out loss, computed in float32, its data type and its checksum."""
     loaded, report = AutoModelForCausalLM.from_pretrained(
         directory, dtype="auto", output_loading_info=True
     )
     assert not any(report.values()), report
-    dtype = str(loaded.dtype)
+    stored = {"dtype": str(loaded.dtype), "checksum": model_checksum(loaded)}
     with torch.no_grad():
-        return {"loss": loaded.float()(test_rows, labels=test_rows).loss.item(), "dtype": dtype}
+        return {"loss": loaded.float()(test_rows, labels=test_rows).loss.item(), **stored}
 
 
 if sys.argv[2:]:
@@ -38,6 +46,7 @@ if sys.argv[2:]:
 
 model = AutoModelForCausalLM.from_pretrained(sys.argv[1], dtype="auto")
 with fl.round(model, samples=STEPS):
+    fl.log(base_checksum=model_checksum(model))
     model.train()
     optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
     for _ in range(STEPS):
