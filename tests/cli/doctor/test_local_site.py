@@ -16,6 +16,7 @@ from types import SimpleNamespace
 
 import pytest
 from roost.chassis.storage.state_lock import lock_state
+from roost.chassis.version import VERSION, roost_version
 from roost.cli.doctor import broker as broker_checks
 from roost.cli.doctor import host_checks, service_health, service_logs, task_failures
 from roost.cli.doctor.suspended_processes import check_process_tree
@@ -186,6 +187,7 @@ USUAL = {
     "it was tried twice": [(30, RAISED), (20, RAISED)],
     "it was tried until a while ago": [(1200, RAISED), (1199, RAISED), (1198, RAISED)],
     "it was killed": [(30, RAISED), (9, ENDS.format(-9, 1)), (3, ENDS.format(-9, 2))],
+    "an old version ran only before this `roost up`": [(4000, f"{START} version=0.2.0")],
     "it was started again": [(400, UNSENT), (300, START)],
     "it did not stay up, but does now": [(500, ENDS.format(1, 5))],
     "it was before this `roost up`": [(4000, UNSENT)],
@@ -199,6 +201,20 @@ def test_normal_use_is_no_trouble(name: str, site: StateDir) -> None:
     """Whatever was got over, was somebody's mistake, or came once."""
     log(site, "manager", *USUAL[name])
     with long_running(site):
+        assert not [*service_logs.check_site_logs(site, [])]
+
+
+@pytest.mark.parametrize("running", ["0.2.0", f"{VERSION}+g00000000"])
+@pytest.mark.parametrize("file", ["manager.log", "manager.log.1"])
+def test_outdated_service_with_a_long_log_is_reported_until_restarted(site, running, file):
+    log(site, "manager", (90, f"{START} version={running}"))
+    (site.logs / "manager.log").rename(site.logs / file)
+    with (site.logs / "manager.log").open("a") as out:
+        out.write(f"{'x' * 99}\n" * 6000)
+    with long_running(site):
+        (finding,) = service_logs.check_site_logs(site, [])
+        assert f"runs Roost {running}, but {roost_version()} is installed" in finding.found
+        log(site, "manager", (5, f"{START} version={roost_version()}"))
         assert not [*service_logs.check_site_logs(site, [])]
 
 

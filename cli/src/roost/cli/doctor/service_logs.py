@@ -93,7 +93,7 @@ def check_site_logs(state: StateDir, reported: Sequence[Finding]) -> Iterator[Fi
     for log in sorted(state.logs.glob("*.log")):
         name = log.stem
         lines = log_parser.read_log_lines(log, _TAIL_BYTES)
-        yield from _check_running_version(name, lines)
+        yield from _check_running_version(name, log, started_at)
         if (crash_loop := find_crash_loop(name, log, lines, started_at)) is not None:
             if not _has_status_finding(name, reported):
                 yield crash_loop
@@ -104,19 +104,25 @@ def check_site_logs(state: StateDir, reported: Sequence[Finding]) -> Iterator[Fi
             )
 
 
-def _check_running_version(name: str, lines: Sequence[str]) -> Iterator[Finding]:
-    """Warn about a service that was not restarted after an upgrade."""
-    started = [entry for entry in log_parser.parse_log(lines) if entry.event == log_parser.STARTED][
-        -1:
-    ]
-    running, installed = (started[0].fields.get("version") if started else None), roost_version()
+def _check_running_version(name: str, log: Path, started_at: datetime) -> Iterator[Finding]:
+    """Warn about a service of this `roost up` that was not restarted after an upgrade."""
+    start = _last_start(log) or _last_start(log.with_suffix(".log.1"))
+    if start is None or start.at < started_at:
+        return
+    running, installed = start.fields.get("version"), roost_version()
     if running is not None and running != installed:
         remedy = "Restart `roost up`"
         why = f"it runs Roost {running}, but {installed} is installed"
-        since = started[0].at
         yield fault_finding(
-            name, "runs an outdated version", remedy, since=since, why=why, level=WARNING
+            name, "runs an outdated version", remedy, since=start.at, why=why, level=WARNING
         )
+
+
+def _last_start(log: Path) -> log_parser.LogEntry | None:
+    """Return the service's last start-up entry anywhere in a log, or None if it has none."""
+    lines = (line for line in log_parser.read_log_lines(log) if log_parser.STARTED in line)
+    entries = reversed(log_parser.parse_log(lines))
+    return next((entry for entry in entries if entry.event == log_parser.STARTED), None)
 
 
 def _recent_crashes(
