@@ -24,6 +24,7 @@ from roost.cli.doctor.finding import (
     passed_finding,
 )
 from roost.cli.doctor.models_and_backups import check_broker_retention
+from roost.cli.doctor.stuck_rounds import check_stuck_rounds
 from roost.cli.doctor.suspended_processes import check_process_suspended
 from roost.cli.errors import CliError, NoBroker, UsageError
 from roost.cli.options import CommandContext
@@ -80,6 +81,7 @@ def check_services(call: CommandContext) -> Iterator[Finding]:
             running = _responding_services(
                 connection, {name for name, payload in published.items() if payload is not None}
             )
+            stuck_rounds = check_stuck_rounds(connection, snapshot, index, time.time())
     except CliError as error:
         yield explain_unreachable_broker(call.state, url, error)
         return
@@ -111,6 +113,7 @@ def check_services(call: CommandContext) -> Iterator[Finding]:
         if (finding := _suspended_proplet(call.state, name))
     }
     yield from suspended.values()
+    yield from stuck_rounds
     yield from site_checks.check_site(snapshot, {*not_running, *suspended}, time.time())
 
 
