@@ -136,7 +136,7 @@ def test_a_model_answers_for_a_table(running: RunningRoost, roost: Roost) -> Non
 
 
 def test_no_round_of_a_long_experiment_lacks(broker: BrokerLaunchPlan, roost: Roost) -> None:
-    """The embedded broker hands out 100 retained messages at most for a wildcard."""
+    """Some brokers cap a wildcard's retained messages."""
     number = 130
     with BrokerConnection.connect(broker.url) as wire:
         for each in range(1, number + 1):

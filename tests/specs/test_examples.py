@@ -57,7 +57,7 @@ def test_message_of_the_example_launches() -> None:
     text, *_ = blocks(WORKLOADS, "toml")
     rule = check([read_binding("shelf.toml", text.encode())]).launches[0]
     page = WORKLOADS.read_text()
-    (message,) = re.findall(r"mosquitto_pub -V 5 .*?-t texts/fiction -m '({.*?})'", page, re.DOTALL)
+    (message,) = re.findall(r"mosquitto_pub .*?-t texts/fiction -m '({.*?})'", page, re.DOTALL)
     (task,) = tasks_of(rule, message.replace("'$IMAGE'", BLOB))
     assert task.task_id == "t1"
     assert task.proplet == "proplet-1"

@@ -31,17 +31,16 @@ def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
     """Its own program is run with the configuration below the state folder."""
     port = free_port()
     plan = plan_broker("auto", port, state, find=lambda: "/usr/sbin/mosquitto")
-    assert (plan.kind, plan.port, plan.v5_only) == ("mosquitto", port, False)
+    assert (plan.kind, plan.port, plan.service_url) == ("mosquitto", port, plan.url)
     assert plan.argv == ("/usr/sbin/mosquitto", "-c", str(state.broker / "mosquitto.conf"))
     assert f"listener {port} 127.0.0.1" in (state.broker / "mosquitto.conf").read_text()
 
 
-def test_auto_falls_back_to_the_embedded_broker_and_says_what_it_lacks(state: StateDir) -> None:
-    """One line, with the reason and the cost."""
+def test_auto_falls_back_to_the_embedded_broker(state: StateDir) -> None:
+    """One line, with the reason."""
     plan = plan_broker("auto", free_port(), state, find=lambda: None)
-    assert (plan.kind, plan.v5_only) == ("embedded", True)
+    assert plan.kind == "embedded"
     assert "mosquitto is not installed" in plan.description
-    assert "at most 100 retained messages" in plan.description
     assert "\n" not in plan.description
 
 

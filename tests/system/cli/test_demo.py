@@ -163,9 +163,9 @@ def test_a_second_demo_learns_on(demo: Demo, monkeypatch: pytest.MonkeyPatch) ->
         process.terminate()
 
 
-def pub_sub(broker: str, port: int) -> list[str]:
+def pub_sub(port: int) -> list[str]:
     """Options of mosquitto_pub and mosquitto_sub, as `roost up` prints them."""
-    return ["-h", "127.0.0.1", "-p", str(port), *(["-V", "5"] if broker == "embedded" else [])]
+    return ["-h", "127.0.0.1", "-p", str(port)]
 
 
 def read_until(process: subprocess.Popen[bytes], wanted: bytes) -> bytes:
@@ -204,7 +204,7 @@ def test_a_first_round_by_hand(
     with up(state, "--proplets", 3, "--broker", broker, "--port", port) as ready:
         model = ["model", "init", "--arch", "mlp", "--layers", "64,32,10"]
         assert roost(*model, *at).code == 0
-        options = pub_sub(broker, port)
+        options = pub_sub(port)
         watcher = subprocess.Popen([*SUBSCRIBER, *options, "-t", "fl/#"], stdout=subprocess.PIPE)
         story = read_until(watcher, b"fl/models/global_model_v0 ")
         message = {

@@ -297,7 +297,7 @@ def test_a_phone_is_invited_as_the_readme_says(reader: Reader) -> None:
 @pytest.mark.slow
 @pytest.mark.system
 def test_the_demo_without_mosquitto(reader: Reader) -> None:
-    """The embedded broker serves the demo, and its limits are said in one line."""
+    """The embedded broker serves the demo."""
     run = subprocess.run(
         ["make", "demo", f"ARGS=--broker embedded --state .embedded --port {free_port()}"],
         cwd=reader.home,

@@ -44,22 +44,13 @@ _NO_OUTAGE_S = 1.0
 _RECENT_S = 86_400.0
 """How long a device's past outage is still reported."""
 
-_EMBEDDED_LIMIT = 100
-"""The maximum number of retained messages that the embedded broker delivers per wildcard."""
 _COMMON_LIMIT = 1000
-"""The same maximum of other brokers, such as ejabberd with its defaults."""
+"""The most retained messages per wildcard on some brokers, such as ejabberd by default."""
 
 
 def warn_if_truncated(call: CommandContext, rows: Sized) -> None:
     """Warn that a list may be incomplete, since some brokers cap wildcard results."""
-    instance = call.state.read_instance()
-    embedded = instance is not None and instance.kind == "embedded"
-    if embedded and len(rows) >= _EMBEDDED_LIMIT:
-        call.out.note(
-            "The list may be incomplete: the embedded broker returns at most 100 entries; "
-            "mosquitto returns all."
-        )
-    elif len(rows) == _COMMON_LIMIT:
+    if len(rows) == _COMMON_LIMIT:
         call.out.note(
             f"The list may be incomplete: some brokers return at most {_COMMON_LIMIT} entries; "
             "`roost doctor` checks this."

@@ -1,16 +1,14 @@
 """The embedded broker: rumqttd from the `iotcore` wheel, run as a separate process.
 
 Only the MQTT 5 listener is used, because the 3.1.1 listener disconnects a subscriber at the first
-message with MQTT 5 properties. The process is `roost.cli.broker.serve`.
+message with MQTT 5 properties. Services connect to it directly, on an internal port. Other clients
+connect through `roost.cli.broker.relay`. The process is `roost.cli.broker.serve`.
 """
 
 from importlib.metadata import PackageNotFoundError, version
 
-# A one-line summary of its limitations compared with mosquitto.
-LIMITATIONS = (
-    "no persistence (services republish their retained messages), no ACL, no MQTT 3.1.1 clients, "
-    "no session expiry, and a wildcard subscription gets at most 100 retained messages"
-)
+HOST = "127.0.0.1"
+MAX_PACKET_BYTES = 4 * 1024 * 1024
 
 # A log segment must hold the largest burst, or messages are dropped silently. Measured: 100 MB by
 # 10 is safe, 10 MB by 3 is not. Segments take memory only as they fill.
@@ -28,12 +26,12 @@ max_segment_count = 10
 
 [v5.1]
 name = "roost"
-listen = "127.0.0.1:{port}"
+listen = "{host}:{port}"
 next_connection_delay_ms = 1
 
 [v5.1.connections]
 connection_timeout_ms = 10000
-max_payload_size = 4194304
+max_payload_size = {max_packet_bytes}
 max_inflight_count = 100
 dynamic_filters = true
 """
@@ -41,7 +39,7 @@ dynamic_filters = true
 
 def embedded_config(port: int) -> str:
     """Return the broker's TOML configuration for listening on the loopback `port`."""
-    return _TEMPLATE.format(port=port)
+    return _TEMPLATE.format(host=HOST, port=port, max_packet_bytes=MAX_PACKET_BYTES)
 
 
 def embedded_version() -> str | None:

@@ -7,12 +7,12 @@ import re
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from roost.chassis.settings import split_broker_url
-from roost.cli.broker.embedded import LIMITATIONS, embedded_config, embedded_version
+from roost.cli.broker.embedded import embedded_config, embedded_version
 from roost.cli.errors import NoBroker, UsageError
-from roost.cli.ports import find_port_owner
+from roost.cli.ports import find_port_owner, free_port
 from roost.cli.supervision.process_info import has_exited
 from roost.client.mqtt.broker_discovery import is_port_open, make_no_broker_error
 from roost.site.mosquitto import (
@@ -41,6 +41,7 @@ class BrokerLaunchPlan:
         port: The broker's port.
         argv: The command that starts the broker; empty for an external one.
         description: A description for the user.
+        direct_url: The URL that bypasses the embedded broker's relay; None for other brokers.
     """
 
     kind: str
@@ -49,11 +50,12 @@ class BrokerLaunchPlan:
     port: int
     argv: tuple[str, ...]
     description: str
+    direct_url: str | None = field(default=None, compare=False)
 
     @property
-    def v5_only(self) -> bool:
-        """Whether the broker rejects MQTT 3.1.1 clients."""
-        return self.kind == "embedded"
+    def service_url(self) -> str:
+        """The URL that supervised services connect to."""
+        return self.direct_url or self.url
 
 
 def parse_broker_url(text: str) -> tuple[str, str, int]:
@@ -138,13 +140,14 @@ def _plan_embedded(port: int, state: StateDir, *, fallback: bool) -> BrokerLaunc
             f"(`{install_command()}`), or use another broker with --broker URL"
         )
     config = state.broker / "embedded.toml"
-    config.write_text(embedded_config(port))
-    label = "mosquitto is not installed, so the embedded broker" if fallback else "embedded broker"
-    about = (
-        f"broker: {label} (iotcore {version}) listens on 127.0.0.1:{port}. It lacks: {LIMITATIONS}."
-    )
-    argv = (sys.executable, "-m", "roost.cli.broker.serve", str(config))
-    return BrokerLaunchPlan("embedded", f"mqtt://127.0.0.1:{port}", "127.0.0.1", port, argv, about)
+    while (direct_port := free_port()) == port:
+        pass
+    config.write_text(embedded_config(direct_port))
+    reason = ", because mosquitto is not installed" if fallback else ""
+    about = f"broker: embedded (iotcore {version}) on 127.0.0.1:{port}{reason}"
+    argv = (sys.executable, "-m", "roost.cli.broker.serve", str(port), str(config))
+    url, direct_url = (f"mqtt://127.0.0.1:{number}" for number in (port, direct_port))
+    return BrokerLaunchPlan("embedded", url, "127.0.0.1", port, argv, about, direct_url)
 
 
 def _require_free_port(port: int, own: StateDir) -> None:

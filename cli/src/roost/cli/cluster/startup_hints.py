@@ -55,7 +55,7 @@ def format_next_steps(
     model, proplets = status["model"], status["proplets"]
     assert isinstance(proplets, list)
     settings = BrokerSettings(broker=plan.url)
-    to_broker, prefix = _mosquitto_options(settings), settings.topic_prefix
+    to_broker, prefix = _mosquitto_options(plan, settings), settings.topic_prefix
     first = MODEL.format(name=DEFAULT_MODEL_NAME, version=0)
     watched = " ".join(f"-t '{prefix}{row.filter}'" for row in (ROUND_STATE, ROUND_COMPLETE))
     request = example_round_request(
@@ -79,14 +79,14 @@ def format_next_steps(
     ]
     if shutil.which("mosquitto_pub") is None:
         lines.append("(mosquitto_pub and mosquitto_sub are in the mosquitto-clients package.)")
-    if plan.v5_only:
-        lines.append("(Keep -V 5: the embedded broker rejects MQTT 3.1.1.)")
     return [*lines, ""]
 
 
-def _mosquitto_options(settings: BrokerSettings) -> str:
+def _mosquitto_options(plan: BrokerLaunchPlan, settings: BrokerSettings) -> str:
     """Return the connection options for mosquitto's clients, with secrets as shell variables."""
-    options = ["-h", settings.host, "-p", str(settings.port), "-V", "5"]
+    options = ["-h", settings.host, "-p", str(settings.port)]
+    if plan.kind != "embedded":  # An ACL may deny a message, which only MQTT 5 reports.
+        options += ["-V", "5"]
     variables = {"-u": "username", "-P": "password"}
     if settings.tls:
         variables |= {"--cafile": "ca_file", "--cert": "cert_file", "--key": "key_file"}

@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 from roost.cli.background import BackgroundRoost, local_storage_environment, running_roost
 from roost.cli.broker import BrokerLaunchPlan, parse_broker_url
-from roost.cli.broker.embedded import LIMITATIONS
 from roost.cli.cluster.local_roost import DEFAULT_PORT
 from roost.cli.cluster.startup_hints import format_next_steps, roost_command
 from roost.cli.errors import CliError, UsageError
@@ -103,8 +102,6 @@ def run_demo(
             f"All services are running ({plan.kind} broker on port {plan.port}; logs in "
             f"{state.logs})."
         )
-        if plan.description:
-            out.line(plan.description)
         url = ready["dashboard"]
         if url:
             out.line(f"Watch the training in the dashboard: {url}")
@@ -160,8 +157,7 @@ def _broker_plan(state: StateDir) -> BrokerLaunchPlan:
     instance = state.read_instance()
     assert instance is not None
     _, host, port = parse_broker_url(instance.broker)
-    about = f"The embedded broker lacks: {LIMITATIONS}." if instance.kind == "embedded" else ""
-    return BrokerLaunchPlan(instance.kind, instance.broker, host, port, (), about)
+    return BrokerLaunchPlan(instance.kind, instance.broker, host, port, (), "")
 
 
 def _prepare_model(out: CommandOutput, connection: BrokerConnection) -> None:

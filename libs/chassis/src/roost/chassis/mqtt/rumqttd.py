@@ -1,6 +1,6 @@
-"""Workarounds for the retained messages of rumqttd, the embedded broker (WIRE-035).
+"""Workarounds for rumqttd, the embedded broker (WIRE-035).
 
-rumqttd deviates from MQTT in two ways. It sends nothing retained for a filter that the session
+Its retained messages deviate from MQTT in two ways. It sends none for a filter that the session
 already holds, so a service must unsubscribe first. At QoS 1 it also drops the retained messages
 that exceed its fixed window of 100, whereas its limit at QoS 0 is configurable. It loses no QoS 0
 message within a connection, and the next connection receives the retained state again.
@@ -18,6 +18,13 @@ _CONNACK_PROPERTIES: Final = {"TopicAliasMaximum": 4096}
 def is_rumqttd(connack: Properties | None) -> bool:
     """Return whether the properties of a CONNACK are exactly those that rumqttd sends."""
     return connack is not None and connack.json() == _CONNACK_PROPERTIES  # type: ignore[no-untyped-call]
+
+
+def unsupported_topic(topic: str) -> str | None:
+    """Return an error message if publishing to a topic would crash rumqttd's router, else None."""
+    if topic[:1].isascii():
+        return None
+    return f"{topic}: the embedded broker requires an ASCII first character; or install Mosquitto"
 
 
 def uncapped_options(topic_filter: str, options: SubscribeOptions) -> SubscribeOptions:

@@ -40,7 +40,7 @@ from roost.chassis.mqtt.macos_permission import probe_permission
 from roost.chassis.mqtt.outgoing import OutgoingMessages
 from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
-from roost.chassis.mqtt.rumqttd import is_rumqttd
+from roost.chassis.mqtt.rumqttd import is_rumqttd, unsupported_topic
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
@@ -203,6 +203,11 @@ class Session(SessionBase):
             done: Called when the broker acknowledges or rejects the message, when it expires, or
                 if it exceeds the broker's size limit.
         """
+        if self._is_rumqttd and (problem := unsupported_topic(self._prefix + message.topic)):
+            self._log.error("publish.unsupported", why=problem)
+            if done is not None:
+                done(problem)
+            return
         self._outgoing.publish(message, done)
 
     def too_large(self, message: Publish) -> str | None:

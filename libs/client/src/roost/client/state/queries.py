@@ -82,7 +82,7 @@ def model_index(wire: BrokerConnection) -> ModelIndex | None:
 def collect_in_batches(wire: BrokerConnection, topics: Iterable[str]) -> list[ReceivedMessage]:
     """Return the messages retained on many topics, subscribing in batches.
 
-    The embedded broker delivers at most 100 retained messages at a time and drops the rest.
+    Brokers may limit a connection's subscriptions and queued messages.
     """
     names = list(topics)
     batches = (names[start : start + _BATCH_SIZE] for start in range(0, len(names), _BATCH_SIZE))

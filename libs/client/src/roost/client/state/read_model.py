@@ -208,7 +208,7 @@ class ReadModel:
     def missing_topics(self) -> Iterator[str]:
         """Yield topics that should have a retained message but have not delivered one.
 
-        The embedded broker delivers at most 100 messages per wildcard and drops the rest.
+        Some brokers cap the retained messages of a wildcard and drop the rest.
         """
         for topic in self._retained:
             ids = tasks.TELEMETRY.match(topic)

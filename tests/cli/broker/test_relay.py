@@ -1,0 +1,202 @@
+"""MQTT 3.1.1 and MQTT 5 clients share the embedded broker's port (WIRE-004)."""
+
+import queue
+import socket
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from typing import Any
+
+import paho.mqtt.client as paho
+import pytest
+from roost.chassis.effects import Publish
+from roost.chassis.transfer.fetcher import publish_all
+from roost.cli.broker import BrokerLaunchPlan, plan_broker
+from roost.cli.broker.embedded import MAX_PACKET_BYTES
+from roost.client.errors import RoostError
+from roost.client.mqtt.connection import BrokerConnection
+from roost.site.state_dir import StateDir
+from roost.wire.mqtt_properties import varint
+
+from tests.support.ports import free_port, wait_open
+
+TIMEOUT_S = 20
+CONNECT = b"\x10\x0c\0\4MQTT\4\2\0\x3c\0\0"
+ACCEPTED = b"\x20\2\0\0"
+
+
+@pytest.fixture(scope="module")
+def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerLaunchPlan]:
+    """Run one embedded broker for all tests, and check that it logs no traceback."""
+    plan = plan_broker("embedded", free_port(), StateDir.at(tmp_path_factory.mktemp("relay")))
+    with subprocess.Popen(plan.argv, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert wait_open(plan.host, plan.port, 60)
+            yield plan
+        finally:
+            process.terminate()
+        assert "Traceback" not in process.communicate()[1]
+
+
+@pytest.fixture
+def service(plan: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
+    """Connect with MQTT 5 to the port that services use."""
+    with BrokerConnection.connect(plan.service_url) as connection:
+        yield connection
+
+
+class Client(paho.Client):
+    """A paho client with queues of its messages and subscription acknowledgements."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(paho.CallbackAPIVersion.VERSION2, reconnect_on_failure=False, **options)
+        self.messages: queue.SimpleQueue[paho.MQTTMessage] = queue.SimpleQueue()
+        self.acks: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self.on_message = lambda _client, _data, message: self.messages.put(message)
+        self.on_connect = self.on_subscribe = lambda *args: self.acks.put(args[3])
+
+    def listen(self, topic: str, qos: int) -> int:
+        """Subscribe, and return the granted QoS."""
+        self.subscribe(topic, qos)
+        return self.acks.get(timeout=TIMEOUT_S)[0].value
+
+    def receive(self) -> paho.MQTTMessage:
+        """Wait for the next message."""
+        return self.messages.get(timeout=TIMEOUT_S)
+
+    def close(self) -> None:
+        """Disconnect cleanly."""
+        self.disconnect()
+        self.loop_stop()
+        self.on_message = self.on_connect = self.on_subscribe = None  # Frees paho's sockets.
+
+
+Connect = Callable[..., Client]
+
+
+@pytest.fixture
+def connect(plan: BrokerLaunchPlan) -> Iterator[Connect]:
+    """Return a factory of clients, which by default use MQTT 3.1.1 and an empty client ID."""
+    with ExitStack() as stack:
+
+        def open_client(will: str | None = None, keepalive: int = 60, **options: Any) -> Client:
+            client = Client(**options)
+            if will is not None:
+                client.will_set(will, b"gone", qos=1, retain=True)
+                client.username_pw_set("user", "password")
+            client.connect("localhost", plan.port, keepalive)
+            client.loop_start()
+            stack.callback(client.close)
+            assert not client.acks.get(timeout=TIMEOUT_S).is_failure
+            return client
+
+        yield open_client
+
+
+@pytest.mark.parametrize("qos", [0, 1, 2])
+@pytest.mark.parametrize("protocol", [paho.MQTTv31, paho.MQTTv311, paho.MQTTv5])
+def test_payloads_arrive_unchanged(connect: Connect, protocol: int, qos: int) -> None:
+    """The sizes include those at which the added property byte lengthens the length field."""
+    reader, writer = connect(protocol=protocol), connect(protocol=protocol)
+    assert reader.listen("café", qos) == qos
+    payloads = [b"\0" * size for size in (0, *range(119, 126), 1_000_000)]
+    for payload in payloads:
+        writer.publish("café", payload, qos)
+    assert [reader.receive().payload for _ in payloads] == payloads
+
+
+def test_retained_messages_cross_versions(connect: Connect, service: BrokerConnection) -> None:
+    """An MQTT 3.1.1 client receives a message without its properties."""
+    service.publish("from/5", b"five", retain=True, content_type="x" * 200)
+    client = connect()
+    client.listen("from/5", 1)
+    message = client.receive()
+    assert (message.payload, message.retain) == (b"five", True)
+    client.publish("from/3", b"three", 1, retain=True).wait_for_publish(TIMEOUT_S)
+    assert [message.payload for message in service.collect("from/3")] == [b"three"]
+
+
+@pytest.mark.parametrize("protocol", [paho.MQTTv311, paho.MQTTv5])
+def test_wildcard_at_qos_1_receives_all_retained_messages(
+    connect: Connect, service: BrokerConnection, protocol: int
+) -> None:
+    """The broker alone would deliver 100."""
+    topics = {f"many/{number}" for number in range(250)}
+    publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), TIMEOUT_S)
+    client = connect(protocol=protocol)
+    assert client.listen("many/#", 1) == 0
+    assert {client.receive().topic for _ in topics} == topics
+
+
+def test_will_is_published_only_for_a_lost_connection(connect: Connect) -> None:
+    """A clean disconnect discards it."""
+    reader = connect()
+    reader.listen("wills/+", 0)
+    connect(will="wills/clean").close()
+    connect(will="wills/lost").socket().shutdown(socket.SHUT_RDWR)
+    message = reader.receive()
+    assert (message.topic, message.payload) == ("wills/lost", b"gone")
+
+
+def test_persistent_session_queues_messages(connect: Connect, service: BrokerConnection) -> None:
+    """The broker alone would reject both this client ID and this keep-alive."""
+    options = {"client_id": "mosq/a+b", "clean_session": False, "keepalive": 0}
+    client = connect(**options)
+    assert client.listen("queued/+", 1) == 1
+    client.close()
+    service.publish("queued/1", b"later")
+    assert connect(**options).receive().payload == b"later"
+
+
+def test_message_of_a_client_that_leaves_immediately_arrives(
+    plan: BrokerLaunchPlan, connect: Connect
+) -> None:
+    """This client does not even wait for its CONNACK."""
+    reader = connect()
+    reader.listen("t", 0)
+    with socket.create_connection((plan.host, plan.port)) as raw:
+        raw.sendall(CONNECT + b"\x30\5\0\1thi\xe0\0")
+    assert reader.receive().payload == b"hi"
+
+
+def test_service_rejects_a_topic_that_would_crash_the_broker(service: BrokerConnection) -> None:
+    """Services bypass the relay, and publish to topics that users choose."""
+    with pytest.raises(RoostError, match=r"été: .* ASCII first character"):
+        service.publish("été", b"1")
+
+
+def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
+    """The first one names two filters that are held, and the second one none."""
+    exchanges = [
+        (CONNECT, ACCEPTED),
+        (b"\x82\x0a\0\1\0\1a\0\0\1b\1", b"\x90\4\0\1\0\1"),
+        (b"\xa2\x08\0\2\0\1a\0\1b", b"\xb0\2\0\2"),
+        (b"\xa2\5\0\3\0\1c", b"\xb0\2\0\3"),
+        (b"\xc0\0", b"\xd0\0"),
+    ]
+    with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
+        for request, response in exchanges:
+            raw.sendall(request)
+            assert raw.recv(100) == response
+
+
+@pytest.mark.parametrize(
+    ("sent", "response"),
+    [
+        pytest.param(CONNECT.replace(b"T\4", b"T\6"), b"\x20\2\0\1", id="unknown-version"),
+        pytest.param(CONNECT.replace(b"\4\2", b"\4\0"), b"\x20\2\0\2", id="session-without-id"),
+        pytest.param(CONNECT + b"\x30\4\0\2\xc3\xa9", ACCEPTED, id="non-ascii-topic"),
+        pytest.param(b"\x10\x12\0\4MQTT\4\6\0\x3c\0\0\0\2\xc3\xa9\0\0", b"", id="non-ascii-will"),
+        pytest.param(b"\x10\7\0\4MQTT\4", b"", id="truncated-connect"),
+        pytest.param(b"\x10\xff\xff\xff\xff", b"", id="endless-length"),
+        pytest.param(CONNECT + b"\x30\3\0\2t", ACCEPTED, id="truncated-topic"),
+        pytest.param(CONNECT + b"\x30" + varint(MAX_PACKET_BYTES + 1), ACCEPTED, id="too-large"),
+    ],
+)
+def test_invalid_packet_closes_the_connection(
+    plan: BrokerLaunchPlan, sent: bytes, response: bytes
+) -> None:
+    """The client gets a reason wherever MQTT 3.1.1 has one."""
+    with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
+        raw.sendall(sent)
+        assert b"".join(iter(lambda: raw.recv(100), b"")) == response
