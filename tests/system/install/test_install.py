@@ -277,3 +277,13 @@ def test_propellers_demo_beside_a_binding_of_the_user(server):
 def test_wheels_report_the_commit_that_they_were_built_from(server: User, owner: User) -> None:
     for user in (server, owner):
         assert user.run("roost --version").strip() == f"roost, version {roost_version()}"
+
+
+def test_wheel_built_from_the_sdist_has_the_same_files(wheel: Path, tmp_path: Path) -> None:
+    uv(["build", "--out-dir", tmp_path, ROOT])
+    with ZipFile(wheel) as direct, ZipFile(tmp_path / wheel.name) as rebuilt:
+        expected, actual = (
+            {name for name in archive.namelist() if "/examples/" not in name}  # May be untracked.
+            for archive in (direct, rebuilt)
+        )
+    assert actual == expected
