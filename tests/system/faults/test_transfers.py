@@ -46,22 +46,13 @@ TRANSFERS: Final = {
     "version": (COORDINATOR, SERVER),
 }
 """The owner and the reader of each transfer."""
-IN_CI: Final = {
-    "model-to-device-piece-proplet-1",
-    "update-piece-proplet-1",
-    "update-piece-coordinator",
-    "version-piece-broker",
-    "version-downloaded-model-server",
-    "clearing-version-model-server",
-}
 
 
 def kill(name: str, at: str, order: Order, victim: str) -> Any:
     """Return the parameter that kills a process at an instant of the service `at`."""
     # The case also names a model, which has at most 32 characters between underscores.
     case = Case(f"{name}_{victim}", at, replace(order, victim=SELF if victim == at else victim))
-    test_id = f"{name}-{victim}"
-    return pytest.param(case, id=test_id, marks=() if test_id in IN_CI else pytest.mark.thorough)
+    return pytest.param(case, id=f"{name}-{victim}")
 
 
 DURING_TRANSFER: Final = [
