@@ -2,11 +2,12 @@
 
 import numpy as np
 import pytest
+from PIL import Image
 from roost.client.errors import UsageError
 from roost.client.modeling.torch_models import model_from_torch
 from roost.datasets import import_images, import_series, import_text
 
-from .graphs import run_on, spec
+from .graphs import load, run_on, spec
 from .test_images import write_images
 from .test_series import minutes, write
 
@@ -73,3 +74,68 @@ def test_a_table_supplies_its_units(tmp_path):
     """DATASET-035."""
     file = write(tmp_path, [f"{n % 7}.5 °C,{n % 3}.5" for n in range(20)], "a,b")
     assert spec(model_from_torch(dense(2, 2), file, "mse")).units == ("°C", "")
+
+
+@pytest.mark.parametrize("constant", [21.3, 0.1])
+def test_a_constant_column_has_scale_one_and_findings_are_shown(tmp_path, constant):
+    rows = [f"{constant},{n if n % 25 else -9999}" for n in range(100)]
+    file, notes = write(tmp_path, rows, "a,b"), []
+    assert spec(model_from_torch(dense(2, 2), file, "mse", notify=notes.append)).scale[0] == 1
+    assert "--missing -9999" in str(notes)
+    assert "same value in 'a'" in str(notes)
+
+
+def test_devices_use_the_pixel_range_of_the_model(tmp_path):
+    Image.fromarray(np.array([[290, 300], [310, 320]], "f4")).save(tmp_path / "a.tif")
+    with pytest.raises(UsageError, match="--pixel-range"):
+        model_from_torch(dense(4, 4), tmp_path, "mse")
+    model = model_from_torch(dense(4, 4), tmp_path, "mse", pixel_range=(290, 320))
+    import_images(tmp_path, tmp_path / "out", spec(model))
+    assert load(tmp_path / "out")[0].ravel().tolist() == [0, 85, 170, 255]
+    assert run_on(model, tmp_path / "out").code == 0
+
+
+class _FeaturesFirst(nn.Module):
+    def __init__(self, pack):
+        super().__init__()
+        self.body, self.head, self.pack = nn.Linear(2, 5), nn.Linear(5, 3), pack
+
+    def forward(self, x):
+        features = self.body(x)
+        return self.pack(features, self.head(features))
+
+
+@pytest.mark.parametrize("pack", [lambda a, b: (a, b), lambda a, b: {"hidden": a, "logits": b}])
+def test_an_ignored_output_is_reported_and_can_be_selected(pack):
+    arguments, notes = (_FeaturesFirst(pack), np.ones((2, 2)), "cross_entropy"), []
+    model = model_from_torch(*arguments, output_index=1, notify=notes.append)
+    assert (spec(model).outputs, notes) == ((3,), [])
+    model_from_torch(*arguments, notify=notes.append)
+    assert "'head.weight', 'head.bias' will not be trained: the module returns 2" in notes[0]
+    with pytest.raises(UsageError, match="from 0 to 1, got 2"):
+        model_from_torch(*arguments, output_index=2)
+
+
+@pytest.mark.parametrize("origin", ["new", "frozen", "hub"])
+def test_hashing_into_a_pretrained_embedding_is_reported(origin):
+    module, notes = nn.Sequential(nn.Embedding(9, 2), dense(4, 2)), []
+    module[0].requires_grad_(origin != "frozen")
+    module.name_or_path = "some/model" if origin == "hub" else ""
+    model_from_torch(module, np.ones((1, 2), int), "cross_entropy", notify=notes.append)
+    assert ("hash tokenizer" in str(notes)) == (origin != "new")
+
+
+@pytest.mark.filterwarnings("ignore::FutureWarning")
+@pytest.mark.parametrize("layer", [lambda: nn.Linear(2, 2), lambda: nn.Conv1d(2, 2, 1)])
+def test_a_module_object_with_weight_normalization_converts(layer):
+    model = model_from_torch(
+        nn.Sequential(nn.utils.weight_norm(layer())), np.ones((2, 2, 2)), "mse"
+    )
+    assert "0.weight_g" in model.tensors
+
+
+@pytest.mark.parametrize("version", ["2.5.1+cpu", "1.13.0"])
+def test_an_old_pytorch_is_named(monkeypatch, version):
+    monkeypatch.setattr(torch, "__version__", version)
+    with pytest.raises(UsageError, match=r"PyTorch 2\.6 or newer"):
+        model_from_torch(dense(2, 2), np.ones((2, 2)), "mse")

@@ -67,14 +67,35 @@ export function stragglerSummary(timeline) {
     const names = pending.slice(0, 3).map(({ proplet }) => proplet).join(", ");
     return { slowest: null, headline: `Waiting for ${pending.length > 3 ? pluralize(pending.length, "device") : names}`, detail: `${done.length} of ${pluralize(lanes.length, "device")} responded so far.` };
   }
-  const fastest = done[done.length - 1];
-  const isLate = done[0]?.bars.some(({ state }) => state === "late");
+  const fastest = done.filter((lane) => hasState(lane, "sent")).at(-1);
+  const fastestText = fastest ? ` ${fastest.proplet} was the fastest: ${took(fastest)}.` : "";
+  const failed = done.filter((lane) => hasState(lane, "refused"));
+  return failed.length > 0 ? failureSummary(failed, fastestText) : timingSummary(timeline, { done, pending, fastest, fastestText });
+}
+
+/** @param {Lane} lane @param {string} wanted */
+const hasState = ({ bars }, wanted) => bars.some(({ state }) => state === wanted);
+
+/** Describe the first device to fail. @param {Lane[]} failed slowest first @param {string} fastestText */
+function failureSummary(failed, fastestText) {
+  const { proplet, verdict } = failed[failed.length - 1];
+  const headline = verdict === null || verdict.startsWith("missing") ? `${proplet} failed` : `The update of ${proplet} was rejected`;
+  const others = failed.length > 1 ? ` ${pluralize(failed.length - 1, "other device")} also failed.` : "";
+  return { slowest: null, headline, detail: `${verdictText(verdict).replace(/([^.])$/, "$1.")}${others}${fastestText}`.trim() };
+}
+
+/** Describe a round without failures. @param {Timeline} timeline @param {{ done: Lane[], pending: Lane[], fastest?: Lane, fastestText: string }} lanes */
+function timingSummary(timeline, { done, pending, fastest, fastestText }) {
+  const from = startTime(timeline);
+  const took = (/** @type {Lane} */ lane) => formatDuration(timeTaken(lane, from));
   if (pending.length > 0) {
     const [{ proplet }] = pending;
     const others = pending.length > 1 ? ` Nor did ${pluralize(pending.length - 1, "other device")}.` : "";
-    return { slowest: proplet, headline: `${proplet} did not respond in time`, detail: `${others}${fastest ? ` ${fastest.proplet} was the fastest: ${took(fastest)}.` : ""}`.trim() };
+    return { slowest: proplet, headline: `${proplet} did not respond in time`, detail: `${others}${fastestText}`.trim() };
   }
   if (done.length === 1) return { slowest: null, headline: `${done[0].proplet} took ${took(done[0])}`, detail: "It was the only device." };
+  if (!fastest) return { slowest: null, headline: "No device responded in time", detail: "" };
+  const isLate = hasState(done[0], "late");
   if (!isLate && timeTaken(done[0], from) <= STRAGGLER_FACTOR * timeTaken(fastest, from)) return { slowest: null, headline: "No stragglers", detail: `The last device finished after ${took(done[0])}.` };
   const missed = isLate ? `The round closed without its update, after ${formatDuration((timeline.to ?? from) - from)}` : `It took ${took(done[0])}`;
   const isOffline = done[0].verdict?.startsWith("missing: it is offline");

@@ -41,3 +41,11 @@ test("a device about as fast as the others is not a straggler", () => {
   const summary = stragglerSummary({ from: 10, to: 15, kth: null, devices: [done("a", 11), done("b", 11.1)] });
   assert.deepEqual(summary, { slowest: null, headline: "No stragglers", detail: "The last device finished after 1.1 s." });
 });
+
+test("a device that failed is the headline, and is never the fastest", () => {
+  const failed = { ...lane("a", ["training", 10, 11], ["refused", 11, 11]), verdict: "missing: out of memory" };
+  const summarize = (...others) => stragglerSummary({ from: 10, to: 15, kth: null, devices: [failed, ...others] });
+  assert.deepEqual(summarize(lane("b", ["training", 10, 14], ["late", 14, 14])), { slowest: null, headline: "a failed", detail: "Out of memory." });
+  failed.verdict = "not_finite";
+  assert.deepEqual(summarize(done("b", 14)), { slowest: null, headline: "The update of a was rejected", detail: "Not finite. b was the fastest: 4.0 s." });
+});

@@ -63,6 +63,7 @@ const YES = new Set(BOOLEAN_PAIRS.map((pair) => pair.split(" ")[0]));
 
 /** Check whether a column's values belong to one boolean pair, such as yes and no. @param {string[]} words */
 export const isBoolean = (words) =>
+  !["t", "f"].some((letter) => words.every((word) => word.toLowerCase() === letter)) && // more often a category
   BOOLEAN_PAIRS.some((pair) => words.every((word) => pair.split(" ").includes(word.toLowerCase())));
 
 /** @param {string} cell */
@@ -75,6 +76,15 @@ const YEAR_FIRST = new RegExp(`^(\\d{4})[-/.](\\d{1,2})[-/.](\\d{1,2})${REST}`, 
 const YEAR_LAST = new RegExp(`^(\\d{1,2})([-/.])(\\d{1,2})\\2(\\d{4})${REST}`, "i");
 const TIME = new RegExp(`^${CLOCK}$`, "i");
 const DAY_MS = 86_400_000;
+const MONTH_NAMES = "january february march april may june july august september october november december".split(" ");
+const MONTH_FIRST = /^(\d\d(?=\/)|[a-z]{3,9})\.?,?[-/ ]((?:1[7-9]|20)\d\d)$/i;
+const MONTH_LAST = /^((?:1[7-9]|20)\d\d)[-/M](\d\d|[A-Za-z]{3,9})$/;
+
+/** Return the first day of a month such as March 2025 or 2025-03, or null for another cell. @param {string} cell */
+export function firstDayOfMonth(cell) {
+  const [year, month] = MONTH_LAST.exec(cell)?.slice(1) ?? MONTH_FIRST.exec(cell)?.slice(1).reverse() ?? [];
+  return year === undefined ? null : `${year}-${Number(month) || 1 + MONTH_NAMES.findIndex((name) => name.startsWith(month.toLowerCase()))}-01`;
+}
 
 /**
  * Parse a date as fractional days since 1970, or return null.
@@ -82,7 +92,7 @@ const DAY_MS = 86_400_000;
  * @param {DateOrder} first
  */
 export function parseDate(cell, first = "day") {
-  let [, year, month, day, ...clock] = YEAR_FIRST.exec(cell) ?? [];
+  let [, year, month, day, ...clock] = YEAR_FIRST.exec(firstDayOfMonth(cell) ?? cell) ?? [];
   if (year === undefined) {
     const match = YEAR_LAST.exec(cell);
     if (match === null) return null;

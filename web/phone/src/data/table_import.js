@@ -8,7 +8,8 @@ import { askAboutIdentifiers, exposureNotes, leakageNotes } from "./identifiers.
 import { encodeTarget } from "./target_column.js";
 import { needsFloat64 } from "./npy.js";
 import { areRowNumbers, endsWithTotals, isIndex } from "./row_filters.js";
-import { parseDate, detectDateOrder, parseTime, isMissing, isNumber, isBoolean, parseNumber, parseBoolean } from "./cell_values.js";
+import { codeNotes, storedNotes } from "./table_notes.js";
+import { firstDayOfMonth, parseDate, detectDateOrder, parseTime, isMissing, isNumber, isBoolean, parseNumber, parseBoolean } from "./cell_values.js";
 
 /** @import { Row } from "./csv_parser.js" */
 /** @import { Answers } from "./import_errors.js" */
@@ -28,7 +29,7 @@ const fractionMatching = (/** @type {string[]} */ cells, /** @type {(cell: strin
   const filled = cells.filter((cell) => !isMissing(cell));
   return filled.length === 0 ? 0 : filled.filter(predicate).length / filled.length;
 };
-const isValue = (/** @type {string} */ cell) => isNumber(cell) || parseDate(cell) !== null || parseTime(cell) !== null;
+const isValue = (/** @type {string} */ cell) => isNumber(cell) || (parseDate(cell) !== null && firstDayOfMonth(cell) === null) || parseTime(cell) !== null;
 
 /**
  * Parse a file into columns.
@@ -47,6 +48,9 @@ export function openTable(bytes, answers = {}) {
       throw new InvalidTableError(`line ${line}: expected ${width} cells, got ${cells.length}`);
     }
   }
+  const isArray = !/^\s*"/.test(text) && data[0].cells.every((cell) => isNumber(cell) || isMissing(cell));
+  const bare = names[0].replace(/^# +(?!of )/i, ""); // as numpy.savetxt writes a header
+  if (isArray && !names.includes(bare)) names[0] = bare;
   const duplicate = names.find((name, n) => name !== "" && names.indexOf(name) !== n);
   if (duplicate !== undefined) throw new InvalidTableError(`duplicate column ‘${duplicate}’`);
   const columns = names.map((name, at) => ({ name, unit: units[at], cells: data.map(({ cells }) => cells[at]) }));
@@ -283,6 +287,7 @@ export function samplesOf(table, label, answers = {}) {
   const x = new (isFloat64 ? Float64Array : Float32Array)(labeledRows.length * parsedColumns.length);
   parsedColumns.forEach(({ values }, index) => labeledRows.forEach((row, n) => (x[n * parsedColumns.length + index] = values[row])));
   if (empty.length > 0) notes.push(`Empty columns: ${quoted(empty)}.`);
+  notes.push(...storedNotes([...parsedColumns, target]), ...codeNotes(parsedColumns, columns));
   notes.push(...exposureNotes(parsedColumns.map(({ column }) => column)));
   notes.push(...leakageNotes(table.columns.filter(({ name }) => name !== label), labeledRows));
   const samples = { x, y, features: parsedColumns.length, columns: parsedColumns.map(({ column }) => column), output };

@@ -1,9 +1,11 @@
 // Builds the files that the training guest reads (specs/datasets.md, DATASET-040).
 
 import { npy } from "../data/npy.js";
+import { checkStored } from "../data/stored_checks.js";
 import { UnsuitableDataError, classIndex, describeClasses, sizeOf } from "./model_input.js";
 
 /** @import { ModelInput } from "./model_input.js" */
+/** @import { Finding, Stored } from "../data/stored_checks.js" */
 /** @import { NamedBytes } from "../types.js" */
 
 /** The size limit of the prepared samples. The page, the Worker and the guest each hold a copy. */
@@ -11,7 +13,7 @@ export const MAX_FOLDER_BYTES = 64 * 2 ** 20;
 
 /** @typedef {Uint8Array<ArrayBuffer> | Int32Array<ArrayBuffer> | Float32Array<ArrayBuffer>} Values */
 /** @typedef {{ values: Values, shape: number[] }} Batch samples in row-major order; `shape` is that of one sample */
-/** @typedef {{ files: NamedBytes[], used: number }} Folder `used` is the number of samples */
+/** @typedef {{ files: NamedBytes[], used: number, findings: Finding[] }} Folder `used` is the number of samples */
 
 /** Encode samples as an .npy file. @param {Batch} batch */
 export function batchFile({ values, shape }) {
@@ -23,13 +25,14 @@ export function batchFile({ values, shape }) {
  * @param {Batch} x
  * @param {Batch | null} y
  * @param {Record<string, unknown>} description the keys of dataset.json; null values are omitted
+ * @param {Stored} stored the properties to check
  * @returns {Folder}
  */
-export function makeFolder(x, y, description) {
+export function makeFolder(x, y, description, stored) {
   const used = x.values.length / sizeOf(x.shape);
   const json = JSON.stringify({ v: 1, ...description, samples: used, shape: x.shape }, (_, value) => value ?? undefined);
   const files = [{ name: "x.npy", bytes: batchFile(x) }, { name: "dataset.json", bytes: new TextEncoder().encode(json) }];
-  return { files: y === null ? files : [...files, { name: "y.npy", bytes: batchFile(y) }], used };
+  return { files: y === null ? files : [...files, { name: "y.npy", bytes: batchFile(y) }], used, findings: checkStored(stored) };
 }
 
 /** Return the number of samples that fit within the size limit. @param {number} sampleBytes */

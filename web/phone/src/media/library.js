@@ -1,8 +1,9 @@
 // The phone's photos, texts and time series. They are stored as entered, and prepared for each task's model (PHONE-063).
 
+import { checkStored } from "../data/stored_checks.js";
 import { photoFolder } from "./image_samples.js";
 import { UnsuitableDataError, readModelInput } from "./model_input.js";
-import { seriesFolder } from "./series_samples.js";
+import { reviewSeries, seriesFolder } from "./series_samples.js";
 import { textFolder } from "./text_samples.js";
 
 /** @import { Folder } from "./data_folder.js" */
@@ -52,6 +53,8 @@ export class MediaLibrary {
     this.generation = 0;
     /** @type {{ key: string, source: unknown, folder: Folder } | null} the last prepared data */
     this.cached = null;
+    /** @type {WeakMap<object, ReturnType<typeof reviewSeries>>} */
+    this.reviews = new WeakMap();
   }
 
   async load() {
@@ -138,6 +141,16 @@ export class MediaLibrary {
     return choice === "series" ? this.series : items.length > 0 ? items : null;
   }
 
+  /** Return a preview of a choice's data and the findings about it, for the last model if there was one. @param {MediaChoice} choice */
+  review(choice) {
+    const source = this.source(choice);
+    if (source === null || "files" in source) return { preview: "", findings: [] };
+    const texts = choice === "words" ? this.texts.map(({ text }) => text) : [];
+    const review = this.reviews.get(source) ?? ("columns" in source ? reviewSeries(source) : { preview: "", findings: checkStored({ texts }) });
+    this.reviews.set(source, review);
+    return this.cached?.source === source ? { ...review, findings: this.cached.folder.findings } : review;
+  }
+
   /**
    * Return the mount's files for a model. Throw UnsuitableDataError if the data cannot train it.
    * @param {MediaChoice} choice
@@ -152,6 +165,7 @@ export class MediaLibrary {
     if (model === null) throw new UnsuitableDataError("this phone's data needs a model from `roost model init --torch`, of a version that this page can read");
     const key = JSON.stringify(model);
     if (this.cached?.key !== key || this.cached.source !== source) this.cached = { key, source, folder: await this.prepare(choice, model) };
+    this.onChange(); // shows the findings
     return this.cached.folder.files;
   }
 

@@ -6,6 +6,7 @@ import { AmbiguousTableError, InvalidTableError } from "../data/import_errors.js
 import { InvalidFieldError } from "../data/inference.js";
 import { openTable } from "../data/table_import.js";
 import { UnsuitableDataError } from "./model_input.js";
+import { SOURCE_NAME } from "./recordings.js";
 import { selectColumns, spellingKey } from "./series_columns.js";
 import { mayHoldTimes, parseSeries } from "./series_import.js";
 import { windowStarts } from "./series_samples.js";
@@ -56,10 +57,12 @@ function readByName(lines, model, size) {
   const table = openTable(new TextEncoder().encode(text), { header: true });
   const keys = model.columns?.map(spellingKey) ?? [];
   const used = table.columns.filter((column) => keys.includes(spellingKey(column.name)) || mayHoldTimes(column)); // others must not raise questions
-  const series = parseSeries("", { ...table, columns: used }, {});
+  const sources = table.columns.filter((column) => !used.includes(column) && SOURCE_NAME.test(column.name));
+  const series = parseSeries("", { ...table, columns: [...used, ...sources] }, { words: sources.map(({ name }) => name) });
   const columns = selectColumns(model, series, "the table");
   const sorted = sortRows(series, model);
   if ([sorted.times[0], sorted.times.at(-1)].some(Number.isNaN)) throw new InvalidFieldError("The first or last row has no time. Add the time, or delete the row.");
+  if (sorted.recordings.length > 1) throw new InvalidFieldError("The rows come from several sources or recordings. Enter the rows of one.");
   requireRows(sorted.order.length, size.rows);
   if (windowStarts(sorted, columns, size.rows).at(-1) !== sorted.order.length - size.rows) {
     throw new InvalidFieldError(`The newest ${size.rows === 1 ? "row" : `${size.rows} rows`} must be without gaps, repeated times or missing values.`);

@@ -1,7 +1,9 @@
 // Reads a time series from a CSV file, or accepts the files that `roost data import` wrote.
 
+import { firstDayOfMonth } from "../data/cell_values.js";
 import { InvalidTableError } from "../data/import_errors.js";
 import { openTable, parseColumns } from "../data/table_import.js";
+import { changesWithMostRows, holdsNumericTimes } from "./numeric_times.js";
 import { resolveClockChanges } from "./series_times.js";
 
 /** @import { Answers } from "../data/import_errors.js" */
@@ -22,12 +24,19 @@ const TIME_NAME = /^(unix|epoch)?[ _]?(time|time[ _]?stamp|date|date[ _]?time|ts
 const hasTimeName = ({ name, values }) => TIME_NAME.test(name) || (/^t$/i.test(name) && values.every((value, n) => n === 0 || value > values[n - 1]));
 
 /** Check whether a column has the name of a time, or a cell like a date or a time. @param {RawColumn} column */
-export const mayHoldTimes = ({ name, cells }) => TIME_NAME.test(name) || /^t$/i.test(name) || cells.some((cell) => /\d:\d\d|\d[-/.]\w+[-/.]\d/.test(cell));
+export const mayHoldTimes = ({ name, cells }) => TIME_NAME.test(name) || /^t$/i.test(name) || cells.some((cell) => /\d:\d\d|\d[-/.]\w+[-/.]\d/.test(cell) || firstDayOfMonth(cell)) || holdsNumericTimes(name, cells);
 
-/** Return the time column's name, or "". Like `roost data import`, prefer dates, then times of day. @param {SeriesColumn[]} columns */
-function findTimeColumn(columns) {
+/** Return the time column's name, or "". Like `roost data import`, prefer dates, then times of day. @param {SeriesColumn[]} columns @param {(column: SeriesColumn) => string[]} cellsOf */
+function findTimeColumn(columns, cellsOf) {
   const ofKind = (/** @type {string} */ wanted) => columns.filter(({ kind }) => kind === wanted);
-  return [...ofKind("date"), ...ofKind("time"), ...ofKind("number").filter(hasTimeName)][0]?.name ?? "";
+  const months = ofKind("date").filter((column) => cellsOf(column).every(firstDayOfMonth));
+  return [
+    ...ofKind("date").filter((column) => !months.includes(column)),
+    ...ofKind("time"),
+    ...ofKind("number").filter(hasTimeName),
+    ...months.filter((column) => changesWithMostRows(cellsOf(column))),
+    ...ofKind("number").filter((column) => holdsNumericTimes(column.name, cellsOf(column))),
+  ][0]?.name ?? "";
 }
 
 /**
@@ -52,7 +61,7 @@ export function parseSeries(file, table, answers) {
     return { ...column, ...spelling, values: Float64Array.from(values) };
   });
   const columns = parsed.map((column) => (column.kind === "date" ? { ...column, values: resolveClockChanges(column, cellsOf(column), parsed) } : column));
-  return { file, columns, time: findTimeColumn(columns), label: "" };
+  return { file, columns, time: findTimeColumn(columns, (column) => cellsOf(column).filter(Boolean)), label: "" };
 }
 
 /**

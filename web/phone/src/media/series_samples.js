@@ -1,8 +1,10 @@
 // Cuts a time series into a model's windows (specs/datasets.md, DATASET-030 to DATASET-033).
 
+import { checkStored, valueRange } from "../data/stored_checks.js";
 import { makeFolder, maxSamples, selectLabeled } from "./data_folder.js";
 import { UnsuitableDataError, sizeOf, squeeze } from "./model_input.js";
 import { selectColumns } from "./series_columns.js";
+import { splitWindows } from "./series_holdout.js";
 import { sortRows } from "./series_times.js";
 
 /** @import { Folder } from "./data_folder.js" */
@@ -11,7 +13,7 @@ import { sortRows } from "./series_times.js";
 
 const MAX_STEP_FACTOR = 1.5;
 const STEP_TOLERANCE = 1e-4; // dates are fractional days, which are not exact
-const HELD_OUT_FRACTION = 0.1;
+const PREVIEW_SIZE = 6; // rows and columns
 
 /** @typedef {{ rows: number, columns: number, hasColumnsFirst: boolean }} WindowLayout */
 
@@ -37,11 +39,20 @@ export const standardize = ({ mean, scale }, column, value) => (value - (mean?.[
 
 /**
  * Return the positions in `order` at which a window can start.
- * @param {{ times: Float64Array, order: number[] }} rows
+ * @param {{ times: Float64Array, recordings: number[][] }} rows
  * @param {SeriesColumn[]} columns
  * @param {number} span the number of rows in a window and its forecast
  */
-export function windowStarts({ times, order }, columns, span) {
+export function windowStarts({ times, recordings }, columns, span) {
+  let end = 0;
+  return recordings.flatMap((order) => {
+    end += order.length;
+    return startsInRecording(times, order, columns, span).map((start) => start + end - order.length);
+  });
+}
+
+/** @param {Float64Array} times @param {number[]} order @param {SeriesColumn[]} columns @param {number} span */
+function startsInRecording(times, order, columns, span) {
   const steps = order.map((row, n) => (n === 0 ? NaN : times[row] - times[order[n - 1]]));
   const positive = Float64Array.from(steps.filter((step) => step > 0)).sort();
   const maxStep = (MAX_STEP_FACTOR * (positive[(positive.length - 1) >> 1] + positive[positive.length >> 1])) / 2;
@@ -75,7 +86,8 @@ function windowLabel({ values, words }, rows) {
  */
 export function seriesFolder(model, series) {
   if ((model.kind ?? "series") !== "series") throw new UnsuitableDataError("this phone offers a time series, but the model does not take one");
-  const columns = selectColumns(model, series);
+  const sorted = sortRows(series, model);
+  const columns = selectColumns(model, series).filter(({ name }) => model.columns !== null || !sorted.sources.includes(name));
   const names = columns.map(({ name }) => name);
   const isForecast = model.classCount === 0 && !model.isAutoencoder;
   const targets = isForecast ? (model.targets ?? names).map((name) => names.indexOf(name)) : [];
@@ -87,12 +99,11 @@ export function seriesFolder(model, series) {
   const labels = model.classCount === 0 ? null : series.columns.find(({ name }) => name === series.label);
   if (labels === undefined) throw new UnsuitableDataError("the model is a classifier, but this phone's series has no label column");
 
-  const sorted = sortRows(series, model);
   const span = window.rows + (forecast?.rows ?? 0);
   const starts = windowStarts(sorted, columns, span);
-  const split = Math.min(sorted.order.length - Math.round(sorted.order.length * HELD_OUT_FRACTION), starts.at(-1) ?? 0); // the tail holds a window
-  const all = starts.filter((start) => start + span <= split || start >= split);
-  if (!all.some((start) => start < split)) throw new UnsuitableDataError(`this phone's series needs two windows of ${span} consecutive rows, without gaps, repeated times or missing values`);
+  const { training, heldOut } = splitWindows(starts, span, sorted.order.map((row) => labels?.values[row] ?? NaN));
+  const all = [...training, ...heldOut];
+  if (training.length === 0) throw new UnsuitableDataError(`this phone's series needs two windows of ${span} consecutive rows, without gaps, repeated times or missing values`);
   const stride = Math.ceil(all.length / maxSamples(span * columns.length * Float32Array.BYTES_PER_ELEMENT));
   const rowsAt = (/** @type {number} */ start, /** @type {number} */ count) => sorted.order.slice(start, start + count);
   const candidates = all.filter((_, n) => n % stride === 0).map((start) => ({ start, label: labels === null ? "" : windowLabel(labels, rowsAt(start, window.rows)) }));
@@ -110,7 +121,27 @@ export function seriesFolder(model, series) {
     return { values, shape };
   };
   const { classes, mean, scale } = model;
-  const heldOut = items.filter(({ start }) => start >= split).length;
-  const description = { kind: "series", classes, columns: names, targets: model.targets, mean, scale, held_out: heldOut };
-  return makeFolder(cut(model.shape, window, 0, [...columns.keys()]), forecast === null ? y : cut(model.outputShape, forecast, window.rows, targets), description);
+  const held = new Set(heldOut);
+  const [trainingClasses, heldOutClasses] = [false, true].map((side) => items.filter(({ start }) => held.has(start) === side).map(({ label }) => label));
+  const description = { kind: "series", classes, columns: names, targets: model.targets, mean, scale, held_out: heldOutClasses.length };
+  const ranges = columns.map(({ name, values }, at) => ({ name, ...valueRange(values.map((value) => standardize(model, at, value))) }));
+  const stored = { columns: ranges, isScaled: Boolean(mean), trainingClasses, heldOutClasses };
+  const folder = makeFolder(cut(model.shape, window, 0, [...columns.keys()]), forecast === null ? y : cut(model.outputShape, forecast, window.rows, targets), description, stored);
+  return { ...folder, findings: [...recordingFindings(sorted), ...folder.findings] };
+}
+
+/** @param {{ recordings: number[][], sources: string[] }} rows */
+function recordingFindings({ recordings, sources }) {
+  const cause = sources.length > 0 ? `see ‘${sources.join("’, ‘")}’` : "its time restarts";
+  const text = `The file has ${recordings.length} recordings (${cause}), and no window spans two. Different quantities need a column each.`;
+  return recordings.length > 1 ? [{ code: "recordings", text }] : [];
+}
+
+/** Return a series' first rows, and the findings that need no model. @param {Series} series */
+export function reviewSeries(series) {
+  const sorted = sortRows(series, { columns: null });
+  const columns = selectColumns({ columns: null, units: null }, series);
+  const first = columns.slice(0, PREVIEW_SIZE).map(({ name, values }) => `${name}: ${sorted.order.slice(0, PREVIEW_SIZE).map((row) => values[row]).join(", ")}`);
+  const findings = checkStored({ columns: columns.map(({ name, values }) => ({ name, ...valueRange(values) })) });
+  return { preview: `First values of ${first.join("; ")}`, findings: [...recordingFindings(sorted), ...findings] };
 }

@@ -1,5 +1,7 @@
 // Orders the rows of a time series (specs/datasets.md, DATASET-032 and DATASET-034).
 
+import { parseCompactDates } from "./numeric_times.js";
+import { COUNTER_NAME, splitAtCounter, splitAtRestarts, splitBySource } from "./recordings.js";
 import { matchColumns } from "./series_columns.js";
 
 /** @import { ModelInput } from "./model_input.js" */
@@ -56,6 +58,7 @@ function rowTimes({ columns, time }) {
   }
   const column = columns.find(({ name }) => name === time);
   if (column === undefined) return columns[0].values.map((_, row) => row);
+  if (column.kind === "number") return parseCompactDates(column.values) ?? column.values;
   return column.kind === "time" ? countPastMidnight(column.values) : column.values;
 }
 
@@ -70,12 +73,23 @@ function countPastMidnight(hours) {
 }
 
 /**
- * Return the row numbers in order of time, and the times. Rows without a time are dropped.
+ * Return the row numbers in order of recording and time, those of each recording, the times, and the columns that
+ * identify sources. Rows without a time are dropped.
  * @param {Series} series
  * @param {Pick<ModelInput, "columns">} model its columns are readings, even if one has a name such as "seconds"
  */
 export function sortRows(series, model) {
   const isReading = model.columns?.some((name) => matchColumns(series.columns, name)[0]?.name === series.time);
-  const times = rowTimes({ ...series, time: isReading ? "" : series.time });
-  return { times, order: [...times.keys()].filter((row) => !Number.isNaN(times[row])).sort((one, other) => times[one] - times[other]) };
+  const time = isReading ? "" : series.time;
+  const times = rowTimes({ ...series, time });
+  const others = series.columns.filter(({ name }) => name !== time && name !== series.label);
+  const readings = model.columns?.flatMap((name) => matchColumns(series.columns, name)) ?? others.filter(({ kind }) => kind === "number");
+  const { sources, groups } = splitBySource(others, readings, [...times.keys()].filter((row) => !Number.isNaN(times[row])));
+  const counter = others.find(({ name, kind }) => time === "" && kind === "number" && COUNTER_NAME.test(name));
+  const recordings = groups.flatMap((rows) => (counter ? splitAtCounter(counter.values, rows) : splitAtRestarts(times, readings, rows)));
+  for (const rows of recordings) {
+    if (time === "") rows.forEach((row, n) => (times[row] = n));
+    rows.sort((one, other) => times[one] - times[other]);
+  }
+  return { times, order: recordings.flat(), recordings, sources };
 }

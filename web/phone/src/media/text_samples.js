@@ -61,8 +61,9 @@ export function textFolder(model, texts) {
   if (tokenizer === null) throw new UnsuitableDataError("this phone offers text, but the model does not take tokens");
   const encode = textEncoder(tokenizer);
   const description = { kind: "text", tokenizer: tokenizerDigest(tokenizer) };
-  if (model.predictsNextToken) return makeFolder(nextTokenSamples(model, texts.map(({ text }) => encode(text))), null, description);
+  const stored = { texts: texts.map(({ text }) => text), splitsWords: tokenizer.type !== "bytes" };
+  if (model.predictsNextToken) return makeFolder(nextTokenSamples(model, texts.map(({ text }) => encode(text))), null, description, stored);
   if (classCount === 0) throw new UnsuitableDataError("this phone's texts can train only a classifier or a next-token model");
   const { items, y } = selectLabeled(model, texts, "texts", maxSamples(sizeOf(shape) * Int32Array.BYTES_PER_ELEMENT));
-  return makeFolder(predictionBatch(model, items.map(({ text }) => encode(text))), y, { ...description, classes });
+  return makeFolder(predictionBatch(model, items.map(({ text }) => encode(text))), y, { ...description, classes }, stored);
 }

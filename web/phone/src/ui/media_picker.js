@@ -11,7 +11,7 @@ import { byId, make, showText, takeFiles } from "./dom.js";
 import { ImportQuestions } from "./import_questions.js";
 import { counted } from "./data_text.js";
 
-/** @import { MediaLibrary, Photo, Text } from "../media/library.js" */
+/** @import { MediaChoice, MediaLibrary, Photo, Text } from "../media/library.js" */
 /** @import { ModelInput } from "../media/model_input.js" */
 
 const PAGE_SIZE = { photos: 12, texts: 5 };
@@ -168,6 +168,9 @@ export class MediaPicker {
     this.showList("photo", photos, this.shown.photos, ({ url, label }) => [make("img", { src: url, alt: "" }), make("span", {}, label)]);
     this.showList("text", texts, this.shown.texts, (text) => [textPreview(text)]);
     this.showSeries();
+    const { preview, findings } = this.media.review(/** @type {MediaChoice} */ (choice));
+    showText(byId("media-preview"), preview);
+    showText(byId("media-findings"), findings.map(({ text }) => text).join(" "));
   }
 
   /**

@@ -28,17 +28,18 @@ from roost.tables import ReadOptions
 
 SECTIONS: Final = {
     "Images, text and time series": "--model --kind --shape --window --text --tokenizer "
-    "--vocabulary",
-    "Time series": "--time --columns --targets --horizon --stride --holdout --max-gap --fill",
+    "--vocabulary --pixel-range",
+    "Time series": "--time --source "
+    "--columns --targets --horizon --stride --holdout --max-gap --fill",
 }
 _OPTIONS_BY_KIND: Final = {
-    "image": ("shape",),
+    "image": ("shape", "pixel_range"),
     "text": ("text", "tokenizer", "vocabulary", "window"),
     "series": tuple(field.name for field in fields(SeriesOptions)),
     "table": (),
 }
 _NAMES: Final = ("model", "kind", *(name for names in _OPTIONS_BY_KIND.values() for name in names))
-_SET_BY_MODEL: Final = ("shape", "window", "horizon", "tokenizer", "vocabulary")
+_SET_BY_MODEL: Final = ("shape", "window", "horizon", "tokenizer", "vocabulary", "pixel_range")
 _TABLE_ONLY: Final = ("--predict", "--id", "--missing-ids", "--analysis-only", "--keep-totals")
 
 
@@ -55,7 +56,30 @@ def parse_shape(text: str) -> tuple[int, ...]:
         raise ValueError(f"expected sizes such as 3,32,32, got {text!r}") from None
 
 
+def parse_range(text: str) -> tuple[float, float]:
+    """Parse a range such as `0,4095`."""
+    try:
+        low, high = map(float, text.split(","))
+    except ValueError:
+        raise ValueError(f"expected two numbers such as 0,4095, got {text!r}") from None
+    return low, high
+
+
+pixel_range_option = click.option(
+    "--pixel-range",
+    type=parse_range,
+    metavar="LOW,HIGH",
+    show_default="0,65535 for integers",
+    help="Values of black and white in grayscale images of more than 8 bits.",
+)
+
 window_options = combine_options(
+    click.option(
+        "--source",
+        metavar="COLUMN",
+        show_default="auto-detected",
+        help="Column that identifies each row's sensor or recording, or none for one recording.",
+    ),
     click.option(
         "--time",
         metavar="COLUMN",
@@ -131,6 +155,7 @@ options = combine_options(
         show_default=f"{DEFAULT_WINDOW} tokens, or 1 row",
         help="Tokens of text or rows of a time series in a sample, without --model.",
     ),
+    pixel_range_option,
     text_column_option,
     click.option(
         "--tokenizer",
@@ -219,7 +244,8 @@ def _check_options(kind: str, given: Mapping[str, Any], paths: Sequence[Path]) -
     for option in context.command.params if kind != "table" else ():
         origin = context.get_parameter_source(option.name or "")
         if option.opts[0] in unused and origin is ParameterSource.COMMANDLINE:
-            raise UsageError(f"{option.opts[0]} does not apply to {data}; omit it")
+            other = ", or use --source" * ((kind, option.opts[0]) == ("series", "--id"))
+            raise UsageError(f"{option.opts[0]} does not apply to {data}; omit it{other}")
 
 
 def select_importer(
@@ -247,7 +273,12 @@ def select_importer(
     if kind == "image":
         shape = given.get("shape", DEFAULT_SHAPE)
         return lambda folder: import_images(
-            paths[0], folder, model, shape=shape, leave_out=reading.leave_out
+            paths[0],
+            folder,
+            model,
+            shape=shape,
+            leave_out=reading.leave_out,
+            pixel_range=given.get("pixel_range", ()),
         )
     if kind == "text":
         tokenizer = Tokenizer.from_name(given.get("tokenizer", "bytes"))
@@ -291,10 +322,13 @@ def report_dataset(
     """Print the result of an import."""
     summary = {**location, **imported.description, "class_counts": imported.class_counts}
     call.out.result(
-        {**summary, "notes": imported.notes},
+        {**summary, "notes": imported.notes, "preview": imported.preview},
         f"{location['folder']} has {describe_dataset(imported.description)}",
     )
     if imported.class_counts:
         call.out.line(f"classes: {format_category_counts(imported.class_counts)}")
+    call.out.line("preview, standardized:" if "mean" in imported.description else "preview:")
+    for line in imported.preview:
+        call.out.line(f"  {line}")
     for note in imported.notes:
         call.out.note(note)

@@ -24,7 +24,7 @@ from roost.tables import ReadOptions
 
 SECTIONS: Final = {
     "Graph models": "--prompt --text --top",
-    "Time series": "--time --columns --targets --stride --max-gap --fill",
+    "Time series": "--time --source --columns --targets --stride --max-gap --fill",
 }
 
 options = combine_options(
@@ -83,7 +83,7 @@ def predict(
         results = graph_inference.predict_texts(model, contents, top)
     elif paths[0].is_dir() or has_image_suffix(paths[0]) or spec.kind == "image":
         names = files = _find_files(paths, "images")
-        results = graph_inference.predict_images(model, files, top)
+        results = graph_inference.predict_images(model, files, top, notes)
     elif len(paths) == 1 and "text" not in rest:
         windows, rest = SeriesOptions(**rest), {}
         results = graph_inference.predict_series(model, paths[0], top, windows, reading, notes)

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import click
 from click.core import ParameterSource
-from roost.cli.commands.data_media import parse_names, parse_shape
+from roost.cli.commands.data_media import parse_names, parse_shape, pixel_range_option
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
 from roost.cli.tabular.parsing_options import build_parse_options
@@ -14,8 +14,9 @@ from roost.client.modeling.torch_models import IGNORE_INDEX, model_from_torch
 from roost.client.models import publish_new_model, require_unused_name
 
 SECTION: Final = {
-    "From a PyTorch module": "--torch --example --loss --weights --ignore-index",
-    "The module's input": "--shape --classes --tokenizer --vocabulary --columns --targets",
+    "From a PyTorch module": "--torch --example --loss --weights --ignore-index --output-index",
+    "The module's input": "--shape --classes --tokenizer --vocabulary --columns --targets "
+    "--pixel-range",
 }
 _NAMES: Final = [flag[2:].replace("-", "_") for flags in SECTION.values() for flag in flags.split()]
 _TABLE_ONLY: Final = ("predict", "id", "analysis_only", "words", "exact_words")
@@ -50,6 +51,14 @@ options = combine_options(
         show_default=str(IGNORE_INDEX),
         help="Label that cross_entropy and nll skip, such as padding.",
     ),
+    click.option(
+        "--output-index",
+        type=int,
+        metavar="N",
+        show_default="0",
+        help="Output to train on, if the module returns several.",
+    ),
+    pixel_range_option,
     click.option(
         "--shape",
         type=parse_shape,

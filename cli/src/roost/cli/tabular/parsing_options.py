@@ -101,7 +101,9 @@ def convert_table_errors(*inputs: Path) -> Iterator[None]:
         yield
     except AmbiguousTableError as error:
         questions = [question.text for question in error.questions]
-        raise UsageError(str(error), questions=questions) from error
+        may_be_prose = inputs and inputs[0].suffix == ".txt" and "--no-header" in str(error)
+        hint = "\nIf the file is not a table, import it with --kind text" if may_be_prose else ""
+        raise UsageError(f"{error}{hint}", questions=questions) from error
     except TableError as error:
         raise UsageError(str(error)) from error
     except OSError as error:

@@ -162,6 +162,7 @@ class Models:
         weights: str | Path | None = None,
         ignore_index: int = IGNORE_INDEX,
         seed: int = 0,
+        output_index: int | None = None,
         **input_options: Unpack[InputOptions],
     ) -> ModelVersion:
         """Convert a PyTorch module for the training guest, and publish it as version 0.
@@ -178,9 +179,10 @@ class Models:
             weights: A file with a pretrained `state_dict`: safetensors, or from `torch.save`.
             ignore_index: The label that `cross_entropy` and `nll` skip.
             seed: The seed of the random weights, if `module` names a file.
+            output_index: The output to train on, if the module returns several; None is the first.
             **input_options: How devices prepare their data, as for `roost model init --torch`:
                 `shape`, `classes`, `tokenizer`, `vocabulary` (a file or a list of words),
-                `columns` and `targets`. `read_options` specifies how to read a table.
+                `columns`, `targets` and `pixel_range`. `read_options` applies to a table.
 
         Raises:
             UsageError: If the module cannot be converted, or the guest's results differ.
@@ -194,6 +196,7 @@ class Models:
             weights=weights,
             ignore_index=ignore_index,
             seed=seed,
+            output_index=output_index,
             notify=log_notice,
             **input_options,
         )

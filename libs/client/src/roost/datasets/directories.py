@@ -1,5 +1,6 @@
 """Finding the samples, classes and splits in a directory tree."""
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
@@ -9,13 +10,29 @@ from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
 from roost.datasets.writer import class_name
 from roost.tables.parsing.categories import CategoryLookup
+from roost.tables.stored_checks import format_names
 
 _SYSTEM_NAMES: Final = frozenset(
     {"thumbs.db", "desktop.ini", "__macosx", "@eadir", "$recycle.bin", "__pycache__", "icon\r"}
 )
 _TRAINING: Final = ("train", "training")
-_HELD_OUT: Final = ("val", "valid", "validation", "dev", "eval", "test", "testing")
+_HELD_OUT: Final = (
+    "val",
+    "valid",
+    "validation",
+    "dev",
+    "eval",
+    "evaluation",
+    "holdout",
+    "test",
+    "testing",
+)
 """The names of a held-out split, by preference."""
+_SPLIT_WORD: Final = re.compile(
+    rf"(?<![a-z])({'|'.join((*_TRAINING, *_HELD_OUT))})(?:set|data|dataset|images)?(?![a-z])"
+)
+_DATED: Final = re.compile(r"(?:19|20)\d\d")
+_WRAPPERS: Final = ("images", "imgs", "data")
 _MAX_EXAMPLES: Final = 3
 
 
@@ -73,6 +90,17 @@ def walk_files(path: Path, parents: frozenset[Path] = frozenset()) -> Iterator[P
             yield from walk_files(entry, parents | {resolved})
 
 
+def _parse_split_name(folder: Path) -> tuple[str, str]:
+    """Return the word for a split in a name such as `seg_train`, or "", and the other letters."""
+    name = re.sub("(?<=[a-z])(?=[A-Z])", "_", folder.name).lower()
+    match = _SPLIT_WORD.search(name)
+    return match[1] if match else "", re.sub(r"[\W\d_]", "", _SPLIT_WORD.sub("", name))
+
+
+def _is_wrapper(folder: Path) -> bool:
+    return bool(_parse_split_name(folder)[0]) or folder.name.lower() in _WRAPPERS
+
+
 class DirectoryLayout:
     """The sources of samples in a directory that may have split and class subdirectories.
 
@@ -128,7 +156,41 @@ class DirectoryLayout:
                 Source(path, class_name(path.name), split != splits[0])
                 for path in self._subdirectories(split)
             ]
+        self._check_classes(sources, root)
         return sources
+
+    def _check_classes(self, sources: list[Source], root: Path) -> None:
+        """Report supposed classes that are probably another level of the tree."""
+        training = [source.path for source in sources if not source.held_out]
+        held_out = [source.path for source in sources if source.held_out]
+        if all(self._is_class(source.path) for source in sources):
+            return
+        if len(held_out) == 1 and _is_wrapper(held_out[0]) and not any(map(_is_wrapper, training)):
+            split = held_out[0].relative_to(root).parts[0]
+            raise DatasetError(
+                f"{split}/ shares no class with the training data: it has "
+                f"{format_names([path.name for path in held_out])}. Sort its files into the same "
+                f"class directories, or skip it with --leave-out {split!r}"
+            )
+        shared = self._shared_subdirectories(training)
+        if sum(not _DATED.match(name) for name in shared) > 1:
+            self.notes.append(
+                f"warning: the classes {format_names([path.name for path in training])} all "
+                f"contain {format_names(shared)}. If those are the classes or the splits, arrange "
+                "the files as CLASS/, or as train/CLASS/ and val/CLASS/"
+            )
+
+    def _shared_subdirectories(self, folders: list[Path]) -> list[str]:
+        names = Counter(path.name for folder in folders for path in self._subdirectories(folder))
+        return [name for name, count in names.items() if count == len(folders) > 1]
+
+    def _unwrap_split(self, split: Path) -> Path:
+        """Descend into `train/train` or `train/images`, if that holds the class directories."""
+        match self._subdirectories(split):
+            case [child] if not self._loose(child) and not self._is_class(child):
+                if _is_wrapper(child):
+                    return self._unwrap_split(child)
+        return split
 
     def _subdirectories(self, folder: Path) -> list[Path]:
         return [
@@ -160,18 +222,28 @@ class DirectoryLayout:
 
     def _find_splits(self, root: Path) -> list[Path]:
         """Return the training split and any held-out one; empty if the directory has no splits."""
-        children = {path.name.lower(): path for path in self._subdirectories(root)}
-        training = next((children[name] for name in _TRAINING if name in children), None)
-        held_out = next((children[name] for name in _HELD_OUT if name in children), None)
+        children = {path: _parse_split_name(path) for path in self._subdirectories(root)}
+        plain_first = sorted(children, key=lambda path: len(path.name))
+        training, held_out = (
+            next(
+                (path for word in words for path in plain_first if children[path][0] == word), None
+            )
+            for words in (_TRAINING, _HELD_OUT)
+        )
         if training is None or held_out is None:
             return []
-        has_other_names = bool(children.keys() - {*_TRAINING, *_HELD_OUT})
+        splits = [self._unwrap_split(training), self._unwrap_split(held_out)]
+        if children[training][1] != children[held_out][1] and not self._shared_subdirectories(
+            splits
+        ):
+            return []  # classes, like "train_station" and "test_tube"
+        has_other_names = not all(word for word, _ in children.values())
         if has_other_names and not self._subdirectories(training):
             return []  # "train" is a class, like "car"
         self.notes.append(f"{training.name}/ is for training, and {held_out.name}/ is held out")
         self.notes += [
             f"skipped {path.name}/; import it separately to use it"
-            for path in children.values()
+            for path in children
             if path not in (training, held_out)
         ]
-        return [training, held_out]
+        return splits

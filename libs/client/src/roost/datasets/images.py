@@ -7,7 +7,7 @@ import importlib
 import math
 import warnings
 from array import array
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 from roost.datasets.directories import DirectoryLayout, walk_files
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape
-from roost.datasets.writer import ImportedDataset, open_dataset
+from roost.datasets.pixel_depth import DepthConverter
+from roost.datasets.previews import MAX_THUMBNAILS, THUMBNAIL_SIZE, preview_images
+from roost.datasets.writer import ImportedDataset, class_name, open_dataset
 
 if TYPE_CHECKING:
     from PIL.Image import Image
@@ -33,6 +35,7 @@ _FORMATS: Final = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "AVIF", "HEIF", 
 _HEIC_BRANDS: Final = (b"ftypheic", b"ftypheix", b"ftyphevc", b"ftypheim", b"ftypheis")
 _CHANNELS: Final = (1, 3)
 _MAX_SIDE: Final = 4096
+_STRIP_ROWS: Final = 256
 _TOO_LARGE: Final = f"larger than {MAX_PIXELS // 10**6} megapixels"
 
 
@@ -120,6 +123,8 @@ def _open_image(source: Path | BinaryIO) -> Iterator[Image]:
                 yield image
         except Image.DecompressionBombError as error:
             raise UnreadableImageError(name, _TOO_LARGE) from error
+        except MemoryError:
+            raise DatasetError(f"not enough memory to read {name}; scale it down first") from None
         except Exception as error:  # Decoders raise many types for damaged files.
             is_stray = isinstance(error, UnidentifiedImageError) and not (
                 isinstance(source, Path) and has_image_suffix(source)
@@ -144,14 +149,23 @@ def image_shape(path: Path) -> Shape:
         return (1 if is_gray else 3, image.height, image.width)
 
 
-def prepare_image(source: Path | BinaryIO, shape: Shape) -> bytes:
+def prepare_image(
+    source: Path | BinaryIO, shape: Shape, pixel_range: Sequence[float] = ()
+) -> bytes:
     """Return an image's uint8 values for a sample of `shape`, in row-major order.
+
+    `pixel_range` is the model's, which applies to grayscale images of more than 8 bits.
 
     Raises:
         UnreadableImageError: If the file is not an image, or is damaged or too large.
         DatasetError: If a package that decodes it is not installed.
         OSError: If the file cannot be opened.
     """
+    return convert_image(source, shape, DepthConverter(pixel_range))
+
+
+def convert_image(source: Path | BinaryIO, shape: Shape, depth: DepthConverter) -> bytes:
+    """Prepare an image like `prepare_image`, with a converter that records lost contrast."""
     layout = ImageLayout.of(shape)
     with _open_image(source) as image:
         from PIL import Image, ImageOps  # noqa: PLC0415 - see `_load_formats`
@@ -164,24 +178,38 @@ def prepare_image(source: Path | BinaryIO, shape: Shape) -> bytes:
         image.load()
         with suppress(Exception):  # Viewers also ignore damaged EXIF data.
             ImageOps.exif_transpose(image, in_place=True)
-        opaque = _to_opaque_8_bits(image).convert("L" if layout.channels == 1 else "RGB")
+        opaque = _to_opaque(depth.convert(image), "L" if layout.channels == 1 else "RGB")
         fitted = ImageOps.fit(opaque, (layout.width, layout.height), Image.Resampling.BILINEAR)
     if layout.channels_last:
         return fitted.tobytes()
     return b"".join(channel.tobytes() for channel in fitted.split())
 
 
-def _to_opaque_8_bits(image: Image) -> Image:
+def _to_opaque(image: Image, mode: str) -> Image:
+    """Composite an image on white, in strips to avoid full-size copies."""
     from PIL import Image  # noqa: PLC0415 - see `_load_formats`
 
-    if image.mode == "F":  # from 0 to 1 by convention, unless it has larger values
-        is_unit = image.getextrema()[1] <= 1  # type: ignore[operator]
-        return image.point(lambda value: value * (255 if is_unit else 1) + 0.5).convert("L")
-    if image.mode.startswith("I"):  # Pillow's own conversion clips 16-bit values at 255.
-        return image.convert("I").point(lambda value: value * (1 / 257) + 0.5).convert("L")
-    if image.has_transparency_data:
-        return Image.alpha_composite(Image.new("RGBA", image.size, "white"), image.convert("RGBA"))
-    return image
+    if not image.has_transparency_data:
+        return image if image.mode == mode else image.convert(mode)
+    opaque = Image.new(mode, image.size)
+    for top in range(0, image.height, _STRIP_ROWS):
+        strip = image.crop((0, top, image.width, min(top + _STRIP_ROWS, image.height)))
+        white = Image.new("RGBA", strip.size, "white")
+        opaque.paste(Image.alpha_composite(white, strip.convert("RGBA")).convert(mode), (0, top))
+    return opaque
+
+
+def _make_thumbnail(pixels: bytes, shape: Shape) -> bytes:
+    from PIL import Image  # noqa: PLC0415 - see `_load_formats`
+
+    channels, height, width, channels_last = ImageLayout.of(shape)
+    planes = (
+        pixels[at::channels] if channels_last else pixels[at * height * width :]
+        for at in range(channels)
+    )
+    bands = [Image.frombytes("L", (width, height), plane) for plane in planes]
+    image = Image.merge("L" if channels == 1 else "RGB", bands)
+    return image.convert("L").resize(THUMBNAIL_SIZE, Image.Resampling.BOX).tobytes()
 
 
 def _check_shape(shape: Shape, model: ModelInput | None) -> None:
@@ -201,6 +229,7 @@ def import_images(
     *,
     shape: Shape = DEFAULT_SHAPE,
     leave_out: Collection[str] = (),
+    pixel_range: Sequence[float] = (),
 ) -> ImportedDataset:
     """Import a directory of images into a data folder, replacing the data there.
 
@@ -212,6 +241,7 @@ def import_images(
         model: The model to prepare the images for.
         shape: The shape of a sample, if there is no model. Color channels must come first.
         leave_out: The names of class directories to skip.
+        pixel_range: The values of black and white above 8 bits, if there is no model.
 
     Raises:
         DatasetError: If there are no images, or they do not fit the model.
@@ -225,6 +255,8 @@ def import_images(
         if labeled and not model.class_count:
             raise DatasetError("the model is neither a classifier nor an autoencoder of images")
     _check_shape(shape, model)
+    depth = DepthConverter(model.pixel_range if model else pixel_range)
+    thumbnails: dict[str, bytes] = {}
     _load_formats()
     if path.is_file():
         raise DatasetError(f"{path} is a file; specify a directory with one subdirectory per class")
@@ -237,10 +269,15 @@ def import_images(
         for source in sources:
             for file in walk_files(source.path):
                 try:
-                    pixels = array("B", prepare_image(file, shape))
+                    pixels = convert_image(file, shape, depth)
                 except UnreadableImageError as error:
                     layout.skipped.add(file, error.reason)
-                else:
-                    writer.add(pixels, shape, source.label, held_out=source.held_out)
-        writer.notes += [*layout.notes, *layout.skipped.notes()]
+                    continue
+                writer.add(array("B", pixels), shape, source.label, held_out=source.held_out)
+                writer.summary.add_image(pixels)
+                caption = source.label or class_name(file.name)
+                if len(thumbnails) < MAX_THUMBNAILS and caption not in thumbnails:
+                    thumbnails[caption] = _make_thumbnail(pixels, shape)
+        writer.preview = preview_images(list(thumbnails.items()))
+        writer.notes += [*layout.notes, *layout.skipped.notes(), *depth.check()]
         return writer.commit(folder, "image")

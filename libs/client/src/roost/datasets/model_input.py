@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.datasets.errors import DatasetError
+from roost.datasets.pixel_depth import check_pixel_range
 from roost.datasets.tokenizers import BYTE_TOKENS, Tokenizer
 
 INPUT_KEY: Final = "input"
@@ -20,7 +21,7 @@ KINDS: Final = {"image": "images", "text": "text", "series": "a time series"}
 
 _LENGTH_BYTES: Final = 8
 _MAX_HEADER_BYTES: Final = 100 << 20
-_LISTS: Final = ("classes", "columns", "targets", "mean", "scale", "units")
+_LISTS: Final = ("classes", "columns", "targets", "mean", "scale", "units", "pixel_range")
 
 Shape = tuple[int, ...]
 
@@ -47,6 +48,7 @@ class ModelInput:
         mean: The value to subtract from each column; empty for none.
         scale: The divisor of each column; empty for none.
         units: The unit of each column, or an empty string; empty if no unit is known.
+        pixel_range: The values of black and white in images of more than 8 bits; empty by default.
     """
 
     shape: Shape
@@ -61,6 +63,7 @@ class ModelInput:
     mean: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
     units: tuple[str, ...] = ()
+    pixel_range: tuple[float, ...] = ()
 
     @classmethod
     def from_metadata(cls, metadata: Mapping[str, Any]) -> ModelInput:
@@ -82,6 +85,7 @@ class ModelInput:
             ) from error
 
     def __post_init__(self) -> None:
+        check_pixel_range(self.pixel_range)
         lengths = {len(self.mean), len(self.units)} - {0, len(self.columns)}
         if lengths or len(self.mean) != len(self.scale):
             raise ValueError("mean, scale and units must have one entry per column")

@@ -5,18 +5,23 @@ from __future__ import annotations
 import math
 import statistics
 from array import array
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import filterfalse, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput, Shape, squeeze
-from roost.datasets.series_table import NO_TIME, Series, read_series
-from roost.datasets.writer import ImportedDataset, check_size, format_names, open_dataset
+from roost.datasets.previews import preview_window
+from roost.datasets.series_holdout import split_rows
+from roost.datasets.series_rows import Series
+from roost.datasets.series_table import NO_TIME, read_series
+from roost.datasets.writer import ImportedDataset, check_size, open_dataset
 from roost.tables import ReadOptions
+from roost.tables.stored_checks import StoredSummary, ValueRange, format_names
 
 DEFAULT_HOLDOUT: Final = 0.1
 DEFAULT_MAX_GAP: Final = 1.5
@@ -41,6 +46,8 @@ class SeriesOptions:
         holdout: The fraction of final rows to hold out.
         max_gap: The longest step within a window, as a multiple of the median step.
         fill: The longest run of missing values that repeats the previous value.
+        source: The column that identifies each row's sensor or recording, or `none` for a single
+            recording; None detects it.
     """
 
     time: str | None = None
@@ -52,6 +59,7 @@ class SeriesOptions:
     holdout: float = DEFAULT_HOLDOUT
     max_gap: float = DEFAULT_MAX_GAP
     fill: int = 0
+    source: str | None = None
 
     def __post_init__(self) -> None:
         for name, least in (("window", 1), ("stride", 1), ("horizon", 0), ("fill", 0)):
@@ -150,11 +158,11 @@ def load_series(
     columns = (model.columns if model else ()) or options.columns
     if len(set(columns)) < len(columns):
         raise DatasetError(f"--columns names a column twice: {format_names(columns)}")
-    series = read_series(path, read_options, columns, options.time)
+    series = read_series(path, read_options, columns, options.time, options.source)
     _check_units(series, model.units if model else (), path.name)
     for at, (name, values) in enumerate(series.columns.items()):
-        if options.fill:
-            _fill_forward(values, options.fill)
+        for start, end in pairwise((0, *series.breaks, len(series))) if options.fill else ():
+            _fill_forward(values, range(start, end), options.fill)
         if model is not None and model.mean:
             mean, scale = model.mean[at], model.scale[at]
             values[:] = array("d", ((value - mean) / scale for value in values))
@@ -166,6 +174,15 @@ def load_series(
     return series, WindowLayout(names, (options.window, len(names)), options.window)
 
 
+def summarize_series(series: Series, model: ModelInput | None) -> StoredSummary:
+    """Return the ranges of a loaded series' columns, for the checks that all imports share."""
+    ranges = []
+    for name, values in series.columns.items():
+        if present := array("d", filterfalse(math.isnan, values)):
+            ranges.append(ValueRange(name, min(present), max(present), len(present)))
+    return StoredSummary(ranges, is_scaled=bool(model and model.mean))
+
+
 def _check_units(series: Series, expected: Sequence[str], file: str) -> None:
     for name, unit, wanted in zip(series.columns, series.units, expected, strict=False):
         if unit and wanted and unit != wanted:
@@ -175,11 +192,11 @@ def _check_units(series: Series, expected: Sequence[str], file: str) -> None:
             )
 
 
-def _fill_forward(values: array[float], limit: int) -> None:
+def _fill_forward(values: array[float], rows: range, limit: int) -> None:
     """Repeat the previous value over short runs of NaN. Later values would leak the future."""
     last = None
-    for row in range(len(values) + 1):
-        if row == len(values) or not math.isnan(values[row]):
+    for row in range(rows.start, rows.stop + 1):
+        if row == rows.stop or not math.isnan(values[row]):
             if last is not None and 1 < row - last <= limit + 1:
                 values[last + 1 : row] = array("d", [values[last]]) * (row - last - 1)
             last = row
@@ -207,14 +224,21 @@ def find_segments(series: Series, length: int, max_gap: float) -> list[range]:
     gaps: list[int] = []
     if series.times is not None and length > 1:
         steps = array("d", (later - earlier for earlier, later in pairwise(series.times)))
+        for row in series.breaks:
+            steps[row - 1] = math.nan
         unusable |= _find_repeated_times(series, steps)
-        limit = max_gap * statistics.median([step for step in steps if step] or [1]) * (1 + 1e-9)
-        if gaps := [row for row, step in enumerate(steps, 1) if step > limit]:
+        for start, end in pairwise((0, *series.breaks, len(series))):
+            usual = statistics.median([step for step in steps[start:end] if step > 0] or [1])
+            limit = max_gap * usual * (1 + 1e-9)
+            gaps += [row for row, step in enumerate(steps[start:end], start + 1) if step > limit]
+        if gaps:
             series.notes.append(
                 f"gaps of more than {max_gap:g} times the usual step: {len(gaps)}, first after "
                 f"{series.format_time(gaps[0] - 1)}. No window spans them (override with --max-gap)"
             )
-    edges = sorted({0, len(series), *gaps, *unusable, *(row + 1 for row in unusable)})
+    edges = sorted(
+        {0, len(series), *series.breaks, *gaps, *unusable, *(row + 1 for row in unusable)}
+    )
     return [range(start, end) for start, end in pairwise(edges) if start not in unusable]
 
 
@@ -227,7 +251,7 @@ def _find_repeated_times(series: Series, steps: Sequence[float]) -> set[int]:
     )
     if len(rows) > _MAX_REPEATED * len(series):
         raise DatasetError(
-            f"{finding}. If the table has several sensors, give each its own column or file; if "
+            f"{finding}. If the table has several sensors, name their column with --source; if "
             f"its rows are in order, use --time {NO_TIME}"
         )
     series.notes.append(f"{finding}. No window includes them")
@@ -238,7 +262,9 @@ def window_starts(
     segments: Sequence[range], rows: range, length: int, stride: int
 ) -> Iterator[int]:
     """Yield the first row of each window of `length` rows that is within a segment and `rows`."""
-    for segment in segments:
+    for at in range(bisect_right(segments, rows.start, key=lambda s: s.stop), len(segments)):
+        if (segment := segments[at]).start >= rows.stop:
+            return
         end = min(segment.stop, rows.stop)
         yield from range(max(segment.start, rows.start), end - length + 1, stride)
 
@@ -283,12 +309,13 @@ def import_series(
         )
     length = inputs.rows + (forecast.rows if forecast else 0)
     segments = find_segments(series, length, options.max_gap)
-    tail = _find_tail(series, segments, length, options.holdout)
+    sides = split_rows(series, segments, length, options.holdout)
     windows = sum(len(range(0, len(rows) - length + 1, options.stride)) for rows in segments)
     check_size(windows * math.prod(inputs.shape) * array("f").itemsize)
     unlabeled = 0
     with open_dataset(folder, model) as writer:
-        for rows, held_out in ((range(tail), False), (range(tail, len(series)), True)):
+        writer.summary = summarize_series(series, model)
+        for rows, held_out in ((rows, side is sides[1]) for side in sides for rows in side):
             for start in window_starts(segments, rows, length, options.stride):
                 end = start + inputs.rows
                 label = _most_frequent_label(series.labels[start:end]) if series.labels else None
@@ -296,9 +323,10 @@ def import_series(
                     unlabeled += 1
                     continue
                 writer.add(inputs.cut(series, start), inputs.shape, label, held_out=held_out)
+                writer.preview = writer.preview or preview_window(series.columns, range(start, end))
                 if forecast:
                     writer.add_target(forecast.cut(series, end), forecast.shape)
-        writer.notes += series.notes
+        writer.notes += [*series.notes, *_stride_notes(options.stride)]
         if unlabeled:
             writer.notes.append(f"windows skipped because they have no label: {unlabeled}")
         return writer.commit(
@@ -327,24 +355,10 @@ def _choose_forecast(
     return WindowLayout(names, (rows, len(names)), rows)
 
 
-def _find_tail(series: Series, segments: Sequence[range], length: int, holdout: float) -> int:
-    """Return the first held-out row. The tail grows until it holds a window.
-
-    Raises:
-        DatasetError: If either side would have no window.
-    """
-    usable = [segment for segment in segments if len(segment) >= length]
-    if not usable:
-        longest = max(map(len, segments), default=0)
-        problem = f"a window needs {length} consecutive rows, but the longest run has {longest}"
-        raise DatasetError("; ".join([problem, *series.notes]))
-    if not holdout:
-        return len(series)
-    tail = min(len(series) - round(holdout * len(series)), usable[-1].stop - length)
-    if usable[0].start + length > tail:
-        raise DatasetError(
-            f"the series is too short for a training window and a held-out window of {length} rows "
-            "each; add rows, or use --holdout 0"
+def _stride_notes(stride: int) -> Iterator[str]:
+    if stride > 1:
+        yield (
+            f"updates are weighted by their number of windows, so use --stride {stride} on every "
+            f"device. A phone cuts a CSV file with stride 1, and would get {stride} times the "
+            "weight; give it imported files instead"
         )
-    series.notes.append(f"the rows from {series.format_time(tail)} on are held out")
-    return tail

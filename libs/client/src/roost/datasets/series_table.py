@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-import datetime as dt
 import math
 import re
 from array import array
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
-from itertools import pairwise
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from roost.datasets.errors import DatasetError
+from roost.datasets.numeric_times import (
+    changes_with_most_rows,
+    holds_numeric_times,
+    parse_compact_dates,
+)
+from roost.datasets.recordings import COUNTER_NAME, SOURCE_NAME
+from roost.datasets.series_rows import NO_SOURCE, SECONDS_PER_DAY, Series, order_rows
 from roost.datasets.table_columns import find_column
-from roost.datasets.writer import class_name, format_names
+from roost.datasets.writer import class_name
 from roost.tables import Column, ImportNote, ReadOptions, open_as_text
 from roost.tables.importing.quality_checks import (
     marker_notes,
@@ -24,6 +29,8 @@ from roost.tables.importing.quality_checks import (
 from roost.tables.importing.row_index import reason_to_drop_as_index
 from roost.tables.inference.reader import ColumnNeed, TableFormat, detect_format, read_table
 from roost.tables.parsing.columns import CellReader, make_cell_parser
+from roost.tables.parsing.dates import is_month
+from roost.tables.stored_checks import format_names
 
 NO_TIME: Final = "none"
 """The value of `--time` that keeps the rows in file order."""
@@ -36,60 +43,26 @@ _TIME_NAME: Final = re.compile(
     re.IGNORECASE,
 )
 _UTC_OFFSET: Final = re.compile(r":\d\d[^+-]*([+-])(\d{1,2})(?::?(\d\d))?\s*$")
-_CLOCK_CHANGE_S: Final = (1200, 3600)
-"""The range of the step back when daylight saving time ends: an hour less the usual step."""
 _NUMERIC: Final = ("number", "yes/no", "empty")
 _HOURS_PER_DAY: Final = 24
-_SECONDS_PER_DAY: Final = 86_400
 _BATCH_ROWS: Final = 10_000
-
-
-@dataclass
-class Series:
-    """A time series in memory, sorted by time.
-
-    Attributes:
-        columns: The values of each column, by name; NaN is missing.
-        times: The time of each row; None if the table has no time column.
-        has_dates: Whether the times are seconds since 1970.
-        is_utc: Whether the times were converted to UTC, rather than kept in the file's time zone.
-        units: The unit of each column; an empty string if the file states none.
-        labels: The class of each row, or None for a row without one; empty without a label column.
-        notes: Findings to report.
-    """
-
-    columns: dict[str, array[float]]
-    times: array[float] | None = None
-    has_dates: bool = False
-    is_utc: bool = False
-    units: tuple[str, ...] = ()
-    labels: list[str | None] = field(default_factory=list)
-    notes: list[str] = field(default_factory=list)
-
-    def __len__(self) -> int:
-        return len(next(iter(self.columns.values())))
-
-    def format_time(self, row: int) -> str:
-        """Return a row's time, or its number if there are no times."""
-        if self.times is None:
-            return f"row {row + 1}"
-        if not self.has_dates:
-            return f"{self.times[row]:.15g}"
-        epoch = dt.datetime(1970, 1, 1, tzinfo=dt.UTC if self.is_utc else None)
-        return (epoch + dt.timedelta(seconds=self.times[row])).isoformat(" ")
-
-    def select_rows(self, rows: Sequence[int]) -> None:
-        """Keep only these rows, in this order."""
-        for values in (*self.columns.values(), *([self.times] if self.times else [])):
-            values[:] = array("d", (values[row] for row in rows))
-        self.labels = self.labels and [self.labels[row] for row in rows]
 
 
 class _ColumnSink:
     """A consumer that stores the parsed values of a table's columns."""
 
-    def __init__(self, leave_out: frozenset[str]) -> None:
-        self._leave_out = leave_out
+    def __init__(self, leave_out: frozenset[str], source: str | None) -> None:
+        self._leave_out, self._source = leave_out, source
+
+    def is_key(self, column: Column) -> bool:
+        """Return whether a column may identify a row's source or recording."""
+        if self._source == NO_SOURCE:
+            return False
+        if column.kind == "number" and COUNTER_NAME.fullmatch(column.name):
+            return True
+        if self._source:
+            return column is self.form.columns[find_column(self.form, self._source)]
+        return column.kind == "words" or bool(SOURCE_NAME.fullmatch(column.name))
 
     def begin(self, form: TableFormat) -> None:
         self.form = form
@@ -98,7 +71,7 @@ class _ColumnSink:
 
     def wants(self, column: Column) -> ColumnNeed:
         if column.kind == "text" or column.name in self._leave_out:
-            return None
+            return "keys" if self.is_key(column) else None
         return self._make_utc_parser(column) if column.kind == "date" else "values"
 
     def _make_utc_parser(self, column: Column) -> CellReader:
@@ -135,7 +108,11 @@ def _parse_offset_days(cell: str) -> float:
 
 
 def read_series(
-    path: Path, options: ReadOptions, columns: Sequence[str] = (), time: str | None = None
+    path: Path,
+    options: ReadOptions,
+    columns: Sequence[str] = (),
+    time: str | None = None,
+    source: str | None = None,
 ) -> Series:
     """Read a time series from a table.
 
@@ -144,6 +121,7 @@ def read_series(
         options: How to read it. Its `label` is the column of classes, if any.
         columns: The columns to read, in order; empty reads all numeric ones.
         time: The time column, or `NO_TIME`; None detects it.
+        source: The column that identifies each row's source, or `NO_SOURCE`; None detects it.
 
     Raises:
         TableError: If the file is not a table, or a column is missing or not numeric.
@@ -152,7 +130,7 @@ def read_series(
     file_notes: list[ImportNote] = []
     with open_as_text(path, options.sheet, file_notes) as table:
         options = _restrict_options(table, options, columns, time)
-        sink = _ColumnSink(options.leave_out)
+        sink = _ColumnSink(options.leave_out, source)
         read_table(table, options, sink)
         form = sink.form
         label = find_column(form, options.label) if options.label else None
@@ -162,7 +140,15 @@ def read_series(
         wanted = wanted or _find_numeric_columns(sink, {*clock, label}, options.leave_out, notes)
     names = columns or [form.name(at) for at in wanted]
     series = Series({name: sink.values[at] for name, at in zip(names, wanted, strict=True)})
-    series.notes, series.units = notes, tuple(form.columns[at].unit for at in wanted)
+    units = {name: form.columns[at].unit for name, at in zip(names, wanted, strict=True)}
+    if source and source != NO_SOURCE:
+        source = form.name(find_column(form, source))
+    series.notes = notes
+    series.keys = {
+        form.name(at): sink.values[at][:]
+        for at, column in enumerate(form.columns)
+        if sink.is_key(column) and (at not in (label, *clock) or form.name(at) == source)
+    }
     for at in wanted:
         notes += _check_values(form.columns[at], sink.values[at], path.name)
     if label is not None:
@@ -173,9 +159,12 @@ def read_series(
         series.is_utc = form.columns[clock[0]].name in sink.with_offsets
         used = " and ".join(repr(form.name(at)) for at in clock)
         notes += [] if time else [f"the time is in {used} (override with --time)"]
-        _sort_by_time(series)
     elif time is None:
         notes.append("no time column was found, so rows stay in file order (override with --time)")
+    for name in order_rows(series, source):
+        if not columns and len(series.columns) > 1:
+            series.columns.pop(name, None)
+    series.units = tuple(units[name] for name in series.columns)
     return series
 
 
@@ -215,6 +204,12 @@ def _find_time_columns(
         for at, column in free.items()
         if column.kind in ("number", "words", "text") and _TIME_NAME.fullmatch(column.name)
     ]
+    block = next(form.source.iter_row_blocks(form.layout))
+    cells = {at: list(filter(None, map(str.strip, block[at]))) for at in free}
+    months = [at for at in dates if cells[at] and all(map(is_month, cells[at]))]
+    dates = [at for at in dates if at not in months]
+    named += [at for at in months if changes_with_most_rows(cells[at])]
+    named += [at for at, column in free.items() if holds_numeric_times(column.name, cells[at])]
     found = [find_column(form, requested)] if requested else [*dates, *times, *named][:1]
     if found and dates and times and found[0] in (dates[0], times[0]):
         return [dates[0], times[0]]
@@ -265,16 +260,18 @@ def _set_times(series: Series, clock: Sequence[tuple[Column, array[float]]]) -> 
             f"cannot read column {column.name!r} as dates, times or numbers; fix it, or use "
             f"--time {NO_TIME} if the rows are in order"
         )
-    if column.kind == "date":
+    days = parse_compact_dates(times) if column.kind == "number" else None
+    times, has_dates = days or times, column.kind == "date" or bool(days)
+    if has_dates:
         has_clock = any(day % 1 > 0 for day in times)
         if len(clock) > 1 and not has_clock:
             pairs = zip(times, clock[1][1], strict=True)
             times = array("d", (day + hours / _HOURS_PER_DAY for day, hours in pairs))
         # Fractions of days are exact to about a microsecond.
-        times = array("d", (round(day * _SECONDS_PER_DAY, 5) for day in times))
+        times = array("d", (round(day * SECONDS_PER_DAY, 5) for day in times))
     elif column.kind == "time":
         times = _count_past_midnight(times)
-    series.times, series.has_dates = array("d", times), column.kind == "date"
+    series.times, series.has_dates = array("d", times), has_dates
 
 
 def _count_past_midnight(hours: array[float]) -> array[float]:
@@ -286,39 +283,3 @@ def _count_past_midnight(hours: array[float]) -> array[float]:
         result.append(value + offset)
         previous = previous if math.isnan(value) else value
     return result
-
-
-def _skip_repeated_hours(series: Series, times: array[float]) -> None:
-    """Skip local times that a clock change repeats, since sorting would interleave their rows."""
-    least, most = _CLOCK_CHANGE_S
-    changes = []
-    for row, (before, after) in enumerate(pairwise(times)):
-        if after < before:
-            if not (least <= before - after <= most and times[0] < after and before < times[-1]):
-                return  # The rows are unsorted for another reason.
-            changes.append((row, after, before))
-            if len(changes) > 1 + (times[-1] - times[0]) / (300 * _SECONDS_PER_DAY):
-                return  # Clocks go back once a year.
-    if not changes:
-        return
-    kept = array("q", range(len(times)))
-    for _, start, end in changes:
-        kept = array("q", (row for row in kept if not start <= times[row] <= end))
-    series.notes.append(
-        f"rows skipped because the clock goes back, first at {series.format_time(changes[0][0])}: "
-        f"{len(times) - len(kept)}. Add UTC offsets to the times to keep them"
-    )
-    series.select_rows(kept)
-
-
-def _sort_by_time(series: Series) -> None:
-    times = series.times
-    assert times is not None
-    if untimed := sum(map(math.isnan, times)):
-        series.notes.append(f"rows skipped because they have no time: {untimed}")
-        series.select_rows([row for row, time in enumerate(times) if not math.isnan(time)])
-    if series.has_dates and not series.is_utc:
-        _skip_repeated_hours(series, times)
-    if any(later < earlier for earlier, later in pairwise(times)):
-        series.notes.append("the rows were not in order of time, and are now sorted")
-        series.select_rows(sorted(range(len(times)), key=times.__getitem__))

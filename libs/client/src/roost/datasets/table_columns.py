@@ -1,9 +1,9 @@
 """Finding a table's columns by name."""
 
 from roost.datasets.errors import DatasetError
-from roost.datasets.writer import format_names
 from roost.tables.inference.reader import TableFormat
 from roost.tables.parsing.categories import CategoryLookup, normalize_nfc
+from roost.tables.stored_checks import format_names
 
 
 def find_column(form: TableFormat, name: str) -> int:
@@ -14,6 +14,8 @@ def find_column(form: TableFormat, name: str) -> int:
     """
     names = [form.name(at) for at in range(len(form.columns))]
     index = CategoryLookup(names).index_of(normalize_nfc(name.strip()))
+    if index is None and name == f"# {names[0]}":  # Earlier releases kept the comment mark.
+        index = 0
     file = form.source.path.name
     if index is None:
         raise DatasetError(f"{file} has no column {name!r}; it has {format_names(names)}")

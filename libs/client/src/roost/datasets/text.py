@@ -6,19 +6,23 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain, islice
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from roost.datasets.directories import DirectoryLayout, Source, walk_files
 from roost.datasets.errors import DatasetError
 from roost.datasets.model_input import ModelInput
+from roost.datasets.nested_text import extract_text
+from roost.datasets.previews import preview_text
 from roost.datasets.table_columns import find_column
 from roost.datasets.text_files import detect_encoding, read_chunks
 from roost.datasets.tokenizers import BYTE_TOKENS, PADDING, UNKNOWN, Tokenizer
-from roost.datasets.writer import ImportedDataset, class_name, format_names, open_dataset
+from roost.datasets.writer import DatasetWriter, ImportedDataset, class_name, open_dataset
 from roost.tables import AmbiguousTableError, Column, ReadOptions, TableError, open_as_text
+from roost.tables.files.text_encoding import UnknownEncodingError, find_encoding
 from roost.tables.importing.quality_checks import marker_notes, repeated_header_notes
 from roost.tables.inference.reader import apply_missing_markers, detect_format
 from roost.tables.parsing.numbers import KEEPABLE_MARKERS, is_missing
+from roost.tables.stored_checks import format_names
 
 DEFAULT_WINDOW: Final = 64
 MAX_WINDOW: Final = 1 << 16
@@ -29,6 +33,7 @@ _TABLE_SUFFIXES: Final = (
     *(".orc", ".xlsx", ".xlsm", ".xlsb", ".xls", ".ods"),
 )
 _INT16_TOKENS: Final = 1 << 15
+_PREVIEWED_TEXTS: Final = 3
 _MANY_UNKNOWN: Final = 0.2
 
 
@@ -103,7 +108,15 @@ def read_table_documents(
         TableError: If the file is not a table, or the columns are missing or ambiguous.
     """
     unlabeled = 0
-    with open_as_text(path, options.sheet) as table:
+    nested: dict[str, bool] = {}  # whether any of a column's nested values has text
+
+    def format_nested(name: str, value: Any) -> str:
+        content = str(value) if name == options.label else extract_text(value)
+        nested[name] = nested.get(name) or bool(content)
+        return content or ""
+
+    with open_as_text(path, options.sheet, format_nested=format_nested) as table:
+        options = _detect_single_column(table, column, options)
         hinted = replace(options, label=options.label or column or "")  # identifies the header
         form = detect_format(table, hinted, thorough=True, only=frozenset())
         if questions := [q for q in form.questions if "--header" in q.options]:
@@ -119,6 +132,8 @@ def read_table_documents(
             names = format_names(candidates or form.layout.names)
             raise DatasetError(f"{path.name}: specify the text column with --text, one of {names}")
         text = find_column(form, column or candidates[0])
+        if form.name(text) in nested:
+            notes.append(_describe_nested(form.name(text), has_text=nested[form.name(text)]))
         for block in form.source.iter_row_blocks(form.layout):
             cells = apply_missing_markers(block, form.layout.names, options)
             for row, content in enumerate(cells[text]):
@@ -131,6 +146,32 @@ def read_table_documents(
     notes += map(str, (*repeated_header_notes(form.layout), *marker_notes(form.columns)))
     if unlabeled:
         notes.append(f"rows skipped because they have no {options.label!r}: {unlabeled}")
+
+
+def _describe_nested(column: str, *, has_text: bool) -> str:
+    if has_text:
+        return f"column {column!r} has nested values, of which only the text is used"
+    return (
+        f"the nested values in column {column!r} are skipped, since they have no 'text' or "
+        "'content'; put the plain text in a column"
+    )
+
+
+def _detect_single_column(table: Path, column: str | None, options: ReadOptions) -> ReadOptions:
+    """Keep spaces and commas from splitting the texts, if the header has only the text column."""
+    if options.separator or options.label or options.header is False:
+        return options
+    start = next(read_chunks(table, options.encoding or find_encoding(table)))
+    first, _, rest = start.strip().partition("\n")
+    name = first.strip('" ').casefold()
+    is_header = name == column.casefold() if column else name.isidentifier()
+    if (
+        not is_header
+        or "\t" in rest
+        or (not column and " " not in rest.lstrip().partition("\n")[0])
+    ):
+        return options
+    return replace(options, separator="tab", header=True)
 
 
 def _is_unlabeled(cell: str, column: Column) -> bool:
@@ -155,10 +196,11 @@ def _read_file_documents(
                 continue
             try:
                 codec = detect_encoding(file, encoding)
-            except TableError:
+            except TableError as error:
                 if is_named or encoding:
                     raise
-                layout.skipped.add(file, "not plain text")
+                is_text = isinstance(error, UnknownEncodingError)
+                layout.skipped.add(file, "needs --encoding" if is_text else "not plain text")
                 continue
             if not encoding and not codec.startswith("utf"):
                 guessed.setdefault(codec, file.name)
@@ -242,8 +284,8 @@ def import_text(
         for document in _find_documents(files, model, text_column, options, layout):
             if document.label is not None:
                 writer.check_class(document.label, is_directory=files[0].is_dir())
-            for sample in encoder.samples(document):
-                writer.add(sample, (len(sample),), document.label, held_out=document.held_out)
+            _store_document(document, encoder, writer)
+        writer.summary.splits_words = encoder.tokenizer.type != "bytes"
         writer.notes += [*layout.notes, *layout.skipped.notes(), *encoder.notes()]
         return writer.commit(folder, "text", tokenizer=encoder.tokenizer.digest)
 
@@ -286,3 +328,17 @@ class _DocumentEncoder:
             yield f"texts truncated to their first {self._window} tokens: {self._truncated}"
         if self._unknown > _MANY_UNKNOWN * self._tokens:
             yield f"{self._unknown / self._tokens:.0%} of the words are not in the vocabulary"
+
+
+def _store_document(document: Document, encoder: _DocumentEncoder, writer: DatasetWriter) -> None:
+    chunks = iter(document.chunks)
+    start = list(islice(chunks, 2))  # The first chunk lacks the last word of a short file.
+    opening, shown = "".join(start), array("i")
+    writer.summary.add_text(opening)
+    for sample in encoder.samples(document._replace(chunks=chain(start, chunks))):
+        writer.add(sample, (len(sample),), document.label, held_out=document.held_out)
+        if not shown or shown[0] == PADDING:  # Prefer the first sample that is full.
+            shown = sample
+    if shown and len(writer.preview) < _PREVIEWED_TEXTS:
+        text = preview_text(shown, encoder.tokenizer, opening)
+        writer.preview.append(f"{document.label}: {text}" if document.label else text)

@@ -6,7 +6,7 @@ from typing import Final
 
 from roost.datasets.errors import DatasetError
 from roost.tables import TableError
-from roost.tables.files.text_encoding import check_encoding, find_encoding
+from roost.tables.files.text_encoding import UnknownEncodingError, check_encoding, find_encoding
 
 _CHUNK_CHARACTERS: Final = 1 << 16
 
@@ -22,6 +22,8 @@ def detect_encoding(path: Path, requested: str | None = None) -> str:
         return requested
     try:
         return find_encoding(path)
+    except UnknownEncodingError:
+        raise
     except TableError as error:
         raise DatasetError(
             f"{path.name} is not plain text; save it as a UTF-8 text file"

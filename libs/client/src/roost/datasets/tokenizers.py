@@ -117,9 +117,15 @@ class Tokenizer:
         if phrase := next((word for word in words if len(word.split()) > 1), None):
             raise DatasetError(f"the vocabulary must have one word on each line, got {phrase!r}")
         word, count = Counter(words).most_common(1)[0]
+        if count > 1 and "[unk]" in words:
+            raise DatasetError(
+                "the vocabulary belongs to a WordPiece tokenizer, which Roost cannot run; train "
+                "this model with a script, or use a list of whole words"
+            )
         if count > 1:
             raise DatasetError(
-                f"the vocabulary has {word!r} {count} times, ignoring case; remove the duplicates"
+                f"the vocabulary has {word!r} {count} times, ignoring case and the style of "
+                "apostrophes; remove the duplicates"
             )
         if len("\n".join(words).encode()) > MAX_VOCABULARY_BYTES:
             raise DatasetError(

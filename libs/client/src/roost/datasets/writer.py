@@ -18,6 +18,7 @@ from roost.datasets.model_input import ModelInput, Shape
 from roost.tables.folder import TABLE_FILES, staging_directory
 from roost.tables.npy_writer import NpyWriter
 from roost.tables.parsing.categories import CategoryLookup, group_spellings, normalize_nfc
+from roost.tables.stored_checks import StoredSummary, format_names
 
 DESCRIPTION_FILE: Final = "dataset.json"
 MAX_CLASSES: Final = 10_000
@@ -26,14 +27,6 @@ MAX_SAMPLE_BYTES: Final = 2 << 30
 
 _LARGE_BYTES: Final = 200 << 20
 _INTEGER: Final = re.compile(r"([0-9]{1,9})(?:[.,]0+)?")
-_MAX_NAMES_SHOWN: Final = 10
-
-
-def format_names(names: Collection[str]) -> str:
-    """Format the first few of some names for a message."""
-    shown = ", ".join(map(repr, list(names)[:_MAX_NAMES_SHOWN]))
-    hidden = len(names) - _MAX_NAMES_SHOWN
-    return f"{shown} and {hidden} more" if hidden > 0 else shown
 
 
 @dataclass(frozen=True)
@@ -44,11 +37,13 @@ class ImportedDataset:
         description: The content of `dataset.json`.
         class_counts: The number of samples in each class that has any.
         notes: Findings to report, such as skipped files.
+        preview: Lines of text that show the first stored samples.
     """
 
     description: Mapping[str, Any]
     class_counts: Mapping[str, int]
     notes: tuple[str, ...]
+    preview: tuple[str, ...] = ()
 
     @property
     def samples(self) -> int:
@@ -89,10 +84,14 @@ class DatasetWriter:
 
     Attributes:
         notes: Findings to report.
+        summary: The properties of the samples, which `commit` checks.
+        preview: Lines of text that show the first samples.
     """
 
     def __init__(self, staging: Path, files: ExitStack, model: ModelInput | None) -> None:
         self.notes: list[str] = []
+        self.summary = StoredSummary()
+        self.preview: list[str] = []
         self._staging, self._files, self._model = staging, files, model
         self._arrays: dict[str, NpyWriter] = {}
         self._known = CategoryLookup(model.classes) if model and model.classes else None
@@ -176,8 +175,12 @@ class DatasetWriter:
             labels = array("q", (indexes[code] for code in self._labels))
             counts = {details["classes"][at]: n for at, n in sorted(Counter(labels).items())}
             self._write("y", labels, ())
+            split = self.samples - self._held_out
+            self.summary.training_classes = {details["classes"][at] for at in labels[:split]}
+            self.summary.held_out_classes = {details["classes"][at] for at in labels[split:]}
             if len(counts) == 1:
                 self.notes.append(f"all samples have the class {format_names(counts)}")
+        self.notes += map(str, self.summary.check())
         details["held_out"] = self._held_out
         description = {"v": 1, "kind": kind, "samples": self.samples, "shape": self._shape}
         description |= {key: value for key, value in details.items() if value}
@@ -190,7 +193,7 @@ class DatasetWriter:
                 f"training loads all {self._size >> 20} MB of samples into memory; the task's "
                 "memory limit must allow that"
             )
-        return ImportedDataset(json.loads(text), counts, tuple(self.notes))
+        return ImportedDataset(json.loads(text), counts, tuple(self.notes), tuple(self.preview))
 
 
 def _replace_files(staging: Path, folder: Path) -> None:

@@ -1,13 +1,14 @@
 """The files in an imported table's folder (rules TABLE-005 to TABLE-010)."""
 
+import errno
 import json
 import os
 import secrets
 import shutil
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -43,7 +44,19 @@ def has_person_ids(folder: Path) -> bool:
     return (folder / SUBJECTS).exists() or (folder / ANALYSIS_SUBJECTS).exists()
 
 
-def staging_directory(folder: Path) -> TemporaryDirectory[str]:
+@contextmanager
+def naming_full_disk(destination: Path) -> Iterator[None]:
+    """Add the destination to errors about disk space, which name no file."""
+    try:
+        yield
+    except OSError as error:
+        if error.filename is None and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+            error.filename = str(destination)
+        raise
+
+
+@contextmanager
+def staging_directory(folder: Path) -> Iterator[str]:
     """Create a temporary directory beside a folder, and delete those of killed imports."""
     folder.parent.mkdir(parents=True, exist_ok=True)
     for other in folder.parent.glob(f"{_STAGING_PREFIX}*"):
@@ -51,7 +64,11 @@ def staging_directory(folder: Path) -> TemporaryDirectory[str]:
             modified = max(path.stat().st_mtime for path in (other, *other.iterdir()))
             if time.time() - modified > _ABANDONED_AFTER_S:
                 shutil.rmtree(other)
-    return TemporaryDirectory(prefix=_STAGING_PREFIX, dir=folder.parent)
+    with (
+        naming_full_disk(folder),
+        TemporaryDirectory(prefix=_STAGING_PREFIX, dir=folder.parent) as staging,
+    ):
+        yield staging
 
 
 def write_json(path: Path, content: Mapping[str, Any]) -> None:

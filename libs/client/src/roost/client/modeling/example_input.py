@@ -7,7 +7,7 @@ import statistics
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from itertools import filterfalse
+from itertools import filterfalse, islice
 from pathlib import Path
 from typing import Any, Final, TypedDict
 
@@ -17,17 +17,21 @@ from roost.client.errors import UsageError
 from roost.datasets import DatasetError, ModelInput, SeriesOptions, Tokenizer
 from roost.datasets.detection import detect_kind
 from roost.datasets.directories import DirectoryLayout, walk_files
-from roost.datasets.images import ImageLayout, has_image_suffix, image_shape, prepare_image
+from roost.datasets.images import ImageLayout, convert_image, has_image_suffix, image_shape
 from roost.datasets.model_input import INPUT_KEY
-from roost.datasets.series import WindowLayout, forecast_layout, load_series
+from roost.datasets.pixel_depth import DepthConverter, check_pixel_range
+from roost.datasets.series import WindowLayout, forecast_layout, load_series, summarize_series
 from roost.datasets.text import DEFAULT_WINDOW, has_text_suffix, read_table_documents
-from roost.datasets.writer import class_name, format_names
+from roost.datasets.writer import class_name
 from roost.protocol.round.model import Model
 from roost.tables import ReadOptions, TableError
+from roost.tables.stored_checks import format_names
 
 _MAX_SAMPLES: Final = 8
 _MAX_SAMPLE_VALUES: Final = 1 << 20
 _IMAGE_RANK: Final = 3
+_ROUNDING_NOISE: Final = 1e-7
+"""The deviation, relative to the mean, up to which a column is constant in float32."""
 _NPY_MAGIC: Final = b"\x93NUMPY"
 
 
@@ -40,6 +44,7 @@ class InputOptions(TypedDict, total=False):
     vocabulary: str | Path | Sequence[str]
     columns: Sequence[str]
     targets: Sequence[str]
+    pixel_range: Sequence[float]
     read_options: ReadOptions
 
 
@@ -55,6 +60,7 @@ class Example:
         mean: The mean of each column.
         scale: The standard deviation of each column.
         units: The unit of each column; empty if the table states none.
+        notes: Findings to report.
     """
 
     batch: NDArray[Any]
@@ -64,6 +70,7 @@ class Example:
     mean: tuple[float, ...] = ()
     scale: tuple[float, ...] = ()
     units: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
     @property
     def hint(self) -> str:
@@ -139,28 +146,37 @@ def _check_shape(shape: Sequence[int]) -> tuple[int, ...]:
 
 def _from_media(path: Path, options: InputOptions) -> Example:
     kind, reading = detect_kind([path]), options.get("read_options") or ReadOptions()
+    notes: list[str] = []
     if kind == "image":
         first = next(filter(has_image_suffix, walk_files(path)))
         shape = _check_shape(options.get("shape") or image_shape(first))
-        pixels = np.frombuffer(prepare_image(first, shape), np.uint8).reshape(1, *shape)
-        return Example(pixels / 255, "image", _directory_classes(path, has_image_suffix, reading))
+        depth = DepthConverter(options.get("pixel_range", ()))
+        files = islice(filter(has_image_suffix, walk_files(path)), 1, _MAX_SAMPLES)
+        pixels = np.frombuffer(convert_image(first, shape, depth), np.uint8).reshape(1, *shape)
+        for file in files:  # One dark image does not show that the range is wrong.
+            with suppress(DatasetError):
+                convert_image(file, shape, depth)
+        classes = _directory_classes(path, has_image_suffix, reading, notes)
+        return Example(pixels / 255, "image", classes, notes=(*notes, *depth.check()))
     if kind == "text" or "tokenizer" in options or "vocabulary" in options:
         shape = _check_shape(options.get("shape") or (DEFAULT_WINDOW,))
         tokens = np.resize([1, 2, 2, 1, 1], (1, *shape))  # The tokenizer is not known yet.
-        classes = _directory_classes(path, has_text_suffix, reading)
+        classes = _directory_classes(path, has_text_suffix, reading, notes)
         if reading.label:
-            rows = read_table_documents(path, reading.label, reading, [])
+            rows = read_table_documents(path, reading.label, reading, notes)
             classes = _sort_classes({row.label for row in rows})
-        return Example(tokens, "text", classes)
+        return Example(tokens, "text", classes, notes=tuple(notes))
     return _from_table(path, options, reading)
 
 
 def _directory_classes(
-    path: Path, is_sample: Callable[[Path], bool], reading: ReadOptions
+    path: Path, is_sample: Callable[[Path], bool], reading: ReadOptions, notes: list[str]
 ) -> tuple[str, ...]:
     if not path.is_dir():
         return ()
-    sources = DirectoryLayout(is_sample, None, reading.leave_out).find_sources(path, labeled=None)
+    layout = DirectoryLayout(is_sample, None, reading.leave_out)
+    sources = layout.find_sources(path, labeled=None)
+    notes += layout.notes
     return _sort_classes({source.label for source in sources})
 
 
@@ -175,12 +191,14 @@ def _from_table(path: Path, options: InputOptions, reading: ReadOptions) -> Exam
     layout = WindowLayout.of(_check_shape(options.get("shape") or rows.shape[1:]), rows.columns)
     present = [list(filterfalse(math.isnan, values)) for values in series.columns.values()]
     mean = tuple(float(f"{statistics.fmean(values):.9g}") for values in present)
-    scale = tuple(float(f"{np.std(values):.9g}") or 1.0 for values in present)
+    deviations = zip((float(f"{np.std(values):.9g}") for values in present), mean, strict=True)
+    scale = tuple(sd if sd > _ROUNDING_NOISE * abs(at) else max(sd, 1.0) for sd, at in deviations)
+    notes = (*series.notes, *map(str, summarize_series(series, None).check()))
     # Scaled data has about this distribution, and the table may be shorter than a window.
     batch = np.random.default_rng(0).normal(size=(_MAX_SAMPLES, *layout.shape))
     classes = _sort_classes(set(series.labels))
     units = series.units if any(series.units) else ()
-    return Example(batch, "series", classes, layout.columns, mean, scale, units)
+    return Example(batch, "series", classes, layout.columns, mean, scale, units, notes)
 
 
 def declare_input(
@@ -209,9 +227,12 @@ def declare_input(
             mean=example.mean,
             scale=example.scale,
             units=example.units,
+            pixel_range=check_pixel_range(options.get("pixel_range", ())),
         )
         declared = replace(declared, classes=_choose_classes(declared, example, options))
         declared = replace(declared, kind=_choose_kind(declared, example))
+        if declared.pixel_range:
+            declared.require_kind("image")
         if declared.columns:
             forecast_layout(declared, WindowLayout.of(declared.shape, declared.columns))
         if declared.targets and (declared.class_count or not declared.columns):

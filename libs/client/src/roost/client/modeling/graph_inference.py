@@ -12,6 +12,7 @@ The training guest computes the predictions, so they equal those of a device. Ea
 import json
 import math
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final, TypeVar
@@ -20,14 +21,18 @@ import numpy as np
 from numpy.typing import NDArray
 from roost.client.errors import UsageError
 from roost.client.modeling.local_guest import run_local_guest
-from roost.datasets import DatasetError, ModelInput, SeriesOptions, prepare_image, prepare_text
+from roost.datasets import DatasetError, ModelInput, SeriesOptions, prepare_text
+from roost.datasets.images import convert_image
+from roost.datasets.pixel_depth import DepthConverter
 from roost.datasets.series import (
     WindowLayout,
     find_segments,
     forecast_layout,
     load_series,
+    summarize_series,
     window_starts,
 )
+from roost.datasets.series_rows import NO_SOURCE
 from roost.protocol.round.model import Model
 from roost.tables import ReadOptions
 
@@ -66,9 +71,12 @@ def predict_numbers(model: Model, numbers: Sequence[float]) -> GraphPrediction:
 
 
 def predict_images(
-    model: Model, images: Iterable[str | Path | BinaryIO], top: int = DEFAULT_TOP
+    model: Model,
+    images: Iterable[str | Path | BinaryIO],
+    top: int = DEFAULT_TOP,
+    notes: list[str] | None = None,
 ) -> list[GraphPrediction]:
-    """Run inference on image files. See `predict_samples`.
+    """Run inference on image files. See `predict_samples`. `notes` receives warnings.
 
     Raises:
         DatasetError: If the model does not take images, or a file is not an image.
@@ -77,11 +85,14 @@ def predict_images(
     spec = ModelInput.from_metadata(model.metadata)
     spec.require_kind("image")
     files = (Path(image).expanduser() if isinstance(image, str) else image for image in images)
-    predictions = []
+    predictions, depth = [], DepthConverter(spec.pixel_range)
     for batch in _batches(files, spec):
-        pixels = b"".join(prepare_image(file, spec.shape) for file in batch)
+        pixels = b"".join(convert_image(file, spec.shape, depth) for file in batch)
         x = np.frombuffer(pixels, np.uint8).reshape(-1, *spec.shape)
         predictions += predict_samples(model, x, top)
+    warnings = depth.check()
+    if notes is not None:
+        notes += warnings
     return predictions
 
 
@@ -132,6 +143,8 @@ def predict_series(
     """
     spec, options = ModelInput.from_metadata(model.metadata), options or SeriesOptions()
     file = Path(path).expanduser()
+    if math.prod(spec.shape) == len(spec.columns):  # A window of one row cannot mix sources.
+        options = replace(options, source=options.source or NO_SOURCE)
     series, inputs = load_series(file, spec, options, read_options or ReadOptions())
     forecast = forecast_layout(spec, inputs, options.targets)
     segments = find_segments(series, inputs.rows, options.max_gap)
@@ -148,7 +161,8 @@ def predict_series(
         problem = f"{file.name} has no run of {inputs.rows} complete rows, which the model takes"
         raise DatasetError("; ".join([problem, *series.notes]))
     if notes is not None:
-        notes += series.notes
+        findings = summarize_series(series, spec).check()
+        notes += [*series.notes, *(str(f) for f in findings if f.code == "extreme")]
     return predictions
 
 

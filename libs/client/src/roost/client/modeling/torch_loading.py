@@ -1,6 +1,5 @@
 """Loading of a user's PyTorch module and its pretrained weights."""
 
-import copy
 import importlib.util
 import re
 import sys
@@ -13,6 +12,7 @@ from typing import Any, Final
 import torch
 from numpy.typing import NDArray
 from roost.client.errors import UsageError
+from roost.client.modeling.torch_graph.export import copy_module
 from safetensors.torch import load_file
 
 _MODULE_NAME: Final = "_roost_user_model"
@@ -32,7 +32,9 @@ def open_module(source: torch.nn.Module | str, seed: int) -> Iterator[torch.nn.M
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(seed)
         if isinstance(source, torch.nn.Module):
-            yield copy.deepcopy(source).cpu()
+            with _user_code("cannot copy the module", ". Pass it as FILE.py:NAME instead"):
+                module = copy_module(source)
+            yield module.cpu()
             return
         file, _, name = str(source).rpartition(":")
         if not file.endswith(".py") or not name.isidentifier():
@@ -65,6 +67,19 @@ def _create_module(path: Path, name: str) -> torch.nn.Module:
     if not isinstance(module, torch.nn.Module):
         raise UsageError(f"{name} must give a torch.nn.Module, got {type(module).__name__}")
     return module
+
+
+def select_output(module: torch.nn.Module, index: int) -> None:
+    """Make a module return only one entry of the tuple, list or dict that it returns."""
+
+    def select(_module: torch.nn.Module, _inputs: Any, output: Any) -> Any:
+        values = list(output.values()) if isinstance(output, Mapping) else output
+        values = values if isinstance(values, tuple | list) else [values]
+        if not 0 <= index < len(values):
+            raise IndexError(f"--output-index must be from 0 to {len(values) - 1}, got {index}")
+        return values[index]
+
+    module.register_forward_hook(select)
 
 
 def check_forward_pass(module: torch.nn.Module, samples: NDArray[Any], hint: str = "") -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib.util
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Unpack
@@ -11,7 +10,8 @@ import numpy as np
 from roost.client.errors import UsageError
 from roost.client.modeling.example_input import InputOptions, declare_input, read_example
 from roost.client.modeling.graph_models import graph_model
-from roost.client.modeling.torch_graph.converter import convert_module
+from roost.client.modeling.torch_graph.converter import convert_module, require_torch
+from roost.datasets import ModelInput
 
 if TYPE_CHECKING:
     import torch
@@ -30,25 +30,29 @@ def model_from_torch(
     weights: str | Path | None = None,
     ignore_index: int = IGNORE_INDEX,
     seed: int = 0,
+    output_index: int | None = None,
     notify: Callable[[str], None] = lambda _: None,
     **input_options: Unpack[InputOptions],
 ) -> Model:
     """Convert a PyTorch module, and check that the training guest trains it as PyTorch does.
 
     See `roost.client.model_api.Models.init_from_torch` for the arguments. `notify` receives a
-    description of what the model publishes about the example.
+    description of what the model publishes about the example, and any warnings.
 
     Raises:
         UsageError: If the module cannot be loaded or converted, or the two results differ.
     """
-    if importlib.util.find_spec("torch") is None:
-        raise UsageError("converting a model needs PyTorch; run `pip install torch`")
+    require_torch()
     sample = read_example(example, input_options)
+    for note in sample.notes:
+        notify(note)
     import torch  # noqa: PLC0415 - optional, and slow to load
-    from roost.client.modeling import torch_comparison, torch_loading  # noqa: PLC0415 - need torch
+    from roost.client.modeling import torch_comparison, torch_loading, torch_warnings  # noqa: PLC0415 - need torch
 
     samples = sample.batch
     with torch_loading.open_module(module, seed) as loaded:
+        if output_index is not None:
+            torch_loading.select_output(loaded, output_index)
         has_embedding = any(isinstance(part, torch.nn.Embedding) for part in loaded.modules())
         if samples.dtype == np.uint8 and (samples.ndim >= _IMAGE_RANK or not has_embedding):
             samples = samples / 255  # pixels, which the guest scales in the same way
@@ -60,6 +64,14 @@ def model_from_torch(
         converted = convert_module(loaded, samples, loss, ignore_index=ignore_index)
         if not converted.trained:
             raise UsageError("the module has no parameter to train; set requires_grad on some")
+        for warning in torch_warnings.gradient_warnings(loaded, converted):
+            notify(warning)
         model = declare_input(graph_model(converted), sample, input_options, notify)
+        for warning in torch_warnings.tokenizer_warnings(
+            loaded,
+            ModelInput.from_metadata(model.metadata),
+            has_foreign_weights=weights is not None and "tokenizer" not in input_options,
+        ):
+            notify(warning)
         torch_comparison.compare_with_guest(loaded, converted, samples, loss, ignore_index)
     return model

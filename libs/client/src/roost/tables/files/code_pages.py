@@ -96,11 +96,21 @@ CODE_PAGES: Final = {
         _CodePage("cp852", "DOS 852", _CENTRAL, _LEGACY_PRIOR),
         _CodePage("cp866", "DOS 866", _CYRILLIC, _LEGACY_PRIOR),
         _CodePage("koi8_r", "KOI8-R", _CYRILLIC, _LEGACY_PRIOR),
+        _CodePage("iso8859_5", "ISO 8859-5", _CYRILLIC, _LEGACY_PRIOR),
+        _CodePage("cp855", "DOS 855", _CYRILLIC, _LEGACY_PRIOR),
+        _CodePage("mac_cyrillic", "Mac Cyrillic", _CYRILLIC, -0.1),
+        _CodePage("iso8859_7", "ISO 8859-7", _GREEK),
+        _CodePage("euc_jp", "EUC-JP", (_KANA,), -0.1, leads=range(0xB0, 0xD0)),
     )
 }
 """The code pages by Python codec name. Earlier entries win ties."""
-_WORD: Final = re.compile(r"[A-Za-z\u0080-\uffff]+")
-"""Matches runs of ASCII letters and non-ASCII characters."""
+_WORD: Final = re.compile(r"[A-Za-z\u0080-\u2fff\u3040-\ufeff\uff5f-\uffff]+")
+"""Matches runs of ASCII letters and non-ASCII characters, except East Asian punctuation."""
+_PHRASE: Final = re.compile(r"[^\x00-\x7f]{5}")
+"""Matches East Asian prose, which has no spaces and may include rare characters and English."""
+_MIN_BYTES_TO_REJECT: Final = 200
+_FULL_EVIDENCE: Final = 40
+"""The number of distinct words above which the priors lose weight."""
 _QUOTES: Final = "«»\u2013\u2014\u2018\u2019\u201a\u201c\u201d\u201e\u2039\u203a…•№\u00a0"
 _SIGNS: Final = _QUOTES + "°€£¥²³µ½¼¾§‰±×®©™ªº¿¡"
 """Symbols that appear next to numbers and words in any language."""
@@ -110,13 +120,15 @@ _ENGLISH: Final = re.compile("[A-Za-z]")
 
 
 def rank_code_pages(text: bytes, known: Collection[str]) -> list[str]:
-    """Return the possible code pages of a text, most likely first; there is at least one.
+    """Return the possible code pages of a text, most likely first; empty if none is plausible.
 
     Args:
         text: Some lines of the text. The last one may be truncated.
         known: Column names, or other words that the text probably contains.
     """
     scores: dict[str, float] = {}
+    evidence = len(set(re.findall(rb"[A-Za-z]?[\x80-\xff]+[A-Za-z]*", text)))
+    prior_weight = _FULL_EVIDENCE / max(evidence, _FULL_EVIDENCE)
     for codec, page in CODE_PAGES.items():
         try:
             decoded = codecs.getincrementaldecoder(codec)().decode(text)
@@ -126,7 +138,10 @@ def rank_code_pages(text: bytes, known: Collection[str]) -> list[str]:
         words = {word for word in words if not _is_english(word)}
         has_known = sum(word in decoded for word in known if not word.isascii())
         likeness = max(_language_score(words, letters, page) for letters in page.languages)
-        scores[codec] = has_known * 10 + likeness + page.prior
+        scores[codec] = has_known * 10 + likeness + page.prior * prior_weight
+    non_ascii = len(text) - len(text.decode("ascii", errors="ignore"))
+    if non_ascii > max(_MIN_BYTES_TO_REJECT, len(text) / 3) and max(scores.values()) < 0:
+        return []
     return sorted(scores, key=lambda codec: -scores[codec])
 
 
@@ -143,6 +158,9 @@ def _language_score(words: Collection[str], letters: str, page: _CodePage) -> fl
 
 
 def _word_score(word: str, letters: str, page: _CodePage) -> float:
+    if page.leads and _PHRASE.search(word):
+        signs = [sign for sign in word if not sign.isascii()]
+        return sum(page.score_character(sign, letters) for sign in signs) / len(signs)
     if len(word) > 1 and (_LATIN_RUN if page.is_latin else _ENGLISH).search(word):
         return -1.0
     word = word.strip(_SIGNS) if page.is_latin else word

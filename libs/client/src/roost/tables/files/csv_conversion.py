@@ -3,17 +3,18 @@
 import csv
 import datetime as dt
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from roost.tables.diagnostics import ImportNote
+from roost.tables.diagnostics import ImportNote, TableError
 from roost.tables.files.columnar import columnar_rows
 from roost.tables.files.json_rows import json_rows
 from roost.tables.files.spreadsheets import sheet_rows
 from roost.tables.files.unsupported_formats import SIGNATURE_BYTES
+from roost.tables.folder import naming_full_disk
 
 _READERS: Final = (
     (rb"PK\x03\x04|\xd0\xcf\x11\xe0", sheet_rows),
@@ -25,7 +26,11 @@ _READERS: Final = (
 
 @contextmanager
 def open_as_text(
-    path: Path, sheet: str | None = None, notes: list[ImportNote] | None = None
+    path: Path,
+    sheet: str | None = None,
+    notes: list[ImportNote] | None = None,
+    *,
+    format_nested: Callable[[str, Any], str] | None = None,
 ) -> Iterator[Path]:
     """Provide a table as a text file: the file itself, or a temporary CSV with the same name.
 
@@ -33,6 +38,7 @@ def open_as_text(
         path: The file.
         sheet: For a workbook, the sheet; None selects the only visible sheet that has cells.
         notes: Receives findings about the file.
+        format_nested: Converts a list or an object to text, given its column's name.
 
     Raises:
         TableError: If the required reader is not installed, or the file is corrupt.
@@ -42,15 +48,36 @@ def open_as_text(
     with path.open("rb") as file:
         start = file.read(SIGNATURE_BYTES)
     read_rows = next((read for pattern, read in _READERS if re.match(pattern, start)), None)
-    if read_rows is None:
-        yield path
-        return
-    with TemporaryDirectory(prefix="roost-table-") as folder:
-        text = Path(folder) / path.name
-        with text.open("w", newline="", encoding="utf-8") as out:
-            rows = read_rows(path, sheet, [] if notes is None else notes)
-            csv.writer(out).writerows(map(_format_cell, row) for row in rows)
-        yield text
+    try:
+        if read_rows is None:
+            yield path
+            return
+        with TemporaryDirectory(prefix="roost-table-") as folder:
+            text = Path(folder) / path.name
+            with naming_full_disk(text), text.open("w", newline="", encoding="utf-8") as out:
+                rows: Iterable[Any] = read_rows(path, sheet, [] if notes is None else notes)
+                if format_nested:
+                    rows = _flatten_cells(iter(rows), format_nested)
+                csv.writer(out).writerows(map(_format_cell, row) for row in rows)
+            yield text
+    except RecursionError:
+        raise TableError(f"{path.name} is nested too deeply; save it as flat rows") from None
+    except MemoryError:
+        raise TableError(
+            f"not enough memory to read {path.name}; save it as CSV with fewer rows or columns"
+        ) from None
+
+
+def _flatten_cells(
+    rows: Iterator[Iterable[Any]], format_nested: Callable[[str, Any], str]
+) -> Iterator[list[Any]]:
+    names = list(next(rows, ()))
+    yield names
+    for row in rows:
+        yield [
+            format_nested(names[at], cell) if isinstance(cell, list | dict) else cell
+            for at, cell in enumerate(row)
+        ]
 
 
 def _format_cell(cell: Any) -> str:

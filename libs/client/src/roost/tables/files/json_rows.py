@@ -44,13 +44,13 @@ def _objects(path: Path) -> Iterator[tuple[int, Any]]:
                     if line.strip()
                 )
             else:
-                yield from enumerate(_rows(first or json.load(file)), 1)
+                yield from enumerate(_rows(first or json.load(file), path.suffix), 1)
         except ValueError as error:
             message = f"{path.name} is corrupt or truncated: save it again ({error})"
             raise TableError(message) from error
 
 
-def _rows(document: Any) -> Iterable[Any]:
+def _rows(document: Any, suffix: str) -> Iterable[Any]:
     """Return the table rows contained in a complete JSON document."""
     if isinstance(document, list):
         return document
@@ -61,7 +61,9 @@ def _rows(document: Any) -> Iterable[Any]:
         isinstance(column, Mapping) and column.keys() == columns[0].keys() for column in columns
     ):
         return [{name: column[row] for name, column in document.items()} for row in columns[0]]
-    return [document]
+    lists = [v for v in columns if isinstance(v, list) and v and isinstance(v[0], Mapping)]
+    is_envelope = len(lists) == 1 and suffix.lower() not in (".jsonl", ".ndjson")
+    return lists[0] if is_envelope else [document]
 
 
 def _flat(record: Mapping[str, Any], outer: str = "") -> Iterator[tuple[str, Any]]:

@@ -4,15 +4,15 @@ import csv
 import io
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise, product
 from typing import Final
 
 from roost.tables.diagnostics import TableError
 from roost.tables.parsing.categories import normalize_nfc
 from roost.tables.parsing.columns import YES_NO
-from roost.tables.parsing.dates import is_date, is_time
+from roost.tables.parsing.dates import is_date, is_month, is_time
 from roost.tables.parsing.numbers import is_missing, parse_number, split_unit
 
 SEPARATORS: Final = {"comma": ",", "semicolon": ";", "tab": "\t", "bar": "|", "space": " "}
@@ -29,6 +29,7 @@ _LOGGERS: Final = ("TOA5", "TOACI1")
 """The first cell of the device line that Campbell data loggers write above the header."""
 _MAX_HEADER_LINES: Final = 3
 """The maximum number of lines between the column names and the data, such as units."""
+_COMMENT_MARK: Final = re.compile(r"# (?!of )", re.IGNORECASE)
 _QUOTED: Final = re.compile(r'"((?:[^"]|"")*)"')
 
 
@@ -221,6 +222,19 @@ def find_header(
     return Layout(separator, names, units, data)
 
 
+def strip_comment_mark(
+    layout: Layout, rows: Sequence[Sequence[str]], known: Collection[str]
+) -> Layout:
+    """Remove the # that `numpy.savetxt` puts before a header. Names in `known` take precedence."""
+    first, *others = layout.names
+    bare = first.removeprefix("#").strip()
+    if not bare or bare == first or first in known or bare in others:
+        return layout
+    cells = (cell for row in rows[layout.skipped : layout.skipped + 1] for cell in row)
+    is_array = _COMMENT_MARK.match(first) and all(is_number(c) or is_missing(c) for c in cells)
+    return replace(layout, names=(bare, *others)) if is_array or bare in known else layout
+
+
 def _filled(row: Sequence[str], width: int) -> int:
     """Count a row's non-empty cells, allowing a blank top-left cell above a column of row names."""
     is_corner_blank = width > _TOO_FEW and len(row) >= width and all(row[1:width])
@@ -346,7 +360,8 @@ def _majority_match(cells: Sequence[str], is_value: Callable[[str], bool]) -> bo
 
 
 def _is_number_or_date(cell: str) -> bool:
-    return is_number(cell) or is_date(cell.strip()) or is_time(cell.strip())
+    text = cell.strip()  # Months are common as column names.
+    return is_number(cell) or (is_date(text) and not is_month(text)) or is_time(text)
 
 
 def _is_yes_no(cell: str) -> bool:

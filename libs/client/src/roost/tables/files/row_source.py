@@ -28,6 +28,7 @@ _CELLS: Final = 200_000
 """The maximum number of cells in a block; each takes about 80 bytes as a string."""
 BLOCK_ROWS: Final = 500
 """The default rows per block. Larger blocks overflow the CPU cache and take twice as long."""
+MAX_LINE_MIB: Final = 16
 _CSV_ERROR_MESSAGES: Final = (
     ("end of data", "a quote is not closed, or the file is truncated"),
     ("expected after", 'a quote within quotes must be written twice, as ""'),
@@ -54,6 +55,18 @@ class RowSource:
 
     path: Path
     encoding: str
+
+    def check_line_lengths(self) -> None:
+        """Raise `TableError` if a line is too long to be a row, without loading that line."""
+        unbroken = 0
+        with self.path.open("rb") as file:
+            while chunk := file.read(1 << 16):
+                unbroken = 0 if b"\n" in chunk or b"\r" in chunk else unbroken + len(chunk)
+                if unbroken > MAX_LINE_MIB << 20:
+                    raise TableError(
+                        f"{self.path.name} has a line of more than {MAX_LINE_MIB} MiB; save one "
+                        "row per line, or import prose from a .txt file"
+                    )
 
     def read_first_lines(self, size: int) -> str:
         """Return the first lines, as many as fit into ``size`` characters but at least one."""
@@ -164,6 +177,7 @@ class RowSource:
                 message += "; the file may be truncated" if is_short and not next(file, "") else ""
                 if isinstance(error, _RowWidthError) and layout.separator == " ":
                     message += "; align the columns, or put values with spaces in double quotes"
+                    message += ". For a single column, use --separator tab"
                 return TableError(f"{self.path.name}, line {_lines_read(rows, line)}: {message}")
         return TableError(f"{self.path.name} changed while it was being read")
 

@@ -20,10 +20,16 @@ _BOMS: Final = (
     (codecs.BOM_UTF16_LE, "utf-16"),
     (codecs.BOM_UTF16_BE, "utf-16"),
 )
+_ESCAPES: Final = ((b"\x1b$B", "iso2022_jp"), (b"\x1b$)C", "iso2022_kr"))
+"""The signatures of 7-bit encodings, which are also valid UTF-8."""
 _CHUNK_BYTES: Final = 1 << 17
 _SAMPLE_BYTES: Final = 1 << 15
 """The number of bytes of non-ASCII lines to sample when guessing a code page."""
 _MANY: Final = 0.1
+
+
+class UnknownEncodingError(TableError):
+    """A text is implausible in every code page that Roost detects."""
 
 
 def find_encoding(path: Path, known: Collection[str] = ()) -> str:
@@ -51,6 +57,9 @@ def find_encoding(path: Path, known: Collection[str] = ()) -> str:
             raise TableError(
                 f"{message}. Save its table as CSV, or copy it again if it was truncated"
             )
+        for escape, encoding in _ESCAPES:
+            if escape in start and _can_decode(path, encoding):
+                return encoding
         decoder = codecs.getincrementaldecoder("utf-8")()
         chunk = start
         try:
@@ -65,12 +74,17 @@ def find_encoding(path: Path, known: Collection[str] = ()) -> str:
 
 def _guess_code_page(path: Path, known: Collection[str]) -> str:
     """Guess a file's code page from its non-ASCII lines."""
-    sample: list[bytes] = []
-    with path.open("rb") as file:
-        lines = (line for piece in file for line in piece.split(b"\r") if not line.isascii())
-        while sum(map(len, sample)) < _SAMPLE_BYTES and (line := next(lines, b"")):
-            sample.append(line[:_SAMPLE_BYTES])
-    pages = rank_code_pages(b"\n".join(sample), [normalize_nfc(word) for word in known])
+    sample = bytearray()
+    with path.open(encoding="latin-1") as file:  # Keeps the bytes, and splits at any line ending.
+        while len(sample) < _SAMPLE_BYTES and (line := file.readline(_SAMPLE_BYTES)):
+            if not line.isascii():
+                sample += line.encode("latin-1")
+    pages = rank_code_pages(bytes(sample), [normalize_nfc(word) for word in known])
+    if not pages:
+        raise UnknownEncodingError(
+            f"cannot detect the encoding of {path.name}; specify it with --encoding NAME, or save "
+            "the file as UTF-8"
+        )
     return next((page for page in pages if _can_decode(path, page)), pages[0])
 
 

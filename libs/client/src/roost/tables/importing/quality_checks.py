@@ -10,7 +10,6 @@ from typing import Final
 from roost.tables.diagnostics import ImportNote
 from roost.tables.files.code_pages import CODE_PAGES
 from roost.tables.files.layout_detection import Layout
-from roost.tables.files.text_encoding import REPLACEMENT_CHARACTER
 from roost.tables.importing.identifier_detection import (
     is_id_header,
     is_personal_header,
@@ -18,7 +17,8 @@ from roost.tables.importing.identifier_detection import (
 )
 from roost.tables.parsing.categories import group_spellings
 from roost.tables.parsing.columns import Column
-from roost.tables.parsing.numbers import explain_non_numeric
+from roost.tables.parsing.numbers import explain_non_numeric, split_unit
+from roost.tables.stored_checks import StoredSummary, ValueRange
 
 _UNNAMED: Final = re.compile(r"column \d+")
 """Matches the placeholder that `TableFormat.name` gives an unnamed column."""
@@ -31,6 +31,13 @@ _DAY: Final = re.compile(
 )
 """Matches a compact date such as 20260301, optionally followed by the time of day."""
 _DATE_HEADER: Final = re.compile(r"(?i)(?<![a-z])(?:date|day|time|dob|fecha)(?![a-z])|datum")
+_POSTCODE_HEADER: Final = re.compile(
+    r"(?i)(?<![a-z])(?:zip|plz|(?:zip|post|postal)[ _-]?code|postleitzahl)$"
+)
+_PERIOD: Final = re.compile(
+    r"(?i)(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec|q[1-4])[a-z]{0,6}[-/ ']+\d\d(?:\d\d)?"
+)
+"""Matches Mar-25, which is a day or a month, and quarters."""
 _SERIAL_DAYS: Final = (10_000, 60_000)
 """The years 1927 to 2064 as spreadsheets store them: days since 1899-12-30."""
 _COMMON_SENTINELS: Final = (-99.0, -999.0, -999.9, -9999.0, -99999.0)
@@ -56,13 +63,11 @@ def quality_notes(
                 f"the file is not UTF-8; its encoding was guessed as {page.name}: {example!r}",
                 "--encoding NAME",
             )
-    texts = (text for column in columns for text in (column.name, *column.words))
-    if broken := next(
-        (text for text in texts if REPLACEMENT_CHARACTER in text or "\0" in text), None
-    ):
-        yield ImportNote(f"{broken!r} contains a corrupt character", "--encoding NAME")
+    yield from _stored_notes(columns)
     for column in columns:
         yield from _spelling_notes(column)
+        if column is not label or column.kind != "number":
+            yield from _ambiguous_type_notes(column)
     for column in features:
         yield from _feature_notes(column)
         if label is not None and column.missing:
@@ -76,6 +81,31 @@ def quality_notes(
     if label and len(label.words) > _MANY_CLASSES and (why := explain_non_numeric(label.words)):
         yield ImportNote(f"the label {label.name!r} is treated as classes: {why}")
     yield from sentinel_notes(columns)
+
+
+def _stored_notes(columns: Sequence[Column]) -> Iterator[ImportNote]:
+    summary = StoredSummary(
+        [ValueRange(c.name, c.minimum, c.maximum, c.count) for c in columns if c.kind == "number"]
+    )
+    for column in columns:
+        for text in (column.name, *column.words):
+            summary.add_text(text)
+    return (ImportNote(str(finding)) for finding in summary.check())
+
+
+def _ambiguous_type_notes(column: Column) -> Iterator[ImportNote]:
+    """Yield a note if a column's cells do not settle its type."""
+    name, cell, as_words = column.name, column.ambiguous_cell, f"--words {column.name!r}"
+    if column.kind == "number" and column.is_integer and (cell or _POSTCODE_HEADER.search(name)):
+        code = cell or f"{column.minimum:.0f}"
+        yield ImportNote(f"codes such as {code} in column {name!r} are read as numbers", as_words)
+    elif cell.isalpha() and column.kind == "yes/no" and column.minimum == column.maximum:
+        yield ImportNote(f"column {name!r} holds only {cell!r}, and is read as yes/no", as_words)
+    elif cell.isalpha() and len(column.words) == 1:
+        yield ImportNote(
+            f"column {name!r} holds only {cell!r}, and is read as a category; if it is boolean, "
+            "write true or false"
+        )
 
 
 def marker_notes(columns: Iterable[Column]) -> Iterator[ImportNote]:
@@ -234,4 +264,5 @@ def _are_serial_dates(column: Column) -> bool:
 
 def _mostly_digits(words: Collection[str]) -> bool:
     """Return whether most categories look like numbers, times or dates in an unknown format."""
-    return sum(1 for word in words if word.lstrip("(<>~=\"'")[:1].isdigit()) * 2 > len(words)
+    numbers = (split_unit(word)[0].lstrip("(<>~=\"'") for word in words)
+    return sum(1 for n in numbers if n[:1].isdigit() or _PERIOD.fullmatch(n)) * 2 > len(words)

@@ -13,7 +13,7 @@ from typing import Final
 
 from roost.tables.diagnostics import AmbiguityQuestion
 from roost.tables.parsing.categories import normalize_nfc
-from roost.tables.parsing.columns import MAX_CATEGORIES, ColumnKind, is_yes_no
+from roost.tables.parsing.columns import MAX_CATEGORIES, YES_NO, ColumnKind, is_yes_no
 from roost.tables.parsing.dates import (
     DateOrder,
     date_part_if_ambiguous,
@@ -25,6 +25,7 @@ from roost.tables.parsing.dates import (
 )
 from roost.tables.parsing.numbers import (
     decimal_separators,
+    is_currency,
     is_missing,
     parse_number,
     split_unit,
@@ -37,7 +38,8 @@ _MAX_STRAY_CELLS: Final = 20
 _DIGITS_TO_FORMAT: Final = str.maketrans("23456789", "1" * 8)
 """Reduces a number to its format. Zero stays distinct, as grouped thousands never start with it."""
 _form_of: Final = methodcaller("translate", _DIGITS_TO_FORMAT)
-_PLAIN: Final = re.compile(r"-?[01]{1,9}([.,][01]{1,9})?")
+_PLAIN: Final = re.compile(r"(?!0\d{2,}$)-?[01]{1,9}([.,][01]{1,9})?")
+_ZERO_PADDED: Final = re.compile(r"0\d{2,}")
 _INDIVIDUAL_CELLS: Final = 30
 """The number of cells per column examined individually before others are matched by format."""
 _MAX_STRAY_FRACTION: Final = 0.2
@@ -78,6 +80,7 @@ class _ColumnEvidence:
     count: int = 0
     limits: int = 0
     limit: str = ""
+    zero_padded: str = ""
     numbers: dict[str, _CellGroup] = field(default_factory=dict)
     others: _CellGroup = field(default_factory=_CellGroup)
     dated: _TypeMatches = field(default_factory=_TypeMatches)
@@ -109,12 +112,20 @@ class _ColumnEvidence:
         examples = (self.dated.others, self.timed.others, unitless.examples if unitless else {})
         return unitless if min(map(len, examples)) >= _MAX_STRAY_CELLS else None
 
+    @property
+    def currency(self) -> str:
+        """The currency if it is the only unit, which then also applies to bare amounts; else ""."""
+        units = [unit for unit in self.numbers if unit]
+        return units[0] if len(units) == 1 and is_currency(units[0]) else ""
+
     def unit(self, decimal: str) -> tuple[str, int]:
         """Return the most common unit and how many numbers have it."""
         counts = {
             unit: group.commas if decimal == "," else group.points
             for unit, group in self.numbers.items()
         }
+        if self.currency:
+            return self.currency, sum(counts.values())
         return max(counts.items(), key=lambda item: item[1], default=("", 0))
 
 
@@ -183,6 +194,8 @@ class ColumnTypeInferrer:
             text = normalize_nfc(cell.strip())
             seen.count += times
             point, comma, unit, bare = _number_with_unit(text)
+            if not seen.zero_padded and _ZERO_PADDED.fullmatch(text):
+                seen.zero_padded = text
             alike = seen.others
             if (point or comma) and (unit in seen.numbers or len(seen.numbers) < _MAX_EXAMPLES):
                 alike = seen.numbers.setdefault(unit, _CellGroup())
@@ -254,6 +267,12 @@ class ColumnTypeInferrer:
         """Return the most common unit in a column's numbers, or an empty string."""
         return self._columns[at].unit(decimal)[0]
 
+    def example_ambiguous_cell(self, at: int) -> str:
+        """Return a code such as 01067, or a column's only value if that is y, n, t or f; or ""."""
+        seen = self._columns[at]
+        only = min(seen.words) if len({*map(str.lower, seen.words)}) == 1 else ""
+        return only if len(only) == 1 and only.lower() in YES_NO else seen.zero_padded
+
     def example_inequality_cell(self, at: int, decimal: str) -> str:
         """Return a sample inequality cell, such as <0.01, from a numeric column, or ""."""
         seen = self._columns[at]
@@ -270,7 +289,8 @@ class ColumnTypeInferrer:
             if 0 < seen.count - matches.count <= _MAX_STRAY_FRACTION * seen.count:
                 return family, matches.others
         unit, right = seen.unit(decimal)
-        alike = [seen.others, *(group for name, group in seen.numbers.items() if name != unit)]
+        fitting = {unit, ""} if seen.currency else {unit}
+        alike = [seen.others, *(g for name, g in seen.numbers.items() if name not in fitting)]
         odd = {cell: times for group in alike for cell, times in group.examples.items()}
         others = seen.count - right - seen.limits
         is_one_word = (

@@ -30,6 +30,7 @@ from roost.tables.files.layout_detection import (
     find_separator,
     is_first_row_header_containing,
     split_rows,
+    strip_comment_mark,
 )
 from roost.tables.files.row_source import Block, RowSource, StrayQuotesError
 from roost.tables.files.text_encoding import check_encoding, find_encoding
@@ -243,20 +244,28 @@ def detect_format(
     source = RowSource(path, answers.encoding or find_encoding(path, {answers.label, *known}))
     if answers.encoding or source.encoding != "utf-8":  # Detecting UTF-8 already read every byte.
         check_encoding(path, source.encoding)
+    source.check_line_lengths()
     text = source.read_first_lines(_SAMPLE_CHARACTERS)
     if not text.strip():
         raise TableError(f"{path.name} is empty: its first line must name the columns")
     reject_text_format(text, path.name)
+    if len(text) > _SAMPLE_CHARACTERS and "\n" not in text and "\r" not in text:
+        raise TableError(f"{path.name} is one long line; import prose with --kind text")
     with suppress(StrayQuotesError):
         return _infer_format(
-            source, _layout(source, text, answers), answers, only, thorough=thorough
+            source, _layout(source, text, answers, known), answers, only, thorough=thorough
         )
-    layout = _layout(source, text, answers, literal_quotes=True)
+    layout = _layout(source, text, answers, known, literal_quotes=True)
     return _infer_format(source, layout, answers, only, thorough=thorough)
 
 
 def _layout(
-    source: RowSource, text: str, answers: ReadOptions, *, literal_quotes: bool = False
+    source: RowSource,
+    text: str,
+    answers: ReadOptions,
+    known: Collection[str],
+    *,
+    literal_quotes: bool = False,
 ) -> Layout:
     """Detect the layout of a file that begins with `text`."""
     requested = answers.separator
@@ -278,6 +287,9 @@ def _layout(
             layout = find_header(rows, separator, header=True, quoted=quoted)
     except (csv.Error, TableError) as error:
         raise TableError(f"{source.path.name}: {error}") from error
+    if not quoted:
+        named = answers.words | answers.leave_out | answers.analysis_only
+        layout = strip_comment_mark(layout, rows, {answers.label, *named, *known})
     return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
 
 
@@ -289,11 +301,11 @@ def _infer_format(
     *,
     thorough: bool,
 ) -> TableFormat:
-    types = _new_types(layout, answers)
     blocks = source.iter_row_blocks(layout)
     start = next(blocks, None)
     if start is None:
         raise TableError(f"{source.path.name} has a header and no rows")
+    types = _new_types(layout, answers)
     remaining = sys.maxsize if thorough else _SAMPLE_ROWS
     for block in itertools.chain([start], blocks):
         types.observe(
@@ -396,6 +408,7 @@ def _column(
         unit_in_cells=bool(cell_unit),
         missing_markers=answers.missing_markers(name),
         kept_markers=answers.kept_markers(name),
+        ambiguous_cell="" if name in answers.words else types.example_ambiguous_cell(at),
     )
 
 

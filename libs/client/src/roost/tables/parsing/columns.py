@@ -12,6 +12,7 @@ from roost.tables.parsing.categories import group_spellings, normalize_nfc
 from roost.tables.parsing.dates import DateOrder, parse_date_as_epoch_days, parse_time_as_hours
 from roost.tables.parsing.numbers import (
     KEEPABLE_MARKERS,
+    is_currency,
     is_missing,
     parse_number,
     parse_numbers,
@@ -77,6 +78,7 @@ class Column:
         is_integer: Whether all values are integers.
         needs_float64: Whether float32 would merge distinct values.
         extremes: The smallest and largest values, which may include sentinels for missing data.
+        ambiguous_cell: A cell that could have another type, such as the postcode 01067; or empty.
     """
 
     name: str
@@ -97,6 +99,7 @@ class Column:
     is_integer: bool = True
     needs_float64: bool = False
     extremes: ExtremeValues = field(default_factory=ExtremeValues)
+    ambiguous_cell: str = field(default="", compare=False)
 
     @property
     def minimum(self) -> float:
@@ -206,6 +209,8 @@ def _is_written(value: float) -> bool:
 def is_yes_no(words: Collection[str]) -> bool:
     """Return whether a column's values are boolean: one yes/no pair, or a mix with full words."""
     lower = {word.lower() for word in words}
+    if lower in ({"f"}, {"t"}):  # more often a category, such as female
+        return False
     is_mixed = lower <= YES_NO.keys() | _DIGITS.keys() and any(len(word) > 1 for word in lower)
     return is_mixed or any(lower <= pair for pair in _PAIRS)
 
@@ -292,11 +297,12 @@ def _reader(column: Column, decimal: str, order: DateOrder | None) -> CellReader
 
 
 def _bare(cell: str, column: Column) -> str:
-    """Strip a cell's unit or flag. A cell that lacks the column's unit becomes unparsable."""
+    """Strip a cell's unit or flag. Only an amount of money stays parsable without its unit."""
     if not column.unit_in_cells:
         return strip_trailing_flag(cell) if column.marked else cell
     number, unit = split_unit(cell)
-    return number if unit == column.unit or is_missing(cell) else "without unit"
+    fits = unit == column.unit or (not unit and is_currency(column.unit))
+    return number if fits or is_missing(cell) else "without unit"
 
 
 def _or_missing(value: float | None) -> float:

@@ -44,6 +44,14 @@ _DOTTED: Final = re.compile(r"([01]\d|2[0-3])\.([0-5]\d)\.([0-5]\d)")
 _DAYS: Final = re.compile(r"(\d+) days?,? +(?=\d+:)")
 _SAS_DATE: Final = re.compile(r"(\d{1,2})([A-Za-z]{3})(\d{4})(?::(.+))?")
 """SAS writes 01MAR2026:10:00:00."""
+_YEAR: Final = r"(?P<year>(?:1[7-9]|20)\d\d)"
+_MONTH_FORMS: Final = (
+    re.compile(rf"(?P<month>[^\W\d_]{{3,10}})\.?,?[-/ ]{_YEAR}"),
+    re.compile(rf"(?P<month>\d\d)/{_YEAR}"),
+    re.compile(rf"{_YEAR}[-/M](?P<month>\d\d|[^\W\d_]{{3,10}})"),
+    re.compile(rf"{_YEAR}[年년] ?(?P<month>\d\d?)[月월]"),
+)
+"""Match March 2025, 03/2025, 2025-03 and 2025年3月, which are read as the month's first day."""
 _DURATION: Final = re.compile(
     r"(?:PT)?(?=\d)(?:(\d+)\s*h(?:(?:ou)?rs?)?\.?)?,?\s*(?:(\d+)\s*(?:m(?:in(?:ute)?s?)?\.?|(?<=h\d\d)$))?"
     r"(?:,?\s*(\d+)\s*s(?:ec(?:ond)?s?)?\.?)?",
@@ -81,8 +89,16 @@ def is_date(cell: str) -> bool:
     )
 
 
+def is_month(cell: str) -> bool:
+    """Return whether a cell is written like a month and a year, without a day."""
+    return any(form.fullmatch(cell) for form in _MONTH_FORMS)
+
+
 def _normalize(cell: str) -> str:
-    """Normalize East Asian, Unix and SAS dates to a form that `_DATE` matches."""
+    """Normalize months, and East Asian, Unix and SAS dates to a form that `_DATE` matches."""
+    for form in _MONTH_FORMS if ":" not in cell else ():
+        if match := form.fullmatch(cell):
+            return f"{match['year']}-{match['month']}-01"
     if not cell.isascii():
         return re.sub(r"-\s+", "-", cell.translate(_FIELDS)).strip()
     if cell[:1].isalpha() and (match := _UNIX_DATE.fullmatch(cell)):

@@ -128,6 +128,11 @@ def _normalize(text: str) -> str:
     return match["whole"] or f"-{match['late'] or match['within']}"
 
 
+def is_currency(unit: str) -> bool:
+    """Return whether a unit is a currency's sign or code."""
+    return re.fullmatch(_MONEY, unit) is not None
+
+
 def split_unit(cell: str) -> tuple[str, str]:
     """Split a cell into its number text and its unit; return (cell, "") if it has no unit."""
     match = _WITH_UNIT.fullmatch(cell.strip())

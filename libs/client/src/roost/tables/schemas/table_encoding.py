@@ -59,6 +59,8 @@ def encode_table(
 def _check_column(form: TableFormat, at: int, wanted: InputColumn) -> tuple[int, Column]:
     """Check a column's type and unit against the model's input, and return it with its index."""
     column, file = form.columns[at], form.source.path.name
+    if wanted.kind == "yes/no" and column.ambiguous_cell.isalpha():  # only t, or only f
+        column.kind = "yes/no"
     actual, expected = TYPE_FAMILIES.get(column.kind, ""), TYPE_FAMILIES[wanted.kind]
     if actual not in ("", expected) and wanted.kind != "words":
         raise TableError(

@@ -31,6 +31,8 @@ class ConvertedModel:
     """The shape of one sample's output."""
     output_axes: tuple[int, ...]
     """The permutation of the module's output that puts the batch first and the classes last."""
+    output_count: int = 1
+    """The number of values that the module returns. The graph computes only the first."""
 
     def arrange_output(self, output: Any) -> torch.Tensor:
         """Return the module's output in the graph's layout: (batch, *output_shape)."""

@@ -13,6 +13,19 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 
+def require_torch() -> None:
+    """Raise `UsageError` unless a PyTorch that can convert models is installed."""
+    if importlib.util.find_spec("torch") is None:
+        raise UsageError("converting a model needs PyTorch; run `pip install torch`")
+    import torch  # noqa: PLC0415 - optional, and slow to load
+
+    if tuple(map(int, torch.__version__.split(".")[:2])) < (2, 6):
+        raise UsageError(
+            f"converting a model needs PyTorch 2.6 or newer, got {torch.__version__}; run "
+            "`pip install --upgrade torch`"
+        )
+
+
 def convert_module(
     module: torch.nn.Module,
     example: NDArray[Any] | torch.Tensor,
@@ -34,8 +47,7 @@ def convert_module(
     """
     if loss not in LOSSES:
         raise UsageError(f"unknown loss {loss!r}; choose from {', '.join(LOSSES)}")
-    if importlib.util.find_spec("torch") is None:
-        raise UsageError("converting a model needs PyTorch; run `pip install torch`")
+    require_torch()
     from roost.client.modeling.torch_graph.export import export_graph  # noqa: PLC0415 - needs torch
 
     return export_graph(module, example, loss, ignore_index)

@@ -64,6 +64,7 @@ def export_graph(
         statistics=tuple(name for name in tensors if name in running),
         output_shape=output_shape,
         output_axes=axes,
+        output_count=len(programs[0].graph_signature.user_outputs),
     )
 
 
@@ -78,7 +79,8 @@ def _failure(action: str, error: Exception, advice: str) -> UsageError:
     return UsageError(f"cannot {action}{f' at {line}' if line else ''}: {reason}; {advice}")
 
 
-def _copy(module: torch.nn.Module) -> torch.nn.Module:
+def copy_module(module: torch.nn.Module) -> torch.nn.Module:
+    """Return a deep copy of a module."""
     # deepcopy rejects attributes that are results of a computation, such as weight_norm's weight.
     attributes = [x for layer in module.modules() for x in vars(layer).values()]
     computed = {id(x): x.detach() for x in attributes if torch.is_tensor(x) and not x.is_leaf}
@@ -103,11 +105,11 @@ def _prepared_copy(module: torch.nn.Module, sample: torch.Tensor) -> torch.nn.Mo
         if tensor.dtype != torch.float32:
             raise UsageError(f"{name} must be float32, got {tensor.dtype}; call model.float()")
     try:
-        module = _copy(module).cpu()
+        module = copy_module(module).cpu()
         module.train()
         with torch.no_grad(), torch.random.fork_rng([]), warnings.catch_warnings(action="ignore"):
             for size in BATCH_SIZES:
-                _copy(module)(_batch(sample, size))
+                copy_module(module)(_batch(sample, size))
     except Exception as error:
         advice = (
             f"forward must take one {sample.dtype} tensor of shape "
@@ -123,7 +125,7 @@ def _prepared_copy(module: torch.nn.Module, sample: torch.Tensor) -> torch.nn.Mo
 def _export(module: torch.nn.Module, batch: torch.Tensor) -> Any:
     try:
         with warnings.catch_warnings(action="ignore"), torch.enable_grad():
-            return torch.export.export(_copy(module), (batch,), strict=False)
+            return torch.export.export(copy_module(module), (batch,), strict=False)
     except Exception as error:
         advice = "forward must not branch on tensor values or convert them to Python or NumPy"
         raise _failure("export the model", error, advice) from error
