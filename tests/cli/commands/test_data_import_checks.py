@@ -235,6 +235,11 @@ def test_doubtful_types_are_reported(run, name, first, second, words):
     assert words in run("a.csv", f"{name},y\n{first},0\n{second},1", "--label", "y").err
 
 
+def test_a_first_month_with_a_stray_value_is_not_a_row_of_units(run):
+    rows = "".join(f"2025-0{n},{n}\n" for n in range(2, 10))
+    assert "--missing 'ERR'" in run("a.csv", f"month,v\n2025-01,ERR\n{rows}").err
+
+
 def test_schemas_of_earlier_releases_read_their_files(tmp_path):
     file = tmp_path / "a.csv"
     for column, cell in (

@@ -264,7 +264,8 @@ export function samplesOf(table, label, answers = {}) {
     cells.every((cell, row) => isMissingIn(name, cell, answers) || (labels !== undefined && isMissingIn(label, labels.cells[row], answers)));
   for (const column of columns) askAboutMarkers(column, answers);
   for (const column of columns) {
-    const parsed = isEmpty(column) ? null : parseColumn(column, decimal, answers);
+    const isMonthLabel = column === labels && column.cells.some(firstDayOfMonth);
+    const parsed = isEmpty(column) ? null : parseColumn(column, decimal, isMonthLabel ? { ...answers, words: [label] } : answers);
     if (parsed !== null && column.name !== label && !answers.words?.includes(column.name)) askAboutIdentifiers(parsed);
     if (parsed !== null) parsedColumns.push(parsed);
     else if (column.name === label) throw new InvalidTableError(`column ‘${label}’ cannot be the target: it is empty or has too many distinct values`);

@@ -200,8 +200,12 @@ def find_header(
     names_at = max(above, key=lambda at: (*_header_score(rows[at], width), -at))
     if values:  # one odd cell in the first row of data does not make it a line of units
         below = range(names_at + 1, data)
+        months = [n for n, cells in enumerate(bulk) if _majority_match(cells, is_month)]
         odd = (
-            at for at in below if any(is_value(rows[at][n]) for n in values if n < len(rows[at]))
+            at
+            for at in below
+            if any(is_value(rows[at][n]) for n in values if n < len(rows[at]))
+            or any(is_month(rows[at][n]) for n in months if n < len(rows[at]))
         )
         data = next(odd, data)
         data = _end_of_header(_without_copies(rows, names_at, data), names_at, data, values)

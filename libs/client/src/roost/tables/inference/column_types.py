@@ -19,6 +19,7 @@ from roost.tables.parsing.dates import (
     date_part_if_ambiguous,
     is_date,
     is_duration,
+    is_month,
     is_time,
     parse_date_as_epoch_days,
     possible_date_field_orders,
@@ -262,6 +263,10 @@ class ColumnTypeInferrer:
             if count == seen.count:
                 return kind
         return "text" if seen.is_text else "words"
+
+    def holds_months(self, at: int) -> bool:
+        """Return whether a column's first distinct values are months, such as March 2025."""
+        return all(map(is_month, self._columns[at].words))
 
     def most_common_unit(self, at: int, decimal: str) -> str:
         """Return the most common unit in a column's numbers, or an empty string."""

@@ -398,7 +398,8 @@ def _date_order(
 def _column(
     types: ColumnTypeInferrer, at: int, decimal: str, name: str, unit: str, answers: ReadOptions
 ) -> Column:
-    kind = types.infer_column_type(at, decimal, as_words=name in answers.words)
+    as_classes = bool(name) and name == answers.label and types.holds_months(at)
+    kind = types.infer_column_type(at, decimal, as_words=as_classes or name in answers.words)
     cell_unit = types.most_common_unit(at, decimal) if kind == "number" else ""
     unit = cell_unit or ("" if is_missing(unit) else unit)
     return Column(
