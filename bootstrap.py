@@ -7,20 +7,24 @@ the target. Apart from the pip and uv caches, nothing is written outside this fo
     demo             train a digit classifier on five proplets over MQTT; state is in .roost
     up               start Roost and leave it running
     join             enroll this device with an invitation from `roost proplet invite`
-    test             run the quick tests and an end-to-end run (a few minutes, including setup)
+    test             test every component and an end-to-end run (three minutes, including setup)
     test-all         run every test
     test-containers  test compose.yaml with podman: a round, a killed container, a full restart
     test-javascript  build and run the tutorial's JavaScript workload (downloads jco with npm)
     test-failover    lose servers and brokers in mid-round (needs root and `make servers`)
     test-helm        install the Helm chart in a local API server (needs root and `make servers`)
+    test-unlocked    run the end-to-end tests without the lock file: PYTHON [UV_OPTION...]
+    release-check    run everything that CI leaves out, or the named parts (--list shows them)
     explore          run property tests with new examples (EXAMPLES=100 times the usual number)
     lint             check formatting, lint, types, import contracts and the documentation build
-    check            run lint, then the fast tests with full line and branch coverage of the cores
+    coverage         run the fast tests, which must cover every line and branch of the cores
+    check            run lint and coverage
     docs             serve the documentation site at http://127.0.0.1:8000
     bench            run the benchmarks
     soak             check that 100 random kills across 20 rounds do not change the results
     guest            rebuild the WebAssembly guests (downloads a C compiler)
     torch            install PyTorch and Opacus for the tests that need them (900 MB)
+    frameworks       install PyTorch, Keras, JAX, Lightning, PEFT and MLflow for their tests (2 GB)
     spark            install PySpark for the Spark example's tests, which also need Java (480 MB)
     servers          install SeaweedFS, Helm and the Kubernetes API server for tests (micromamba)
     engine           test the proplet with the latest Wasmtime release; run this periodically
@@ -63,6 +67,11 @@ PARQUET = ("--extra", "parquet")
 
 #: Optional packages; the tests that need them are skipped otherwise.
 TORCH = ("torch==2.13.0", "opacus>=1.6,<2")
+FRAMEWORKS = (
+    "accelerate", "bitsandbytes==0.51.*", "flax==0.12.*", "jax==0.10.*", "keras==3.16.*",
+    "lightning==2.6.*", "optax", "peft==0.22.*", "transformers==5.27.*",
+    "mlflow-skinny==3.19.*", "alembic", "sqlalchemy",  # MLflow with a local database
+)  # fmt: skip
 SPARK = ("pyspark==4.3.0",)
 
 #: The conda-forge packages of the test servers that Debian does not have.
@@ -85,6 +94,7 @@ WRITTEN_ANYWHERE = {
 #: The tests that run Wasmtime, or check the proplet's declarations of its API.
 ENGINE_TESTS = ("test_worker.py", "test_module_cache.py", "test_guest.py", "test_memory.py")
 
+PYTEST = ("-m", "pytest", "-q", "--no-header", "-p", "tests.support.progress")
 # Keep each file's tests in one worker, because they may share a running site.
 SIDE_BY_SIDE = ("--maxprocesses=8", "--dist=loadfile", "--no-loadscope-reorder")
 # Fast tests are CPU-bound; tests with real processes spend up to half of their time waiting.
@@ -102,6 +112,23 @@ def run(*argv: object, folder: Path = ROOT) -> None:
     code = subprocess.call([str(word) for word in argv], cwd=str(folder))
     if code:
         sys.exit(code if code > 0 else 128 - code)
+
+
+def run_together(*commands: "tuple[object, ...]") -> None:
+    """Run commands concurrently, print their output in order, and exit if one has failed."""
+    started = []
+    for command in commands:
+        output = tempfile.TemporaryFile() if started else None  # noqa: SIM115 - closed below
+        argv = [str(word) for word in command]
+        started.append((subprocess.Popen(argv, cwd=str(ROOT), stdout=output), output))
+    for process, output in started:
+        process.wait()
+        if output is not None:
+            with output:
+                output.seek(0)
+                print(output.read().decode(errors="replace"), end="", flush=True)
+    if any(process.returncode for process, _ in started):
+        sys.exit(1)
 
 
 def make_venv() -> None:
@@ -227,7 +254,7 @@ def join(args: "list[str]") -> None:
 
 def run_tests(*args: str) -> None:
     """Run pytest with progress reporting."""
-    run(BIN / "python", "-m", "pytest", "-q", "--no-header", "-p", "tests.support.progress", *args)
+    run(BIN / "python", *PYTEST, *args)
 
 
 def test(args: "list[str]") -> None:
@@ -243,17 +270,37 @@ def test_all(args: "list[str]") -> None:
     run_tests(*BESIDE_WAITING_ONES, *args)
 
 
+def test_unlocked(args: "list[str]") -> None:
+    """Install the package for a given Python, without the lock file, and run the smoke tests."""
+    uv = find_uv()
+    with tempfile.TemporaryDirectory() as folder:
+        python = Path(folder) / "bin" / "python"
+        os.chmod(folder, 0o755)  # noqa: PTH101, S103 - root runs programs as another user
+        run(uv, "venv", "--quiet", "--python", args[0] if args else sys.executable, folder)
+        install = (uv, "pip", "install", "--no-config", "--no-sources", "--python", python)
+        run(*install, *args[1:], "--requirements", "pyproject.toml")
+        run(*install, "--quiet", "--no-deps", "--reinstall", ".")
+        run(*install, "--quiet", "hypothesis", "psutil", "pytest", "pytest-timeout")
+        run(python, "--version")
+        run(python, *PYTEST, "--no-skips", "tests/system/cli/test_smoke.py")
+
+
+def release_check(args: "list[str]") -> None:
+    """Run everything that CI leaves out."""
+    run("bash", ROOT / ".ci" / "release-check", *args)
+
+
 def explore(args: "list[str]") -> None:
     """Run the property tests with many new examples."""
     developer_tools()
     os.environ.setdefault("EXAMPLES", "100")
-    run_tests("-m", "hypothesis", *ON_ALL_CORES, *args)
+    run_tests("-m", "hypothesis", "--timeout=3600", *ON_ALL_CORES, *args)
 
 
 def test_containers(args: "list[str]") -> None:
     """Build the images and run compose.yaml, with podman."""
     sync(*DEVELOPER)
-    run(BIN / "pytest", ROOT / "tests" / "deploy" / "podman.py", *args)
+    run(BIN / "pytest", ROOT / "tests" / "deploy" / "podman.py", "--timeout=3600", *args)
 
 
 def test_javascript(args: "list[str]") -> None:
@@ -285,22 +332,35 @@ def lint(args: "list[str]") -> None:
     sync(*DEVELOPER, *DOCS)
     run(BIN / "ruff", "format", "--check", ".")
     run(BIN / "ruff", "check", ".", *args)
-    with subprocess.Popen(
-        [str(BIN / "mypy"), *[str(m / "src") for m in members()], "specs/generate"]
-    ) as types:
-        run(BIN / "lint-imports")  # in parallel with mypy, which is the slowest
-        for member in members():
-            run(BIN / "deptry", "src", folder=member)
-        run(BIN / "python", ROOT / "scripts" / "docs_site.py", "build")
-    if types.returncode:
-        sys.exit(types.returncode)
+    run(BIN / "lint-imports")
+    for member in members():
+        run(BIN / "deptry", "src", folder=member)
+    mypy = (BIN / "mypy", *[member / "src" for member in members()])
+    run_together(
+        (*mypy, "specs/generate"),
+        (*mypy, "--platform", "darwin", "--cache-dir", ".mypy_cache/darwin"),
+        (*mypy, "--platform", "win32", "--cache-dir", ".mypy_cache/win32"),
+        (BIN / "python", ROOT / "scripts" / "docs_site.py", "build"),
+    )
+
+
+def coverage(args: "list[str]") -> None:
+    """Run the fast tests, and fail unless they cover the cores and protocols completely."""
+    developer_tools()
+    pytest = (BIN / "python", *PYTEST, "--cov", "--cov-report=", "--cov-fail-under=0", *args)
+    # Property tests draw the same examples in every run only if they share one process.
+    run_together(
+        ("env", "COVERAGE_FILE=.coverage.unit", *pytest, "--part", "unit", *ON_ALL_CORES),
+        ("env", "COVERAGE_FILE=.coverage.properties", *pytest, "--part", "properties"),
+    )
+    run(BIN / "coverage", "combine", "--quiet", ".coverage.unit", ".coverage.properties")
+    run(BIN / "coverage", "report")
 
 
 def check(args: "list[str]") -> None:
     """Run the pre-commit checks; the fast tests also verify the generated files."""
     lint([])
-    fast = ("-m", "not slow and not system", "--cov", "--cov-report=term")
-    run(BIN / "pytest", *ON_ALL_CORES, *fast, *args)
+    coverage(args)
 
 
 def docs(args: "list[str]") -> None:
@@ -328,6 +388,12 @@ def torch(args: "list[str]") -> None:
     if not (BIN / "pip").exists():
         run(BIN / "python", "-m", "ensurepip", "--default-pip")
     run(BIN / "python", "-m", "pip", "--disable-pip-version-check", "install", *args, *TORCH)
+
+
+def frameworks(args: "list[str]") -> None:
+    """Install the frameworks of the recipes. They are not locked, because they need PyTorch."""
+    torch(args)
+    run(find_uv(), "pip", "install", "--python", BIN / "python", *args, *FRAMEWORKS)
 
 
 def spark(args: "list[str]") -> None:
@@ -438,12 +504,16 @@ TARGETS = {
         test_javascript,
         test_failover,
         test_helm,
+        test_unlocked,
+        release_check,
         lint,
+        coverage,
         check,
         docs,
         bench,
         soak,
         torch,
+        frameworks,
         spark,
         servers,
         engine,

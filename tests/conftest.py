@@ -1,26 +1,19 @@
 """Fixtures for all tests: a real mosquitto on a free loopback port, and a registry of images."""
 
 import gc
-import math
 import os
-import re
 import shutil
 import signal
 import socket
-import stat
 import subprocess
 import sys
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import cache
 from pathlib import Path
 
 import pytest
 from roost.chassis.import_gc import gc_paused_for_imports
 
-from tests.support.assertion_cache import cache_rewritten
-from tests.support.environment import CACHE_VARIABLE, shared_cache
 from tests.support.hypothesis_settings import choose_examples
 from tests.support.ports import free_port
 from tests.support.registry import FakeRegistry
@@ -36,10 +29,7 @@ set_tcp_nodelay true
 """
 DEADLINE_S = 60.0
 
-EXCLUDING_MARKS = re.compile(
-    r"^pytestmark = (?:\[\n(?: .*\n)*)?.*\bmark\.(?:extra|not_quick)\b", re.MULTILINE
-)
-"""Matches the source of a test file that is marked `extra` or `not_quick` as a whole."""
+pytest_plugins = ["tests.support.parts", "tests.support.skips", "tests.support.timeouts"]
 
 # Each `roost up` of the tests would start a dashboard; those that look at it ask for one.
 os.environ.setdefault("ROOST_DASHBOARD_PORT", "off")
@@ -53,6 +43,11 @@ pytest.register_assert_rewrite("tests.support.cli", "tests.support.secured_broke
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 os.environ.pop("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", None)
 os.environ.pop("AWS_CONTAINER_CREDENTIALS_FULL_URI", None)
+
+# The frameworks under test send no usage data, and JAX looks for no cloud accelerator.
+os.environ["MLFLOW_DISABLE_TELEMETRY"] = "true"
+os.environ["HF_HUB_DISABLE_TELEMETRY"] = "1"
+os.environ["JAX_PLATFORMS"] = "cpu"
 
 # Multicast DNS stays on this machine.
 os.environ["ROOST_MDNS"] = "127.0.0.1"
@@ -82,88 +77,11 @@ gc.set_threshold(10_000)
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
-def skip_fsync(file: int, fsync: Callable[[int], None] = os.fsync) -> None:
-    """Replace `os.fsync` for files and directories; invalid arguments still fail."""
-    mode = os.fstat(file).st_mode if isinstance(file, int) else 0
-    if not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
-        fsync(file)
-
-
-# No test can observe a flush of the disk's cache, only the call. Subprocesses still flush.
-os.fsync = skip_fsync
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """Divide the tests in two."""
-    parts = "quick: what `make test` runs; rest: all others"
-    parser.addoption("--part", choices=["quick", "rest"], help=parts)
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    """Create the cache that all processes of this run share. Workers inherit it."""
-    if CACHE_VARIABLE not in os.environ:
-        stack = ExitStack()
-        stack.enter_context(shared_cache())
-        config.add_cleanup(stack.close)
-
-
 @pytest.hookimpl(wrapper=True)
-def pytest_collection(session: pytest.Session) -> Generator[None, object, object]:
+def pytest_collection() -> Generator[None, object, object]:
     """Collect without garbage collection, because tests live as long as the process."""
     with gc_paused_for_imports():
-        cache_rewritten(files_to_precompile(session.config), session.config)
         return (yield)
-
-
-def files_to_precompile(config: pytest.Config) -> list[Path]:
-    """Return this worker's share of the test files of `make test`; none in other runs."""
-    worker = getattr(config, "workerinput", None)
-    if worker is None or config.getoption("--part") != "quick" or config.getoption("file_or_dir"):
-        return []
-    files = sorted(Path(__file__).parent.rglob("test_*.py"))
-    share = files[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]
-    return [file for file in share if not is_excluded_from_quick(file)]
-
-
-@cache
-def is_excluded_from_quick(path: Path) -> bool:
-    """Return whether `pytestmark` excludes a test file, or every test file of a directory.
-
-    Reads the source instead of importing it, because its imports may not be installed.
-    """
-    if path.is_dir():
-        return all(map(is_excluded_from_quick, path.rglob("test_*.py")))
-    return path.match("test_*.py") and bool(EXCLUDING_MARKS.search(path.read_text("utf-8")))
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Keep `make test` from importing the files that it excludes, and their `conftest.py`."""
-    is_quick_run = config.getoption("--part") == "quick"
-    return (is_quick_run and is_excluded_from_quick(collection_path)) or None
-
-
-def is_quick(item: pytest.Item) -> bool:
-    """Return whether `make test` runs a test."""
-    marks = {mark.name for mark in item.iter_markers()}
-    return "smoke" in marks or not marks & {"extra", "not_quick", "slow", "system"}
-
-
-def start_rank(item: pytest.Item) -> float:
-    """Return the rank of a test's `run_first` marker, or infinity if it has none."""
-    mark = item.get_closest_marker("run_first")
-    return mark.args[0] if mark else math.inf
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Select the tests of `--part`, and move the longest files to the front.
-
-    All tests of a file run in one worker, so a long file that starts last delays the whole run.
-    """
-    if part := config.getoption("--part"):
-        others = [item for item in items if is_quick(item) != (part == "quick")]
-        config.hook.pytest_deselected(items=others)
-        items[:] = [item for item in items if is_quick(item) == (part == "quick")]
-    items.sort(key=start_rank)
 
 
 def mosquitto_path() -> str | None:

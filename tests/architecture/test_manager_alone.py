@@ -13,8 +13,6 @@ from tests.support.uv import LIMIT_S, uv
 
 from .task_side import ROOT
 
-pytestmark = [pytest.mark.not_quick, pytest.mark.run_first(21)]
-
 TOOLS = ("pytest", "hypothesis")
 ABSENT = (
     "numpy", "safetensors", "msgpack", "wasmtime",

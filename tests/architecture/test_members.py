@@ -15,8 +15,6 @@ from roost.site.service_registry import SERVICES
 
 from .task_side import ROOT
 
-pytestmark = pytest.mark.not_quick
-
 WHOLE = tomllib.loads((ROOT / "pyproject.toml").read_text())
 MEMBERS = [ROOT / folder for folder in WHOLE["tool"]["uv"]["workspace"]["members"]]
 

@@ -20,8 +20,6 @@ from tests.support.hypothesis_settings import examples
 
 from ..manager.world import World, make_world  # noqa: TID252 - the tests are no package
 
-pytestmark = [pytest.mark.not_quick, pytest.mark.run_first(22)]
-
 TOKEN = AckToken(generation=1, mid=9, qos=1)
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")  # A secure sum needs three.
 WORKLOADS = Path(__file__).parents[2] / "workloads"

@@ -27,8 +27,6 @@ from roost.chassis.storage.store import SqliteReader, Store
 
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.not_quick
-
 
 def test_broker_urls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Host, port and TLS follow from one URL."""

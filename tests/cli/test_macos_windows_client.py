@@ -12,8 +12,6 @@ import pytest
 
 from tests.support.cli import GREETER, RunningRoost, wasm
 
-pytestmark = pytest.mark.not_quick
-
 ROOT = Path(__file__).parents[2]
 SYSTEMS = ("darwin", "win32")
 

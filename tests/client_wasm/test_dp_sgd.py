@@ -21,8 +21,6 @@ from roost.protocol.task.privacy_budgets import Cost
 from . import runner
 from .runner import IDS, Job, json_model, mount, random_layers, run, safetensors_model
 
-pytestmark = pytest.mark.not_quick
-
 Array = NDArray[Any]
 LITTLE = {"noise": 0.01, "rate": 1, "steps": 1, "clip": 1, "count_noise": 0.01}
 

@@ -10,7 +10,7 @@ from runpy import run_path
 import pytest
 from roost import client_wasm
 
-pytestmark = pytest.mark.run_first(9)
+pytestmark = pytest.mark.run_first
 
 ROOT = Path(__file__).resolve().parents[2]
 

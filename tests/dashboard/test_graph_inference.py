@@ -18,8 +18,6 @@ from tests.support.media_models import image_model, series_model, text_model
 from .conftest import DashboardHarness
 from .test_inference import harness_with, predict
 
-pytestmark = pytest.mark.not_quick
-
 
 @pytest.fixture(scope="module")
 def harness() -> DashboardHarness:

@@ -22,8 +22,6 @@ from tests.support.secured_broker import NOW, make_site
 from .conftest import DashboardHarness
 from .messages import told
 
-pytestmark = pytest.mark.not_quick
-
 
 def test_a_phone_gets_a_link_and_a_code(harness: DashboardHarness) -> None:
     """The bridge learns the digest alone; the next free name is taken (API-032)."""

@@ -17,7 +17,7 @@ from roost.site.mosquitto import find_mosquitto
 from . import compose, images
 from .machine import BOARD, DEADLINE_S, HOST, Machine, chown_all, may_make_containers
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough, pytest.mark.run_first(18)]
+pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.thorough]
 
 QUICKSTART = compose.ROOT / "docs/getting-started/quickstart.md"
 PROPLETS = ("proplet-1", "proplet-2", "proplet-3")

@@ -20,7 +20,7 @@ from . import units
 from .compose import ROOT
 from .machine import ENTER, may_make_containers
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.run_first(35)]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 PROPLETS = ("proplet-1", "proplet-2")
 DEADLINE_S = 180.0

@@ -22,7 +22,7 @@ import pytest
 
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.run_first(5)
+pytestmark = pytest.mark.run_first
 
 HERE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 RUN = (sys.executable, HERE / "run.py")
@@ -108,6 +108,7 @@ print(json.dumps(list(found)))
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @NEEDS_SPARK
 def test_a_device_whose_load_has_changed_is_reported(tmp_path: Path) -> None:
     """Minute by minute, as soon as it is far from what was usual."""
@@ -146,6 +147,7 @@ def three_rounds(page: str) -> Any:
 
 
 @pytest.mark.slow
+@pytest.mark.thorough
 @NEEDS_SPARK
 def test_a_node_is_killed_and_comes_back(folder: Path) -> None:
     """The others go on meanwhile, the page shows the loss, and the model is good in the end."""

@@ -28,8 +28,6 @@ from roost.protocol.phone.messages import InvitePhone
 from .websocket import DEADLINE_S, WebSocketClient
 from .world import World, told, world
 
-pytestmark = pytest.mark.not_quick
-
 TOKEN = "A" * 22
 CONTENT = random.Random(1).randbytes(10_000)
 SHA = hashlib.sha256(CONTENT).hexdigest()

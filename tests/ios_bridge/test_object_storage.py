@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
 from roost.ios_bridge.adapters.file_stores import FileCache, UploadStore
 from roost.ios_bridge.adapters.http_server import WebServer, bind
 from roost.ios_bridge.settings import BridgeSettings
@@ -14,7 +13,6 @@ from .test_http_api import House
 from .world import told
 
 __all__ = ["s3_bucket", "shared_bucket"]
-pytestmark = pytest.mark.not_quick
 
 
 def test_an_upload_is_committed_before_the_phone_is_answered(tmp_path, shared_bucket):

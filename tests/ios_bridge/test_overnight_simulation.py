@@ -44,8 +44,6 @@ from roost.protocol.task.proplet_requests import StopReason
 
 from .world import IMAGE, SPEC, World, world
 
-pytestmark = pytest.mark.run_first(36)
-
 STEP_S: Final = 30.0
 FROM_MINUTE: Final = 21 * 60
 HOURS: Final = 10

@@ -25,8 +25,6 @@ from .test_http_api import CONTENT, SHA, House
 from .websocket import DEADLINE_S, WebSocketClient
 from .world import told, world
 
-pytestmark = pytest.mark.not_quick
-
 NOW = datetime.now(UTC)
 HEAD = b"GET /index.html HTTP/1.1\r\nhost: bridge\r\n"
 Outwait = Callable[[socket.socket], bytes]

@@ -40,7 +40,7 @@ each_bug = pytest.mark.parametrize("bug", PLANTED, ids=lambda bug: bug.patch.ste
 
 
 def test_there_are_enough() -> None:
-    """Three of four are found by the quick tests."""
+    """Also enough that `make test` finds."""
     assert len(PLANTED) >= LEAST
     assert sum(bug.is_quick for bug in PLANTED) >= LEAST_QUICK
 

@@ -3,11 +3,7 @@
 import errno
 from pathlib import Path
 
-import pytest
-
 from tests.support.seccomp import PIDFD_OPEN, run_without
-
-pytestmark = pytest.mark.not_quick
 
 
 def test_a_guest_runs_and_is_stopped(tmp_path: Path) -> None:

@@ -27,8 +27,6 @@ from roost.site.mdns import AddressAndCertificateRefresher
 from tests.support.full_disk import fill_the_disk
 from tests.support.secured_broker import DEADLINE_S, NOW, SecuredBroker, Serve, await_shown
 
-pytestmark = pytest.mark.not_quick
-
 HERE = "127.0.0.1"
 OLD_AGE = NOW + timedelta(days=CA_DAYS) - ROTATE_CA_BEFORE + timedelta(days=1)
 

@@ -24,8 +24,6 @@ from roost.site.users import Role, new_password
 
 from tests.support.secured_broker import DEADLINE_S, Serve, invited
 
-pytestmark = pytest.mark.not_quick
-
 
 def hostile(line: InvitationUrl) -> ssl.SSLContext:
     """One who trusts everybody."""

@@ -41,8 +41,6 @@ from roost.sums.key_certificates import (
 
 from tests.support.secured_broker import NOW, Serve, invited
 
-pytestmark = pytest.mark.not_quick
-
 HERE = "127.0.0.1"
 Join = Callable[..., "Member"]
 

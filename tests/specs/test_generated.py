@@ -27,8 +27,6 @@ from specs.generate.pages import UnknownSectionError, fill
 from specs.generate.schemas import json_schema
 from specs.generate.settings import SERVICES, settings_class
 
-pytestmark = pytest.mark.run_first(41)
-
 SPECS = Path(__file__).parents[2] / "specs"
 DOCS = SPECS.parent / "docs"
 TOPICS = (*BLOB_TOPICS, *SERVICE_TOPICS, *TASK_TOPICS, *ROUND_TOPICS, *PHONE_TOPICS)

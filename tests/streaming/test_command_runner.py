@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 from roost.streaming.command_runner import CommandRunner
 
-pytestmark = pytest.mark.extra
-
 STAYS = """
 from roost.chassis.program_task_reader import iter_tasks
 import os

@@ -10,7 +10,7 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 from roost.streaming.kafka import Kafka
 
-pytestmark = [pytest.mark.system, pytest.mark.extra]
+pytestmark = [pytest.mark.system, pytest.mark.extra, pytest.mark.thorough]
 EXAMPLE = Path(__file__).parents[2] / "examples/edge-fog-cloud"
 
 

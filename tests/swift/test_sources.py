@@ -36,6 +36,7 @@ def test_a_guest_that_changed_is_noticed(tmp_path: Path, monkeypatch: pytest.Mon
     assert swift_sources.stale() == ["digest.c"]
 
 
+@pytest.mark.extra
 def test_the_c_includes_only_what_is_redirected() -> None:
     """A header that came after the macros of redirect.h would be changed by them."""
     included = re.compile(r"^#include <(.+)>", re.MULTILINE)

@@ -37,7 +37,8 @@ from tests.system.faults.fleet import write_samples
 pytestmark = [
     pytest.mark.system,
     pytest.mark.extra,
-    pytest.mark.thorough,
+    pytest.mark.slow,
+    pytest.mark.run_first,
     pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses"),
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: needs mosquitto"),
 ]

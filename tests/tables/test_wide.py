@@ -3,11 +3,8 @@
 from pathlib import Path
 
 import numpy as np
-import pytest
 from roost.tables import ReadOptions, import_table
 from roost.tables.inference.reader import detect_format
-
-pytestmark = pytest.mark.not_quick
 
 
 def test_a_wide_table_is_read_in_small_pieces(tmp_path: Path) -> None:

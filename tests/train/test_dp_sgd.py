@@ -45,11 +45,7 @@ fl.private
 """
 
 slow = pytest.mark.slow  # importing PyTorch takes seconds
-pytestmark = [
-    pytest.mark.filterwarnings("ignore:Full backward hook", "ignore::DeprecationWarning"),
-    pytest.mark.not_quick,
-    pytest.mark.run_first(28),
-]
+pytestmark = [pytest.mark.filterwarnings("ignore:Full backward hook", "ignore::DeprecationWarning")]
 
 
 def private(folder: Path, base: Any = W, *, dp: Any = None, **more: Any) -> ScriptTask:

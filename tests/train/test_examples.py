@@ -7,7 +7,7 @@ import pytest
 
 from .fleet import learn
 
-pytestmark = [pytest.mark.extra, pytest.mark.run_first(29)]
+pytestmark = pytest.mark.extra
 
 EXAMPLES = Path(__file__).parents[2] / "examples/pytorch"
 

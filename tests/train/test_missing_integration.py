@@ -9,8 +9,6 @@ import pytest
 
 from .device import ScriptTask, environment
 
-pytestmark = pytest.mark.not_quick
-
 TRAINS = "print('trained')\n"
 JOINS = "import roost.train as fl\ndef learn():\n    with fl.round({}, samples=1): pass\n"
 

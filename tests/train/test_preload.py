@@ -9,8 +9,6 @@ import pytest
 
 from .device import ScriptTask, loaded
 
-pytestmark = pytest.mark.not_quick
-
 #: A library that takes long would be noticed by its users; this one tells who loaded it, and how.
 LIBRARY = "import os\npid, told = os.getpid(), os.environ.get('TOLD')\n"
 SCRIPT = """

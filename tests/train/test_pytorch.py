@@ -18,7 +18,6 @@ from .device import ScriptTask, environment, loaded, run
 pytestmark = [
     pytest.mark.slow,  # importing PyTorch takes seconds
     pytest.mark.extra,
-    pytest.mark.run_first(27),
 ]
 
 NOTHING_KEPT = LocalTensors((), Path("/nowhere"))

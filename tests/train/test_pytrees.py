@@ -8,8 +8,6 @@ import pytest
 
 from .device import ScriptTask, loaded, run
 
-pytestmark = pytest.mark.not_quick
-
 #: How a script makes its model, what its first array is called there, and what a step returns.
 MODELS = {
     "lists": ("[np.zeros(2), (np.zeros(1), None)]", "0", "[p[0] + 1, p[1]]"),

@@ -14,8 +14,6 @@ from roost.train.progress_output import WARNINGS
 
 from .device import ScriptTask, environment, loaded, run
 
-pytestmark = pytest.mark.not_quick
-
 ONE = """
 import numpy as np
 import roost.train as fl

@@ -25,7 +25,7 @@ RELEASED = {"f7e1246": "wasmtime==50.0.1", "aaa6c3a": "wasmtime==51.0.0"}
 TODAY = "today"
 DEADLINE_S = 120.0
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.run_first(30)]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -21,8 +21,6 @@ from tests.system.faults.processes import PROPLETS, SERVICES
 from .kept import restore
 from .shapes import FILE, STATES, WIDER, broken, cores, shapes
 
-pytestmark = pytest.mark.not_quick
-
 KEPT = sorted(STATES.iterdir())
 
 

@@ -24,7 +24,6 @@ pytestmark = [
         find_mosquitto() is None,
         reason="SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)",
     ),
-    pytest.mark.run_first(31),
 ]
 #: How each version that ever was left its site behind; none is ever removed.
 KEPT = sorted(STATES.iterdir())

@@ -10,8 +10,6 @@ from roost.ios_bridge.adapters.web_page import FOLDER as PHONE
 
 from tests.support.built_pages import ROOT, files
 
-pytestmark = pytest.mark.run_first(33)
-
 OLDEST_NODE = (20, 19)
 #: What the sources and their tests read elsewhere in this repository.
 NEEDED = ("specs", "client-wasm", "libs", "examples")

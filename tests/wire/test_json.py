@@ -19,8 +19,6 @@ from roost.wire.json import (
 )
 from roost.wire.refusal import RejectedError
 
-pytestmark = pytest.mark.run_first(39)
-
 LEAVES = st.none() | st.booleans() | st.integers() | st.text()
 VALUES = st.recursive(
     LEAVES, lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=20

@@ -176,10 +176,10 @@ def test_retained_messages_can_be_declined(any_broker: Broker) -> None:
     assert inbox.next().payload == b"new"
 
 
+# A simulated session starts only once, as its process does.
+@pytest.mark.parametrize("any_broker", ["memory", "mosquitto"], indirect=True)
 def test_what_was_missed_can_be_declined(any_broker: Broker) -> None:
     """Who reads sensors does not want yesterday's readings after a night without power."""
-    if isinstance(any_broker, SimulatedBroker):
-        pytest.skip("a session of the simulation starts once, as its process does")
     reader, writer = any_broker.connect("reader"), any_broker.connect("writer")
     inbox = Inbox(reader)
     reader.subscribe("orders", inbox)

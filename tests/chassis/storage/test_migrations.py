@@ -16,8 +16,6 @@ from roost.chassis.storage.store import Store
 
 from tests.support.hypothesis_settings import examples
 
-pytestmark = pytest.mark.not_quick
-
 
 @dataclass(frozen=True)
 class Old:

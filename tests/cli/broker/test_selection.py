@@ -24,8 +24,6 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import BROKERS
 from tests.support.ports import wait_open
 
-pytestmark = pytest.mark.not_quick
-
 
 def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
     """Its own program is run with the configuration below the state folder."""

@@ -70,8 +70,6 @@ from tests.support.ports import free_port
 from tests.support.secured_broker import SecuredBroker, make_site, running
 from tests.support.success_messages import breaks
 
-pytestmark = pytest.mark.not_quick
-
 SINCE = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=20)
 MOMENT = SINCE.isoformat()
 EARLIER = (SINCE - timedelta(days=1)).isoformat()

@@ -21,8 +21,6 @@ from roost.wire.ids import derive_id
 
 from tests.support.model_versions import version
 
-pytestmark = pytest.mark.not_quick
-
 STEPS = ("alone", "nobody here", "closed", "refused", "failed there", "counted")
 
 

@@ -14,8 +14,6 @@ from roost.coordinator.core.strategy_loader import load, strategy_names
 from roost.protocol.round.model import digest, encode_safetensors, parse_model
 from roost.protocol.round.non_trainable import NON_TRAINABLE, encode_names
 
-pytestmark = pytest.mark.not_quick
-
 LEARNS_STEPS = [each for each in strategy_names() if not load(each).holds_out]
 
 

@@ -11,7 +11,6 @@ bytes, verdicts after the end) the rows in the other files catch.
 from collections.abc import Callable
 from typing import Any
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.coordinator.core.effects import Average, DropSpools
@@ -21,8 +20,6 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.coordinator.world import World, sha
 from tests.support.hypothesis_settings import examples
-
-pytestmark = pytest.mark.run_first(40)
 
 INVITED = ("a", "b", "c", "d")
 STRANGERS = ("x", "y")

@@ -7,7 +7,6 @@ with unshaped ones, hardly any task would get anywhere.
 import json
 from typing import Any
 
-import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from roost.manager.core.task.model import Task
@@ -16,8 +15,6 @@ from roost.protocol.task.state import TaskStatus
 
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world
 from tests.support.hypothesis_settings import examples
-
-pytestmark = pytest.mark.run_first(38)
 
 PROPLETS = ("p", "q", "r")
 DEADLINE_S = 200

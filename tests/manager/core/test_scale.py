@@ -12,8 +12,6 @@ from roost.protocol.task.report import Report, ReportStatus
 
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world
 
-pytestmark = pytest.mark.not_quick
-
 
 class Counted(Mapping[str, Any]):
     """All entities of a kind; how many there are costs nothing, to look at them does."""

@@ -115,7 +115,6 @@ def test_memory_stops_growing_at_the_limit(run: RunGuest) -> None:
 
 
 @linux_only
-@pytest.mark.not_quick
 @pytest.mark.parametrize(
     "body",
     [

@@ -12,8 +12,6 @@ from wasmtime import wat2wasm
 from tests.proplet import guests
 from tests.proplet.conftest import RunGuest
 
-pytestmark = pytest.mark.not_quick
-
 
 @pytest.fixture(autouse=True, params=[True, False], ids=["roomy", "small"])
 def room(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:

@@ -15,8 +15,6 @@ from roost.protocol.task.report import FailureReason
 
 from tests.proplet import guests
 
-pytestmark = pytest.mark.not_quick
-
 
 @pytest.fixture
 def own(tmp_path: Path) -> ModuleCache:

@@ -14,7 +14,7 @@ from tests.support.ports import free_port
 from .dashboards import FITS, SAID, chromium, fill, visit
 from .webdriver import Browser
 
-pytestmark = [pytest.mark.system, pytest.mark.run_first(23)]
+pytestmark = pytest.mark.system
 COUNTER = ROOT / "examples" / "word-count" / "word-count.wasm"
 AXE = ROOT / "web" / "node_modules" / "axe-core" / "axe.min.js"
 ROWS = 200

@@ -14,7 +14,7 @@ from .conftest import Phone
 from .deployment import LINUX, ROWS
 from .webdriver import DEADLINE_S
 
-pytestmark = [pytest.mark.system, pytest.mark.run_first(19)]
+pytestmark = pytest.mark.system
 PERCENT = 100
 
 FRUIT = """\

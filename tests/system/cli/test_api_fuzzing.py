@@ -16,8 +16,6 @@ from roost.site.state_dir import StateDir
 
 from tests.support.cli import up
 
-pytestmark = pytest.mark.run_first(25)
-
 ROOT = Path(__file__).parents[3]
 SECONDS = os.environ.get("ROOST_TEST_FUZZ_S", "30")
 ALONE = ["unshare", "--net", *([] if os.geteuid() == 0 else ["--map-root-user"])]

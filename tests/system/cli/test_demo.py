@@ -49,7 +49,7 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import BROKERS, CommandResult, start, up
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.system, pytest.mark.run_first(6)]
+pytestmark = [pytest.mark.system, pytest.mark.run_first]
 
 ROUNDS = 15
 SUBSCRIBER = ("stdbuf", "-o0", "mosquitto_sub", "-v")

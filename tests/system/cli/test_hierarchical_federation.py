@@ -41,8 +41,6 @@ from tests.support.model_versions import version
 from tests.support.ports import free_port
 from tests.support.tensor_files import widen_to_f32
 
-pytestmark = pytest.mark.not_quick
-
 NUMBERS = st.lists(st.floats(-1e3, 1e3, width=32), min_size=3, max_size=3)
 
 

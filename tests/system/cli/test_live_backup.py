@@ -24,7 +24,7 @@ from roost.site.state_dir import StateDir
 from tests.support.cli import GREETER, PROPLETS, CommandResult, start, up, wasm
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.system, pytest.mark.slow, pytest.mark.run_first(17)]
+pytestmark = [pytest.mark.system, pytest.mark.slow]
 
 ROUNDS, DEADLINE_S = 12, 180.0
 MODEL = ("model", "init", "--arch", "mlp", "--layers", "64,16,10")

@@ -28,7 +28,7 @@ from tests.support.fault_injection import await_true, pid_of
 from tests.support.ports import free_port, wait_open
 
 DEADLINE_S = 60.0
-pytestmark = [pytest.mark.system, pytest.mark.run_first(13)]
+pytestmark = pytest.mark.system
 
 
 @contextmanager

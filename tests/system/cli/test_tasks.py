@@ -27,7 +27,7 @@ from tests.support.cli import (
 )
 from tests.support.ports import free_port, wait_open
 
-pytestmark = [pytest.mark.system, pytest.mark.run_first(14)]
+pytestmark = pytest.mark.system
 
 
 def test_a_task_from_image_to_output(running: RunningRoost, roost: Roost, tmp_path: Path) -> None:

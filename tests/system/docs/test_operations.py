@@ -29,8 +29,6 @@ from tests.manager.world import make_world
 from tests.support.cli import up
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.not_quick, pytest.mark.run_first(16)]
-
 ROOT = Path(__file__).parents[3]
 GUIDES = ROOT / "docs" / "guides" / "operations"
 MONITORING = ROOT / "deploy" / "monitoring"

@@ -24,7 +24,7 @@ from roost.client.modeling.architectures import init_mlp
 from roost.ios_bridge.simulator.client import pair
 from roost.protocol.round.model import encode_safetensors
 
-pytestmark = pytest.mark.run_first(2)
+pytestmark = pytest.mark.run_first
 
 ROOT = Path(__file__).parents[3]
 README = ROOT / "README.md"
@@ -186,7 +186,6 @@ def reader(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Reader]:
 
 @pytest.mark.slow
 @pytest.mark.system
-@pytest.mark.thorough
 def test_the_readme_from_top_to_bottom(reader: Reader) -> None:  # noqa: PLR0915 - a long page
     """Every marked block does what the page says, in the page's order."""
     demo = accuracies(reader.run("demo"))
@@ -291,25 +290,6 @@ def test_a_phone_is_invited_as_the_readme_says(reader: Reader) -> None:
     assert pair(reader.settings["ROOST_PHONE_URL"], token).device == "iphone-1"
     assert "proplet-1,iphone-1" in reader.code("phone round")
     reader.instead, reader.settings = {}, {}
-
-
-@pytest.mark.thorough
-@pytest.mark.slow
-@pytest.mark.system
-def test_the_demo_without_mosquitto(reader: Reader) -> None:
-    """The embedded broker serves the demo."""
-    run = subprocess.run(
-        ["make", "demo", f"ARGS=--broker embedded --state .embedded --port {free_port()}"],
-        cwd=reader.home,
-        env=reader.environment,
-        capture_output=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
-    printed = (run.stdout + run.stderr).decode(errors="replace")
-    assert run.returncode == 0, printed
-    assert "embedded broker" in printed
-    assert len(re.findall(r"accuracy\s+[\d.]+%", printed)) == 15
 
 
 def test_pytorch_loads_a_model_as_the_inference_guide_says(tmp_path: Path) -> None:

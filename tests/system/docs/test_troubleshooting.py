@@ -34,8 +34,6 @@ from tests.support.fault_injection import (
 )
 from tests.support.ports import free_port, wait_open
 
-pytestmark = pytest.mark.run_first(15)
-
 PAGE = Path(__file__).parents[3] / "docs/guides/operations/troubleshooting.md"
 ROW = re.compile(r"^\| `([^`]+)`(?: \(log\))? \| [^|]+ \| ([^|]+) \|$", re.MULTILINE)
 TRAPS = '(module (memory (export "memory") 1) (func (export "_start") unreachable))'

@@ -23,7 +23,6 @@ pytestmark = [
         shutil.which("mosquitto", path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None,
         reason="SKIPPED LOUDLY: mosquitto is not installed (Debian: apt install mosquitto)",
     ),
-    pytest.mark.run_first(20),
 ]
 LEASE_S = 30.0
 

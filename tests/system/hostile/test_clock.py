@@ -17,8 +17,6 @@ from tests.coordinator.world import World as Rounds
 from tests.manager.world import World as Tasks
 from tests.manager.world import make_world
 
-pytestmark = pytest.mark.run_first(37)
-
 HOUR = 3600.0
 UPDATE = b'{"round_id":"r","base_model_uri":"fl/models/m_v0","num_samples":1,"update":{"w":[1]}}'
 

@@ -26,8 +26,6 @@ from . import oracle, samples
 from .mutate import Mutator
 from .shapes import BASE, raw
 
-pytestmark = pytest.mark.not_quick
-
 SOON_S = 20.0
 CHANCE = st.randoms(use_true_random=False)
 

@@ -5,7 +5,7 @@ import pytest
 from .fuzz import CORPUS, is_available, run
 from .fuzz_targets import TARGETS
 
-pytestmark = pytest.mark.run_first(8)
+pytestmark = pytest.mark.run_first
 
 SECONDS = 3
 FEWEST = 200

@@ -19,8 +19,6 @@ from roost.protocol.task.presence import Presence, PresenceStatus
 from tests.agent.world import World as Memory
 from tests.manager.world import World, make_world
 
-pytestmark = pytest.mark.not_quick
-
 TASKS = st.lists(st.sampled_from(["t-1", "t-2", "t-3", "t-4"]), unique=True)
 DAY = 86_400.0
 

@@ -9,7 +9,7 @@ import structlog
 
 from .__main__ import drive, slope, warm
 
-pytestmark = pytest.mark.run_first(12)
+pytestmark = pytest.mark.run_first
 
 MESSAGES = 8_000
 MAX_GROWTH_MB = 12.0

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.uv import LIMIT_S, ROOT, find_uv
 
-pytestmark = [pytest.mark.slow, pytest.mark.run_first(24)]
+pytestmark = pytest.mark.slow
 
 SYSTEMS = {"darwin": "aarch64-apple-darwin", "win32": "x86_64-pc-windows-msvc"}
 UNREACHABLE = re.compile(
@@ -59,22 +59,6 @@ def test_newest_allowed_releases_have_wheels(platform: str, python: str) -> None
         return result.stdout
 
     assert resolve("--only-binary", ":all:") == resolve()
-
-
-@pytest.mark.parametrize("system", SYSTEMS)
-@pytest.mark.thorough
-def test_types_hold_on_other_systems(system: str) -> None:
-    """Such as the attributes of `os` and `signal`, of which mypy knows what each system has."""
-    members = [
-        each.parent / "src"
-        for each in sorted([*ROOT.glob("*/pyproject.toml"), *ROOT.glob("libs/*/pyproject.toml")])
-    ]
-    ended = subprocess.run(
-        [Path(sys.executable).with_name("mypy"), "--platform", system,
-         "--cache-dir", f".mypy_cache/{system}", *members],
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
-    )  # fmt: skip
-    assert ended.returncode == 0, ended.stdout + ended.stderr
 
 
 def test_tables_and_scripts_work_there(tmp_path: Path) -> None:

@@ -12,8 +12,6 @@ from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, com
 from tests.support.ports import free_port
 from tests.support.secured_broker import WORKLOADS
 
-pytestmark = pytest.mark.run_first(32)
-
 
 @pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: mosquitto is not installed")
 @pytest.mark.system

@@ -31,8 +31,6 @@ from tests.support.enrolled_devices import DEADLINE_S, answer, await_online, com
 from tests.support.ports import free_port, wait_open
 from tests.support.secured_broker import NOW, WORKLOADS, Serve, invited, make_site
 
-pytestmark = pytest.mark.run_first(34)
-
 Roost = Callable[..., tuple[int, str, str]]
 
 

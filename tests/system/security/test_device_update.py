@@ -18,7 +18,6 @@ pytestmark = [
     pytest.mark.skipif(find_mosquitto() is None, reason="SKIPPED LOUDLY: no mosquitto here"),
     pytest.mark.system,
     pytest.mark.slow,
-    pytest.mark.run_first(26),
 ]
 
 

@@ -14,7 +14,7 @@ from .faults import KINDS
 from .replay import REPLAY, run, story_of
 from .world import World
 
-pytestmark = [pytest.mark.not_quick, pytest.mark.run_first(10)]
+pytestmark = pytest.mark.run_first
 
 ROOT = Path(__file__).parents[3]
 QUICK = range(24)

@@ -29,7 +29,9 @@ class ColdFiles:
 
     def make_room(self, size: int) -> None:
         """Evict the oldest files from the page cache, until about `size` bytes are freed."""
-        while size >= MIN_FILE_BYTES and sys.platform == "linux":
+        if sys.platform != "linux":
+            return
+        while size >= MIN_FILE_BYTES:
             try:
                 path = self._paths.popleft()
             except IndexError:

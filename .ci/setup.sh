@@ -1,0 +1,69 @@
+# shellcheck shell=bash
+# Install what the jobs need, on Debian 12 as root. A failed installation fails the job.
+
+export DEBIAN_FRONTEND=noninteractive
+unset PYTHONDONTWRITEBYTECODE
+# Debian's Python is the one that devices run, and ordinary users can read it.
+export PYTHON=${PYTHON:-/usr/bin/python3.11}
+
+has() { command -v "$1" >/dev/null; }
+need_root() { [ "$(id -u)" = 0 ] || could_not_run "$1 needs root"; }
+apt_update() { apt-get update -qq; }
+
+# Unlike make, this preserves the target's exit code.
+target() { "$PYTHON" bootstrap.py "$@"; }
+
+# apt_install PACKAGE...: install missing packages, then stop their services; tests start their own.
+apt_install() {
+    local package missing=()
+    has apt-get || could_not_run "installing $* needs Debian"
+    for package; do
+        [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] ||
+            missing+=("$package")
+    done
+    [ ${#missing[@]} -gt 0 ] || return 0
+    need_root "installing ${missing[*]}"
+    once apt_update
+    echo "installing ${missing[*]}"
+    apt-get install -y -qq --no-install-recommends "${missing[@]}" </dev/null >"$SCRATCH/apt.log" ||
+        { tail -n 40 "$SCRATCH/apt.log" && exit 1; }
+    for package in "${missing[@]}"; do
+        service "$package" stop >/dev/null 2>&1 || true
+    done
+}
+
+need_micromamba() { has micromamba || could_not_run "micromamba is not on PATH"; }
+
+setup_python() {
+    apt_install ca-certificates git make python3.11-venv
+    [ -x .venv/bin/python ] || "$PYTHON" -m venv .venv
+}
+
+# Debian 12's Node is too old to build the web pages.
+has_recent_node() { has npm && printf 'v20.19\n%s\n' "$(node --version)" | sort --version-sort -C; }
+
+install_test_dependencies() {
+    need_micromamba
+    setup_python
+    apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
+        iproute2 libc6-dev mosquitto mosquitto-clients postgresql procps prometheus systemd \
+        webkit2gtk-driver xvfb zbar-tools
+    target frameworks --quiet
+    target servers seaweedfs kubernetes-helm
+    if ! has_recent_node; then
+        target servers nodejs=22
+        mkdir "$SCRATCH/bin"
+        ln -s "$PWD"/.venv/servers/bin/{node,npm,npx} "$SCRATCH/bin"
+    fi
+}
+
+setup_tests() {
+    once install_test_dependencies
+    PATH=$SCRATCH/bin:$PATH
+}
+
+# test_part PART [OPTION...]: run one part of the suite; see tests/support/parts.py.
+test_part() {
+    setup_tests
+    target test-all --no-skips --durations=10 --part "$@"
+}

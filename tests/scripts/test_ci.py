@@ -1,0 +1,124 @@
+"""The scripts in .ci and the pytest plugins that they rely on."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.parts import CI_PARTS, RELEASE_PARTS, TESTS, quick_files
+from tests.support.skips import COULD_NOT_RUN
+
+ROOT = TESTS.parent
+JOBS = """
+set -euo pipefail
+. .ci/jobs.sh
+JOBS=(broken unfit good)
+install() { false; echo continued; }
+job_broken() { once install; echo continued; }
+job_unfit() { could_not_run "needs a phone"; }
+job_good() { true; }
+run_jobs "$@"
+"""
+
+
+def run(*command, cwd=ROOT):
+    env = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    env.pop("PYTEST_ADDOPTS", None)
+    return subprocess.run(
+        command, cwd=cwd, env=env, capture_output=True, text=True, check=False, timeout=120
+    )
+
+
+def run_pytest(folder: Path, source: str, *options: str):
+    (folder / "test_sample.py").write_text(f"import pytest, threading\n{source}")
+    return run(sys.executable, "-m", "pytest", *options, cwd=folder)
+
+
+@pytest.mark.parametrize(
+    ("names", "code", "results"),
+    [
+        ([], 1, {"broken": "FAILED", "unfit": "could not run", "good": "passed"}),
+        (["unfit", "good"], COULD_NOT_RUN, {"unfit": "could not run", "good": "passed"}),
+        (["good"], 0, {"good": "passed"}),
+        (["good", "typo"], 2, {}),
+    ],
+)
+def test_the_summary_and_exit_code_report_each_jobs_result(names, code, results):
+    result = run("bash", "-c", JOBS, "jobs", *names)
+    assert result.returncode == code
+    assert dict(re.findall(r"^(\w+) +(.+?) +\d+ s$", result.stdout, re.MULTILINE)) == results
+    assert "continued" not in result.stdout
+
+
+@pytest.mark.parametrize(("name", "parts"), [("run", CI_PARTS), ("release-check", RELEASE_PARTS)])
+def test_every_part_of_the_suite_is_run_by_a_documented_job(name, parts):
+    script = (ROOT / ".ci" / name).read_text()
+    jobs = run("bash", f".ci/{name}", "--list").stdout.split()
+    assert jobs == re.findall(r"^job_(\w+)\(\)", script, re.MULTILINE)
+    covered = set(re.findall(r"test_part (\w+)", script))
+    if "target coverage" in script:
+        covered |= {"unit", "properties"}
+    if "target swift" in script:
+        covered.add("swift")
+    assert covered == set(parts)
+    manual = (ROOT / "CONTRIBUTING.md").read_text()
+    assert [job for job in jobs if f"`{job}`" not in manual] == []
+
+
+def test_make_test_lists_existing_files_of_every_component():
+    assert [file for file in quick_files() if not file.is_file()] == []
+    covered = {file.relative_to(TESTS).parts[0] for file in quick_files()}
+    components = {file.relative_to(TESTS).parts[0] for file in TESTS.rglob("test_*.py")}
+    # These test the project's tooling, or need Node.
+    assert components - covered <= {"benchmarks", "planted", "scripts", "support", "web"}
+
+
+@pytest.mark.parametrize(
+    ("source", "code"),
+    [
+        ("def test_a(): pass", 0),
+        ("def test_a(): pytest.skip()", COULD_NOT_RUN),
+        ("pytest.importorskip('not_installed')", COULD_NOT_RUN),
+        ("def test_a(): pytest.skip()\ndef test_b(): assert False", 1),
+    ],
+)
+def test_no_skips_fails_a_run_that_skips_a_test_or_a_module(tmp_path, source, code):
+    options = ("-p", "tests.support.skips", "--no-skips", "-p", "xdist", "-n", "1")
+    assert run_pytest(tmp_path, source, *options).returncode == code
+
+
+HANGING = """
+@pytest.fixture
+def server():
+    yield
+    threading.Event().wait()  # in teardown
+
+def test_hangs(server):
+    try:
+        threading.Event().wait()  # in the test
+    finally:
+        threading.Event().wait()  # in finally
+"""
+
+
+def test_a_hang_in_a_test_and_in_its_cleanup_fails_with_stack_traces(tmp_path):
+    options = ("-p", "timeout", "-p", "tests.support.timeouts", "--timeout=3")
+    result = run_pytest(tmp_path, HANGING, *options)
+    assert "1 failed, 1 error" in result.stdout
+    places = re.findall(r"^> .*wait\(\)  # in (.*)", result.stdout, re.MULTILINE)
+    assert sorted(places) == ["finally", "teardown", "the test"]
+
+
+def test_tests_have_a_default_timeout(pytestconfig):
+    assert float(pytestconfig.getini("timeout")) > 0
+
+
+@pytest.mark.system
+@pytest.mark.skipif(os.geteuid() != 0, reason="SKIPPED LOUDLY: mount namespaces need root")
+def test_the_bare_environment_hides_installed_programs_from_an_ordinary_user():
+    programs = "/usr/sbin/mosquitto /usr/bin/{mosquitto_pub,bwrap,gcc,cc,node,make}"
+    result = run("bash", ".ci/bare", f"id -u; for p in {programs}; do [ ! -x $p ] || echo $p; done")
+    assert result.stdout.split() == ["65534", "/usr/bin/make"], result.stderr

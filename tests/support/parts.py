@@ -1,0 +1,88 @@
+"""A pytest plugin that divides the suite into the parts that CI and the release check run.
+
+Every test belongs to exactly one of `CI_PARTS` and `RELEASE_PARTS`. The part `quick` overlaps them:
+it is the selection of `make test`, from the files that tests/quick.txt lists.
+"""
+
+from collections.abc import Set as AbstractSet
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).parents[1]
+
+#: `unit` runs in parallel and `properties` in one process; together they decide the coverage.
+CI_PARTS = ("unit", "properties", "integration", "system", "docs")
+
+#: Prefixes of the paths, below tests/, whose `thorough` tests have a part of their own.
+_RELEASE_PATHS = {
+    "failover": ("system/failover/", "system/test_standby_", "system/docs/test_cloud_vm_guide.py"),
+    "faults": ("system/faults/", "system/hostile/", "system/simulation/"),
+    "deploy": ("deploy/",),
+    "examples": ("examples/", "streaming/", "system/docs/"),
+    "planted": ("planted/",),
+    "swift": ("swift/",),
+}
+RELEASE_PARTS = (*_RELEASE_PATHS, "extended")
+
+
+def part_of(path: str, marks: AbstractSet[str]) -> str:
+    """Return the part of a test, given its file's path below tests/ and its markers."""
+    if "thorough" in marks:
+        parts = (part for part, paths in _RELEASE_PATHS.items() if path.startswith(paths))
+        return next(parts, "extended")
+    if not marks & {"slow", "system"}:
+        return "properties" if "hypothesis" in marks else "unit"
+    if path.startswith(("examples/", "system/docs/", "system/install/")):
+        return "docs"
+    return "system" if path.startswith("system/") else "integration"
+
+
+@cache
+def quick_files() -> frozenset[Path]:
+    """Return the test files of `make test`."""
+    lines = (TESTS / "quick.txt").read_text("utf-8").splitlines()
+    return frozenset(TESTS / line for line in lines if line and not line.startswith("#"))
+
+
+def _is_in_part(item: pytest.Item, part: str) -> bool:
+    marks = {mark.name for mark in item.iter_markers()}
+    own_part = part_of(item.path.relative_to(TESTS).as_posix(), marks)
+    if part != "quick":
+        return own_part == part
+    needs_more = "extra" in marks or "make_broker" in getattr(item, "fixturenames", ())
+    is_light = "smoke" in marks or (own_part == "unit" and not needs_more)
+    return is_light and item.path in quick_files()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    choices = ["quick", *CI_PARTS, *RELEASE_PARTS]
+    parser.addoption("--part", choices=choices, help="run one part of the suite")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import files that cannot contain a test of the selected part."""
+    part = config.getoption("--part")
+    if part == "quick":
+        return not any(file.is_relative_to(collection_path) for file in quick_files()) or None
+    if part is None or not collection_path.match("test_*.py"):
+        return None
+    path = collection_path.relative_to(TESTS).as_posix()
+    kinds = (set(), {"hypothesis"}, {"system"}, {"thorough"})
+    return all(part_of(path, marks) != part for marks in kinds) or None
+
+
+@pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Select the tests of `--part`, and move the longest files to the front.
+
+    All tests of a file run in one worker, so a long file that starts last delays the whole run.
+    """
+    if part := config.getoption("--part"):
+        selected, deselected = [], []
+        for item in items:
+            (selected if _is_in_part(item, part) else deselected).append(item)
+        config.hook.pytest_deselected(items=deselected)
+        items[:] = selected
+    items.sort(key=lambda item: item.get_closest_marker("run_first") is None)

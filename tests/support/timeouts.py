@@ -1,0 +1,40 @@
+"""A pytest plugin that extends pytest-timeout to the cleanup of a test that has failed.
+
+pytest-timeout fires once, and stops its timer at the first failure. A test that hangs on a process
+would then hang again, without a limit, in the `finally` block or fixture that waits for it.
+"""
+
+import signal
+
+import pytest
+from pytest_timeout import Settings
+
+#: The limit for tests marked `slow` or `thorough`. pyproject.toml sets the default.
+SLOW_TIMEOUT_S = 900
+_REPEAT_S = 60
+_SETTINGS = pytest.StashKey[Settings]()
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    for item in items:
+        marks = {mark.name for mark in item.iter_markers()}
+        if marks & {"slow", "thorough"} and "timeout" not in marks:
+            item.add_marker(pytest.mark.timeout(SLOW_TIMEOUT_S))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings: Settings):
+    """Repeat the alarm until the test has ended."""
+    result = yield
+    if settings.method == "signal" and signal.getitimer(signal.ITIMER_REAL)[0]:
+        item.stash[_SETTINGS] = settings
+        signal.setitimer(signal.ITIMER_REAL, settings.timeout, min(settings.timeout, _REPEAT_S))
+    return result
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item):
+    """Restart the timer if a failure has stopped it."""
+    if _SETTINGS in item.stash and not signal.getitimer(signal.ITIMER_REAL)[0]:
+        item.config.hook.pytest_timeout_set_timer(item=item, settings=item.stash[_SETTINGS])
+    return (yield)
