@@ -77,6 +77,7 @@ def test_what_cannot_be_read() -> None:
     [
         ({"batt": 81, "bs": 1}, 81.0, False), ({"batt": 81, "bs": 2}, 81.0, True),
         ({"batt": 100, "bs": 3}, 100.0, True), ({"batt": 5, "bs": 0}, 5.0, None),
+        ({"batt": 5, "bs": [2]}, 5.0, None), ({"batt": 5, "bs": {}}, 5.0, None),
         ({"batt": 5}, 5.0, None), ({"batt": 250}, 100.0, None), ({"batt": -1}, 0.0, None),
     ],
 )  # fmt: skip

@@ -15,13 +15,20 @@ import pytest
 from roost.cli.device.simulated_phones import WasmtimeRunner
 from roost.ios_bridge.adapters.key_certification import KeyCertifier
 from roost.ios_bridge.core.effects import Vouch
-from roost.ios_bridge.core.events import KeysCertified, RevocationRequested, TaskFilesPrepared
+from roost.ios_bridge.core.events import (
+    KeysCertified,
+    RevocationRequested,
+    TaskFilesPrepared,
+    Tick,
+    UnmaskAnswered,
+    UnmaskRequested,
+)
 from roost.ios_bridge.invitation import local_invite_marker
 from roost.ios_bridge.simulator.core.states import PhoneProfile
 from roost.ios_bridge.simulator.phone import SimulatedPhone, SimulationSettings
-from roost.protocol.phone.messages import PhoneFile, PhoneKeys, PhoneSum
+from roost.protocol.phone.messages import PhoneAnswer, PhoneAsk, PhoneFile, PhoneKeys, PhoneSum
 from roost.protocol.task.request import TaskOutput, TaskRequest
-from roost.protocol.task.sums import Card, PrivateSum
+from roost.protocol.task.sums import Card, PrivateSum, SumAgreed, SumOpened
 from roost.site.certificates import create_ca
 from roost.sums.key_certificates import RENEW_AFTER_S, find_certificate_error
 
@@ -191,3 +198,37 @@ def test_phones_and_boards_in_one_sum(
         told = [each for topic, all_ in said.items() if f"/{name}/" in topic for each in all_]
         assert told
         assert not any(SECRET in each for each in told)
+
+
+def test_uncertified_keys_are_certified_again_once_after_a_restart() -> None:
+    """The bridge may have been given a registrar in the meantime."""
+    bridge = with_keys(world("phone"), 1.0)
+    bridge.restart(2.0)
+    with_keys(bridge, 3.0)
+    assert not any(isinstance(effect, Vouch) for effect in bridge.do(told(4.0, keys=KEYS)).effects)
+
+
+def test_keys_that_the_phone_dropped_during_certification_are_not_published() -> None:
+    bridge = world("phone")
+    bridge.do(told(1.0, keys=KEYS))
+    bridge.do(told(2.0))
+    bridge.do(KeysCertified(3.0, "phone", KEYS, None))
+    assert bridge.said("phone/keys") == []
+
+
+def test_an_unmask_request_is_forwarded_only_while_the_phone_is_awake() -> None:
+    bridge = with_keys(world("phone"), 1.0)
+    bridge.do(UnmaskRequested(2.0, "phone", PhoneAsk(sum_id="warm")))
+    assert [request["sum_id"] for request in bridge.said("/ask")] == ["warm"]
+    bridge.do(Tick(60.0))
+    bridge.do(UnmaskRequested(61.0, "phone", PhoneAsk(sum_id="warm")))
+    assert bridge.said("/ask") == []
+
+
+@pytest.mark.parametrize(("step", "reply"), [("agreed", SumAgreed), ("opened", SumOpened)])
+def test_an_unmask_reply_is_forwarded_on_the_topic_of_its_step(step, reply) -> None:
+    bridge = with_keys(world("phone"), 1.0)
+    answer = PhoneAnswer(sum_id="warm", **{step: reply(refused="too few")})
+    (published,) = bridge.do(UnmaskAnswered(2.0, "phone", answer)).effects
+    assert {"warm", step, "phone"} <= set(published.topic.split("/"))
+    assert reply.decode(published.payload).refused == "too few"

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from roost.chassis.core import Connected
+from cryptography.hazmat.primitives.asymmetric import ec
+from roost.chassis.core import Connected, Disconnected
 from roost.chassis.effects import Publish
 from roost.chassis.errors import CorruptStateError
 from roost.proplet.adapters.secure_sum.key_store import ROTATION_INTERVAL_S, SumKeys
@@ -77,3 +78,17 @@ def test_others_hear_of_new_keys_at_once_and_after_each_connect() -> None:
     here, new = world(), keys.public_device_keys(keys.generate())
     assert told(here.do(SecureSumKeysChanged(1.0, new)).effects) == [new.agree]
     assert told(here.do(Connected(2.0, 2)).effects) == [new.agree]
+
+
+def test_keys_that_change_while_disconnected_are_published_on_reconnect() -> None:
+    proplet, new = world(), keys.public_device_keys(keys.generate())
+    proplet.do(Disconnected(1.0))
+    assert proplet.do(SecureSumKeysChanged(2.0, new)).effects == ()
+    effects = proplet.do(Connected(3.0, 2)).effects
+    assert new.encode() in [effect.payload for effect in effects if isinstance(effect, Publish)]
+
+
+@pytest.mark.parametrize("curve", [ec.SECP384R1(), ec.SECP256K1()], ids=lambda curve: curve.name)
+def test_a_key_on_another_curve_is_rejected(curve) -> None:
+    with pytest.raises(TypeError, match="P-256"):
+        keys.load(keys.dump(ec.generate_private_key(curve)))

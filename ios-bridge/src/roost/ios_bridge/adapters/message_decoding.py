@@ -135,7 +135,9 @@ def _owntracks(payload: bytes, ids: Mapping[str, str], at: float) -> SensorReadi
     if not isinstance(fields, dict) or not isinstance(fields.get("batt"), (int, float)):
         return None
     battery = float(min(100, max(0, fields["batt"])))
-    reading = Reading(battery=battery, on_power=_CHARGING.get(fields.get("bs", 0)))
+    status = fields.get("bs")
+    on_power = _CHARGING.get(status) if isinstance(status, int) else None
+    reading = Reading(battery=battery, on_power=on_power)
     return SensorReadingReceived(at, ids["device"], reading)
 
 

@@ -54,9 +54,9 @@ def get_sleep_state(changes: Changes, device: str, at: float) -> Wakefulness:
 def on_phone_state(changes: Changes, event: PhoneStateReceived) -> None:
     """Record a phone's state, resend its task assignment if outdated, and publish telemetry."""
     link = changes.link(event.device)
+    _learn_keys(changes, event, is_first=link.last_state is None)
     senses = link.senses.with_reading(event.state.reading, event.at)
     link = replace(link, awake=True, seen=event.at, last_state=event.state, senses=senses)
-    _learn_keys(changes, event, is_first=link.last_state is None)
     is_up_to_date = link.sent is not None and event.state.order_id == link.sent.order_id
     changes.set_phone_connection(event.device, link)
     changes.mark_dirty(event.device)
@@ -69,12 +69,11 @@ def on_phone_state(changes: Changes, event: PhoneStateReceived) -> None:
 def _learn_keys(changes: Changes, event: PhoneStateReceived, *, is_first: bool) -> None:
     """Request a certificate for a phone's new or expiring secure sum keys, or drop removed keys."""
     phone, keys = changes.phone(event.device), event.state.keys
-    if phone is None:
-        return
+    assert phone is not None  # Events of unpaired phones are rejected before this.
     if keys is None:
         if phone.keys is not None:
             changes.put(PHONE, event.device, replace(phone, keys=None, card=None))
-    elif is_first or keys != phone.keys or (phone.card and needs_renewal(phone.card, event.at)):
+    elif keys != phone.keys or (needs_renewal(phone.card, event.at) if phone.card else is_first):
         changes.send(Vouch(event.device, keys, phone.token_sha256))
 
 

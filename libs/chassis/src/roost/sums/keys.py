@@ -51,13 +51,13 @@ def load(content: bytes) -> "EllipticCurvePrivateKey":
 
     Raises:
         ValueError: If the content is not a private key.
-        TypeError: If the key is not an elliptic curve key.
+        TypeError: If the key is not an elliptic curve key on P-256.
     """
     from cryptography.hazmat.primitives.asymmetric import ec  # noqa: PLC0415 - as above
     from cryptography.hazmat.primitives.serialization import load_pem_private_key  # noqa: PLC0415 - as above
 
     key = load_pem_private_key(content, None)
-    if not isinstance(key, ec.EllipticCurvePrivateKey):
+    if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
         raise TypeError("the private key must be an elliptic curve key on P-256")
     return key
 
