@@ -10,7 +10,9 @@ from roost.cli.tasks.acl_check import unreadable_topics_warning
 from roost.protocol.task.request import TaskInput, TaskRequest, TaskStream
 from roost.site.broker_folder import BrokerFolder
 from roost.site.state_dir import StateDir
+from roost.site.workload_topics import topics_of
 
+from tests.manager.world import bindings_of
 from tests.support.secured_broker import NOW, make_site
 
 TASK = """
@@ -82,3 +84,17 @@ def test_an_input_that_a_device_may_not_read_is_told(
     note = unreadable_topics_warning(request, state) or ""
     assert (f"may not read {topic}" in note) == is_told
     assert ("--in list=FILE" in note) == is_told
+
+
+STREAM_BINDING = """
+[[launch]]
+topic = "alarm/start"
+key = "{id}"
+[launch.task]
+image = "program:hot"
+stream = { topics = ["sensors/+/temperature", "doors/front"], to = "alarms/heat" }
+"""
+
+
+def test_the_stream_sources_of_a_launch_binding_count_as_inputs():
+    assert topics_of(bindings_of(STREAM_BINDING)).inputs == ("sensors/+/temperature", "doors/front")

@@ -162,3 +162,11 @@ def test_a_round_survives_other_deletions_and_an_index_without_its_model() -> No
     world.happen_index(deletion_index(world))
     world.happen_index(ModelIndex())
     assert world.state().state == "open"
+
+
+def test_a_round_survives_the_deletion_of_another_model() -> None:
+    world = fleet("")
+    world.order()
+    other = ModelRequestOutcome(request_id="q", action=ModelAction.DELETE, name="m", versions=1)
+    world.happen_index(ModelIndex(requests=(other,)))
+    assert world.state().state == "open"

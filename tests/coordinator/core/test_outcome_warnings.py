@@ -251,3 +251,12 @@ def test_any_accuracy_can_be_compared(before: float, now: float, count: int) -> 
     """Whatever a guest calls by that name; one that grows is never worse."""
     said = describe_degradation({"accuracy": before}, {"accuracy": now}, count)
     assert said is None or not now >= before - min(ACCURACY_DROP_THRESHOLD, before / 2)
+
+
+def test_no_device_is_called_new_if_the_earlier_outcome_is_gone() -> None:
+    world = lively()
+    world.versions.append(version(1, "ab" * 32, "pruned").model_copy(update={"metrics": GOOD}))
+    world.index()
+    run(world, "r2", BAD, who="b")
+    assert world.outcome("r2").worse_than == 1
+    assert "earlier results" not in (world.outcome("r2").message or "")

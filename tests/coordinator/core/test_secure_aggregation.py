@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from roost.coordinator.core.effects import Average, FetchTotal
+from roost.coordinator.core.effects import Average, DropSpools, FetchTotal
 from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
@@ -268,3 +268,51 @@ def test_a_large_total_gets_more_time_after_the_sum_closes(
     end(world, ("d",))
     total(world)
     assert world.outcome().outcome is expected
+
+
+def test_a_total_that_arrives_before_the_base_model_is_read_waits_for_it() -> None:
+    world = World(hold_base=True)
+    world.open(who=WHO, k=4, update_type=UpdateType.SUM, max_samples=100)
+    total(world)
+    end(world)
+    assert not world.of(Average)
+    world.read_bases()
+    assert world.outcome().outcome is RoundStatus.COMPLETED
+
+
+def test_a_second_total_is_deleted_and_the_first_is_aggregated() -> None:
+    world = opened()
+    total(world)
+    second = SecureTotalArrived(world.now, "r", SecureSum("r/total.2", 2.0, 0.2, 2))
+    assert DropSpools(("r/total.2",)) in world.happen(second)
+    end(world)
+    (average,) = world.of(Average)
+    assert [update.spool for update in average.updates] == ["r/total.1"]
+
+
+def test_totals_are_downloaded_concurrently_and_only_for_open_rounds() -> None:
+    world = opened()
+    world.order("other", WHO, 4, update_type=UpdateType.SUM, max_samples=100)
+    manifest = Manifest(owner="sum-server", sha256="ab" * 32, size=1_050_000)
+    for round_id in ("r", "other", "unknown"):
+        world.happen(SecureTotalManifestArrived(world.now, round_id, manifest))
+    first, second = world.of(FetchTotal)
+    assert first.lane != second.lane
+
+
+@pytest.mark.parametrize(("accuracy", "worse_than"), [(0.1, 0), (0.9, None)])
+def test_summed_evaluations_reveal_a_degraded_base_model(accuracy, worse_than) -> None:
+    world = opened()
+
+    def finish(round_id: str, base_accuracy: float) -> None:
+        spool = f"{round_id}/total.1"
+        world.spools[spool] = "all"
+        summed = SecureSum(spool, 2.0, 1.0, 2, {"loss": 1.0}, {"accuracy": base_accuracy}, 48)
+        world.happen(SecureTotalArrived(world.now, round_id, summed))
+        world.happen(SecureSumFinished(world.now, round_id, (), None))
+
+    finish("r", 0.9)
+    base = world.versions[-1].topic
+    world.order("next", WHO, 4, update_type=UpdateType.SUM, max_samples=100, model_uri=base)
+    finish("next", accuracy)
+    assert world.outcome("next").worse_than == worse_than

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from roost.chassis.core import TimerFired
 
 from tests.manager.world import EACH_BINDING, IMAGE, World, make_world, starts, stops
 
@@ -308,3 +309,11 @@ def test_one_message_spreads_its_tasks_too() -> None:
     devices = [f"d{i}" for i in range(4)]
     world.receive("jobs/start", {"id": "j", "image": IMAGE, "devices": devices, "options": ""})
     assert starts(world) == [("a", 1), ("b", 1), ("a", 1), ("b", 1)]
+
+
+def test_discovery_is_checked_again_while_received_messages_lag_behind() -> None:
+    world = make_world()
+    connected_at = world.at
+    world.at += 10
+    world.handle(TimerFired(world.at, "settle", connected_at))
+    assert world.timers["settle"] == world.at + 1

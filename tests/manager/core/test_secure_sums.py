@@ -185,3 +185,18 @@ def test_a_binding_passes_thresholds_that_an_earlier_sum_server_rejects() -> Non
     plain, pooled = told(world)[0].values()
     assert (plain["v"], "thresholds" in plain) == (1, False)
     assert (pooled["v"], pooled["thresholds"]["ranges"][0]["cells"]) == (2, 4)
+
+
+@pytest.mark.parametrize(
+    ("proplets", "outputs", "reason"),
+    [
+        (2001, [OUTPUT], "allows at most 2000 devices"),
+        ("all", [OUTPUT, {**OUTPUT, "file": "more"}], "only one output can have `sum`"),
+        ("all", [{**OUTPUT, "topic": "warm/{proplet}"}], "shared by all devices"),
+    ],
+)
+def test_an_invalid_sum_is_rejected_before_any_task_starts(proplets, outputs, reason) -> None:
+    world = rooms()
+    world.launch("warm", proplets=proplets, outputs=outputs)
+    assert starts(world) == []
+    assert reason in str(world.shown()["last_refusal"])

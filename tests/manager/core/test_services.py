@@ -36,6 +36,7 @@ def test_a_service_outlives_everything_but_a_cancel(world: World) -> None:
     [
         ({}, "needs proplet or proplets"),
         ({"health": {"interval_s": 60}, "restart": "never"}, "can have a health check"),
+        ({"update": {}, "restart": "never"}, "can be updated"),
         ({"proplet": "a", "outputs": [{"file": "f", "topic": "t"}]}, "so it has no outputs"),
     ],
 )

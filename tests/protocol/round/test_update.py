@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from roost.protocol.round import update_envelope
 from roost.protocol.round.model import ModelFormat, encode_safetensors
 from roost.protocol.round.refusals import BAD_UPDATE, NOT_FINITE
 from roost.protocol.round.tensorfile import view
@@ -209,3 +210,14 @@ def _packed(fields: dict[str, Any]) -> bytes:
     except OverflowError:
         return b""  # MessagePack has no such large integers
     return packed
+
+
+@pytest.mark.parametrize(("sent", "parsed"), [("ab12", "ab12"), (["a", "b"], "")])
+def test_the_columns_field_is_read_only_if_it_is_text(sent, parsed) -> None:
+    assert parse_update(json.dumps({**FIELDS, "columns": sent}).encode()).columns == parsed
+
+
+def test_an_update_with_too_much_data_outside_its_tensor_file_is_rejected() -> None:
+    payload = msgpack.packb({**FIELDS, "padding": bytes(update_envelope.MAX_UNPACKED_BYTES)})
+    with pytest.raises(RejectedError, match="bytes outside a safetensors file"):
+        parse_update(payload)

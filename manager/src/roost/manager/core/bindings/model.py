@@ -105,9 +105,8 @@ def input_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
     yield from _topics_of_files(task, "inputs")
     stream = task.get("stream")
     topics = stream.get("topics") if isinstance(stream, TemplateObject) else None
-    for topic in topics.items if isinstance(topics, TemplateList) else ():
-        if isinstance(topic, TemplateScalar):
-            yield topic
+    if isinstance(topics, TemplateList):
+        yield from (topic for topic in topics.items if isinstance(topic, TemplateScalar))
 
 
 def output_topics(task: TemplateObject) -> Iterator[TemplateScalar]:
