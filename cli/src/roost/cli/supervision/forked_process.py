@@ -100,7 +100,7 @@ def _run_child(
             if int(name) > max(_OUTPUT_FDS) and int(name) not in pass_fds - {output}:
                 with suppress(OSError):
                     os.close(int(name))
-        sys.stdout.reconfigure(write_through=True)  # type: ignore[union-attr]
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
         os.environ.clear()
         os.environ.update(env)
         sys.argv = [module]

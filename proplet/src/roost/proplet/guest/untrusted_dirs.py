@@ -96,6 +96,8 @@ def remove_tree(folder: Path) -> None:
     moved = 0
     while pending:
         path = pending[-1]
+        if not os.access(path, os.R_OK | os.W_OK | os.X_OK) and not Path(path).is_symlink():
+            Path(path).chmod(stat.S_IRWXU)  # A program may have removed its own permissions.
         with os.scandir(path) as entries:
             children = list(entries)
         for entry in children:
