@@ -2,7 +2,8 @@
 # Install what the jobs need, on Debian 12 as root. A failed installation fails the job.
 
 export DEBIAN_FRONTEND=noninteractive
-unset PYTHONDONTWRITEBYTECODE
+# Container images set these, but users do not.
+unset PYTHONDONTWRITEBYTECODE PYTHONUNBUFFERED
 # Debian's Python is the one that devices run, and ordinary users can read it.
 export PYTHON=${PYTHON:-/usr/bin/python3.11}
 

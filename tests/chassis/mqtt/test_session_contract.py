@@ -88,7 +88,10 @@ class SimulatedBroker:
         return session
 
 
-@pytest.fixture(params=["memory", "simulation", "mosquitto"])
+MOSQUITTO = pytest.param("mosquitto", marks=pytest.mark.extra)
+
+
+@pytest.fixture(params=["memory", "simulation", MOSQUITTO])
 def any_broker(request: pytest.FixtureRequest) -> Iterator[Broker]:
     """Return each implementation in turn."""
     if request.param != "mosquitto":
@@ -177,7 +180,7 @@ def test_retained_messages_can_be_declined(any_broker: Broker) -> None:
 
 
 # A simulated session starts only once, as its process does.
-@pytest.mark.parametrize("any_broker", ["memory", "mosquitto"], indirect=True)
+@pytest.mark.parametrize("any_broker", ["memory", MOSQUITTO], indirect=True)
 def test_what_was_missed_can_be_declined(any_broker: Broker) -> None:
     """Who reads sensors does not want yesterday's readings after a night without power."""
     reader, writer = any_broker.connect("reader"), any_broker.connect("writer")

@@ -142,10 +142,9 @@ def test_the_newest_payload_is_fetched_once(memory: MemoryBroker, tmp_path: Path
 
 
 @pytest.fixture
-def real(request: pytest.FixtureRequest) -> Iterator[Session]:
+def real(broker) -> Iterator[Session]:
     """Return a session on a real mosquitto."""
-    url = request.getfixturevalue("broker").url
-    session = Session(BrokerSettings(broker=url), "one", rng=random.Random(1), clean=True)
+    session = Session(BrokerSettings(broker=broker.url), "one", rng=random.Random(1), clean=True)
     session.start()
     assert session.wait_connected(DEADLINE_S)
     yield session
