@@ -1,10 +1,12 @@
 """Systems that the engine was not built for, such as Ubuntu 18.04 and those of 32 bits."""
 
+import os
 import platform
 
 import pytest
 from roost.proplet.__main__ import build_presence, disable_unsupported_guests
 from roost.proplet.guest import wasmtime_discovery
+from roost.proplet.guest.anonymous_file import open_anonymous_file
 from roost.proplet.settings import PropletSettings
 from roost.protocol.task.runtimes import PROGRAM, WASM
 
@@ -33,3 +35,12 @@ def test_a_proplet_says_what_it_can_run(
     ).runtimes
     assert runs in runtimes
     assert lacks not in runtimes
+
+
+def test_a_job_file_has_no_name_on_a_python_without_memfd_create(monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    with os.fdopen(open_anonymous_file(), "r+b", buffering=0) as file:
+        file.write(b"job")
+        assert os.pread(file.fileno(), 9, 0) == b"job"
+        assert os.fstat(file.fileno()).st_nlink == 0
+        assert not os.get_inheritable(file.fileno())

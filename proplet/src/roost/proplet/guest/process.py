@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from roost.proplet.guest.anonymous_file import open_anonymous_file
 from roost.proplet.guest.fork_server_client import START_LIMIT_S, ForkServerClient
 
 READ_BYTES: Final = 262_144
@@ -106,7 +107,7 @@ def run_worker(
     if sys.platform != "linux":
         raise OSError("forked workers are supported only on Linux")
     starter = starter or ForkServerClient()
-    job_fd = os.memfd_create("job", os.MFD_CLOEXEC)
+    job_fd = open_anonymous_file()
     parent_fds, child_fds = list[int](), [job_fd]
     try:
         with open(job_fd, "wb", closefd=False) as target:

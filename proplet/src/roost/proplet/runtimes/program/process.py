@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from roost.proplet.guest.anonymous_file import open_anonymous_file
 from roost.proplet.guest.cross_platform_process import CrossPlatformWorkerProcess
 from roost.proplet.guest.fork_server_client import START_LIMIT_S
 from roost.proplet.guest.process import POLL_S, READ_BYTES, WorkerLimits, WorkerResult
@@ -103,7 +104,7 @@ def _start(command: Command, bytecode: Path) -> _Subreaper:
 
         status_read, status_write = pipe()
         lifeline_read, lifeline = pipe()
-        job_fd = os.memfd_create("order", os.MFD_CLOEXEC)
+        job_fd = open_anonymous_file()
         for fd in (status_write, lifeline_read, job_fd):
             child_cleanup.callback(os.close, fd)
         for fd in (status_read, lifeline):
