@@ -262,10 +262,11 @@ export function samplesOf(table, label, answers = {}) {
   const labels = columns.find(({ name }) => name === label);
   const isEmpty = (/** @type {RawColumn} */ { name, cells }) =>
     cells.every((cell, row) => isMissingIn(name, cell, answers) || (labels !== undefined && isMissingIn(label, labels.cells[row], answers)));
+  // Months in the label are classes.
+  const answersFor = (/** @type {RawColumn} */ column) => (column === labels && column.cells.some(firstDayOfMonth) ? { ...answers, words: [label] } : answers);
   for (const column of columns) askAboutMarkers(column, answers);
   for (const column of columns) {
-    const isMonthLabel = column === labels && column.cells.some(firstDayOfMonth);
-    const parsed = isEmpty(column) ? null : parseColumn(column, decimal, isMonthLabel ? { ...answers, words: [label] } : answers);
+    const parsed = isEmpty(column) ? null : parseColumn(column, decimal, answersFor(column));
     if (parsed !== null && column.name !== label && !answers.words?.includes(column.name)) askAboutIdentifiers(parsed);
     if (parsed !== null) parsedColumns.push(parsed);
     else if (column.name === label) throw new InvalidTableError(`column ‘${label}’ cannot be the target: it is empty or has too many distinct values`);
