@@ -47,8 +47,8 @@ install_test_dependencies() {
     need_micromamba
     setup_python
     apt_install bubblewrap chromium chromium-driver curl docker-registry ejabberd gcc haproxy \
-        iproute2 libc6-dev mosquitto mosquitto-clients postgresql procps prometheus systemd \
-        webkit2gtk-driver xvfb zbar-tools
+        iproute2 libc6-dev mosquitto mosquitto-clients pgbouncer postgresql procps prometheus \
+        systemd webkit2gtk-driver xvfb zbar-tools
     target frameworks --quiet
     target servers seaweedfs kubernetes-helm
     if ! has_recent_node; then

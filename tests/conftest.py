@@ -29,8 +29,6 @@ set_tcp_nodelay true
 """
 DEADLINE_S = 60.0
 
-pytest_plugins = ["tests.support.parts", "tests.support.skips", "tests.support.timeouts"]
-
 # Each `roost up` of the tests would start a dashboard; those that look at it ask for one.
 os.environ.setdefault("ROOST_DASHBOARD_PORT", "off")
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import json
-import os
-import select
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 import wasmtime
 from roost.cli import app
@@ -84,13 +84,11 @@ def start(*args: object) -> subprocess.Popen[str]:
 
 def kill_outright(pid: int) -> None:
     """`kill -9`, and wait until it is gone: until then its port still answers."""
-    process = os.pidfd_open(pid)
-    try:
-        os.kill(pid, signal.SIGKILL)
-        ended, _, _ = select.select([process], [], [], 60)
-        assert ended, f"{pid} outlived kill -9"
-    finally:
-        os.close(process)
+    process, pause = psutil.Process(pid), threading.Event()  # conda's Python has no `pidfd_open`.
+    process.kill()
+    with suppress(psutil.NoSuchProcess):
+        while process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1:
+            pause.wait(0.005)
 
 
 @contextmanager

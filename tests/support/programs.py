@@ -14,6 +14,7 @@ _DEBIAN_PACKAGES = {
     "erl": "ejabberd",
     "haproxy": "haproxy",
     "ip": "iproute2",
+    "pgbouncer": "pgbouncer",
     "promtool": "prometheus",
 }
 
