@@ -1,9 +1,11 @@
 """The object store client for the S3 API. Only this module imports botocore."""
 
+import base64
 import hashlib
 import io
 import os
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
@@ -24,12 +26,14 @@ PART_BYTES: Final = 8 * 1024**2
 """The size of the parts of a multipart upload, and the largest object sent in one request."""
 _MAX_PARTS: Final = 10_000
 _PARTS_IN_MEMORY: Final = 4
+_PART_RETRY_DELAYS_S: Final = (0.5, 1.0, 2.0, 4.0)
 _BLOCK_BYTES: Final = 256 * 1024
 _CLOUD_CREDENTIAL_PROVIDERS: Final = ("iam-role", "container-role")
 _TEMPORARY_CODES: Final = ("RequestTimeout", "BadDigest", "IncompleteBody", "OperationAborted")
 _CREDENTIALS: Final = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
 _REGION_FIX: Final = "set the bucket's region with ?region= in ROOST_BLOB_URL"
 _FIXES: Final = {
+    "VirtualHostDomainRequired": "add addressing=virtual to the options of ROOST_BLOB_URL",
     "NoSuchBucket": "create the bucket, or correct its name in ROOST_BLOB_URL",
     "AccessDenied": f"check {_CREDENTIALS}, and allow them to list, read, write and delete objects",
     "InvalidAccessKeyId": f"check {_CREDENTIALS}",
@@ -41,11 +45,27 @@ _FIXES: Final = {
 }
 
 
+class _BusyError(ObjectStoreUnavailableError):
+    """The store is reachable, but responded with a temporary error."""
+
+
+def _checked_body(content: bytes) -> dict[str, Any]:
+    """Return the arguments that upload content with its checksum, which Object Lock requires."""
+    digest = hashlib.md5(content, usedforsecurity=False).digest()
+    return {"Body": content, "ContentMD5": base64.b64encode(digest).decode()}
+
+
 class S3Store:
     """An implementation of `roost.chassis.objects.port.ObjectStore`."""
 
     def __init__(
-        self, bucket: str, prefix: str, location: str, endpoint: str | None, region: str | None
+        self,
+        bucket: str,
+        prefix: str,
+        location: str,
+        endpoint: str | None,
+        region: str | None,
+        addressing: str | None = None,
     ) -> None:
         """Create the client. The arguments are those of `roost.chassis.objects.url.BlobUrl`."""
         self.location = location
@@ -60,7 +80,7 @@ class S3Store:
             # Many compatible stores reject the checksum trailers that are now the default.
             request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
-            s3={"addressing_style": "path" if endpoint else "auto"},
+            s3={"addressing_style": addressing or ("path" if endpoint else "auto")},
         )
         with self._translating_errors():
             session = botocore.session.get_session()
@@ -78,7 +98,7 @@ class S3Store:
         if size > PART_BYTES:
             return self._put_parts(key, source, max(PART_BYTES, -(-size // _MAX_PARTS)))
         content = source.read()
-        self._call("put_object", key, Body=content)
+        self._call("put_object", key, **_checked_body(content))
         return Checksum(len(content), hashlib.sha256(content).hexdigest())
 
     def _put_parts(self, key: str, source: BinaryIO, part_bytes: int) -> Checksum:
@@ -90,8 +110,8 @@ class S3Store:
                 return False
             digest.update(content)
             number = len(parts) + 1
-            reply = self._call(
-                "upload_part", key, UploadId=upload_id, PartNumber=number, Body=content
+            reply = self._upload_part(
+                key, UploadId=upload_id, PartNumber=number, **_checked_body(content)
             )
             parts.append({"PartNumber": number, "ETag": reply["ETag"]})
             return True
@@ -110,6 +130,14 @@ class S3Store:
                 self.abort_upload(key, upload_id)
             raise
         return Checksum(source.tell(), digest.hexdigest())
+
+    def _upload_part(self, key: str, **arguments: Any) -> Any:
+        """Upload a part, backing off while the store is busy: a failure discards all parts."""
+        for delay_s in _PART_RETRY_DELAYS_S:
+            with suppress(_BusyError):
+                return self._call("upload_part", key, **arguments)
+            time.sleep(delay_s)
+        return self._call("upload_part", key, **arguments)
 
     def get(self, key: str, target: BinaryIO) -> Checksum:
         """Write an object's content to a file, or raise `ObjectMissingError`."""
@@ -136,8 +164,14 @@ class S3Store:
 
     def unfinished_uploads(self, prefix: str) -> Iterator[tuple[str, str]]:
         """Yield the key and upload ID of each incomplete multipart upload below a prefix."""
-        for entry in self._list("list_multipart_uploads", "Uploads", prefix):
-            yield entry["Key"].removeprefix(self._prefix), entry["UploadId"]
+        try:
+            for entry in self._list("list_multipart_uploads", "Uploads", prefix):
+                yield entry["Key"].removeprefix(self._prefix), entry["UploadId"]
+        except ObjectStoreRefusedError:
+            raise ObjectStoreRefusedError(
+                f"{self._name} refused to list unfinished uploads, so they are never deleted: "
+                "allow s3:ListBucketMultipartUploads"
+            ) from None
 
     def abort_upload(self, key: str, upload_id: str) -> None:
         """Delete the parts of an incomplete multipart upload, if it exists."""
@@ -198,8 +232,10 @@ class S3Store:
         is_refusal = HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.INTERNAL_SERVER_ERROR
         is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
         if not is_refusal or is_busy or code in _TEMPORARY_CODES:
-            return self._unavailable(code)
+            return _BusyError(str(self._unavailable(code)))
         fix = _FIXES.get(code, "check ROOST_BLOB_URL, and that its endpoint is an S3 server")
+        if code == "InvalidRequest":  # Only the message tells its many causes apart.
+            fix = repr(str(response["Error"].get("Message") or fix)[:300])
         return ObjectStoreRefusedError(f"{self._name} rejected a request ({code}): {fix}")
 
     def _unavailable(self, cause: str) -> ObjectStoreUnavailableError:

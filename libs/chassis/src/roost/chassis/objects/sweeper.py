@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection
 
 from roost.chassis.logs import get_logger
-from roost.chassis.objects.port import ObjectStore
+from roost.chassis.objects.port import ObjectStore, ObjectStoreRefusedError
 
 
 class Sweeper:
@@ -42,9 +42,12 @@ class Sweeper:
             roost.chassis.objects.port.ObjectStoreError: If a request fails.
         """
         listed: list[tuple[str, str | None]] = [
-            *((key, None) for key in self._objects.keys(self._prefix)),
-            *self._objects.unfinished_uploads(self._prefix),
+            (key, None) for key in self._objects.keys(self._prefix)
         ]
+        try:
+            listed += self._objects.unfinished_uploads(self._prefix)
+        except ObjectStoreRefusedError as error:  # This listing needs a permission of its own.
+            get_logger().error("sweep.failed", why=str(error))
         in_use = self._keys_in_use()  # After the listing, so that it covers every listed upload.
         self._unused_since = {
             entry: self._unused_since.get(entry, now) for entry in listed if entry[0] not in in_use

@@ -9,7 +9,7 @@ from roost.chassis.errors import InvalidSettingError
 from roost.chassis.objects.port import ObjectStore
 
 DEFAULT_GRACE_S: Final = 300
-_OPTIONS: Final = ("endpoint", "region", "grace_s")
+_OPTIONS: Final = ("endpoint", "region", "grace_s", "addressing")
 _FORM: Final = "s3://BUCKET/PREFIX?endpoint=https://HOST:PORT&region=REGION"
 _BUCKET: Final = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _PREFIX_SEGMENT: Final = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]*")
@@ -26,6 +26,7 @@ class BlobUrl:
         endpoint: The server's URL, or None for Amazon S3.
         region: The region, or None to use the AWS configuration.
         grace_s: The seconds for which an object is retained after its file was deleted.
+        addressing: `path` or `virtual`, or None for path style only with an `endpoint`.
     """
 
     bucket: str
@@ -33,6 +34,7 @@ class BlobUrl:
     endpoint: str | None = None
     region: str | None = None
     grace_s: int = DEFAULT_GRACE_S
+    addressing: str | None = None
 
     @property
     def location(self) -> str:
@@ -53,7 +55,9 @@ class BlobUrl:
                 f"ROOST_BLOB_URL needs the package {error.name}: install Roost with the `s3` "
                 "extra, or run `pip install botocore`"
             ) from error
-        return S3Store(self.bucket, self.prefix, self.location, self.endpoint, self.region)
+        return S3Store(
+            self.bucket, self.prefix, self.location, self.endpoint, self.region, self.addressing
+        )
 
 
 def parse_blob_url(url: str) -> BlobUrl:
@@ -95,7 +99,11 @@ def _parse(url: str) -> BlobUrl:
             f"the prefix must be at most {_MAX_PREFIX_CHARS} letters, digits, dots, hyphens, "
             "underscores or single slashes"
         )
-    pairs = parse_qsl(parts.query, keep_blank_values=True)
+    return _with_options(parts.netloc, prefix, parts.query)
+
+
+def _with_options(bucket: str, prefix: str, query: str) -> BlobUrl:
+    pairs = parse_qsl(query, keep_blank_values=True)
     options = dict(pairs)
     if len(options) < len(pairs) or options.keys() - _OPTIONS or not all(options.values()):
         raise _MalformedError(f"the options are {', '.join(_OPTIONS)}, each once and with a value")
@@ -104,10 +112,12 @@ def _parse(url: str) -> BlobUrl:
         raise _MalformedError("grace_s must be a positive number of seconds")
     if not re.fullmatch(r"[A-Za-z0-9-]{1,63}", options.get("region", "default")):
         raise _MalformedError("the region must consist of letters, digits and hyphens")
+    if (addressing := options.get("addressing")) not in (None, "path", "virtual"):
+        raise _MalformedError("addressing must be path or virtual")
     endpoint = options.get("endpoint")
     if endpoint is not None:
         server = urlsplit(endpoint)
         is_plain = not (server.query or server.username or server.port == 0)
         if server.scheme not in ("http", "https") or not server.hostname or not is_plain:
             raise _MalformedError("the endpoint must be http://HOST:PORT or https://HOST:PORT")
-    return BlobUrl(parts.netloc, prefix, endpoint, options.get("region"), int(grace))
+    return BlobUrl(bucket, prefix, endpoint, options.get("region"), int(grace), addressing)
