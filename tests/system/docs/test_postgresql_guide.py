@@ -40,8 +40,8 @@ class Shell:
             "/etc/roost/db-ca.pem", str(self._server.certificate)
         ).splitlines():
             match shlex.split(os.path.expandvars(line)):
-                case ["CREATE", *_]:
-                    admin = f"postgresql://postgres:{PASSWORD}@127.0.0.1:{self._server.port}"
+                case ["CREATE" | "GRANT", *_]:
+                    admin = f"postgresql://hosted:{PASSWORD}@127.0.0.1:{self._server.port}/postgres"
                     self._server.execute(admin, line)
                 case ["export", assignment]:
                     self._monkeypatch.setenv(*assignment.split("=", 1))
@@ -79,6 +79,8 @@ def test_a_model_survives_both_moves_and_both_restores(
     """STORE-020, STORE-022."""
     shell, site = Shell(postgresql, roost, monkeypatch), tmp_path / ".roost"
     (tmp_path / "model.json").write_text('{"w": [1.0, 2.0]}')
+    admin = f"CREATE ROLE hosted LOGIN CREATEDB CREATEROLE PASSWORD '{PASSWORD}'"
+    postgresql.execute(postgresql.new_database(), admin)
     shell.run("create")
     shell.run("new site", lambda: roost("model", "push", "model.json", "--name", "guide"))
     assert _stored_versions(site, os.environ["ROOST_STORE_URL"]) == ["guide/0"]

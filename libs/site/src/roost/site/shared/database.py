@@ -10,7 +10,7 @@ from typing import Any, BinaryIO, Final
 from roost.chassis.errors import ChassisError, StoreUnavailableError
 from roost.chassis.storage.postgres import Database, parse_store_url
 from roost.chassis.storage.postgres.lease import has_leader
-from roost.chassis.storage.postgres.schema import read_schema_info
+from roost.chassis.storage.postgres.schema import allow_replication, create_tables, read_schema_info
 from roost.client.errors import RoostError, UsageError
 from roost.site.service_registry import service_names, singleton_services
 from roost.site.shared.membership import BROKER, WORKLOADS, DatabaseUnavailableError, Membership
@@ -25,7 +25,6 @@ ONLINE_WITHIN_S: Final = 10.0
 _TIMEOUT_S: Final = 30.0
 _PART_BYTES: Final = 1 << 20
 _TABLES: Final = f"""
-CREATE SCHEMA IF NOT EXISTS {{schema}};
 CREATE TABLE site (format integer NOT NULL, id text NOT NULL, version bigint NOT NULL);
 CREATE TABLE files (
     area text, path text, part integer, stamp text NOT NULL, content bytea NOT NULL,
@@ -101,8 +100,10 @@ class SiteDatabase:
     def create(self) -> None:
         """Create the tables unless they exist."""
         with self.locked(SETTINGS):
-            if not self._exists():
-                self._database.script(_TABLES.format(schema=self._schema))
+            if self._exists():
+                allow_replication(self._database, self._schema)
+            else:
+                create_tables(self._database, self._schema, _TABLES)
                 insert = "INSERT INTO site VALUES (:format, :id, 0)"
                 self._run(insert, format=_FORMAT, id=secrets.token_hex(8))
 
@@ -181,12 +182,14 @@ class SiteDatabase:
         )
 
     def machines(self) -> list[Machine]:
-        """Return the site's machines, servers first."""
+        """Return the site's machines, servers first, except those that were replaced."""
         rows = self._run(
             "SELECT m.id, role, place, m.version = site.version, "
             "extract(epoch FROM now() - seen)::float8 FROM machines m, site ORDER BY 2 DESC, 3"
         )
-        return [Machine(*row) for row in rows]
+        machines = [Machine(*row) for row in rows]
+        running = {(machine.role, machine.place) for machine in machines if machine.is_online}
+        return [m for m in machines if m.is_online or (m.role, m.place) not in running]
 
     def leaders(self) -> dict[str, str]:
         """Return the place of the server that is active for each service that has a leader."""

@@ -4,7 +4,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from importlib import import_module
 from types import ModuleType
 from typing import Any, Final
@@ -18,6 +18,7 @@ from roost.chassis.storage.postgres.url import StoreUrl, parse_store_url
 CONNECT_TIMEOUT_S: Final = 10.0
 STATEMENT_TIMEOUT_S: Final = 120.0
 """How long the server may be silent during a statement before the connection counts as broken."""
+_POOLER_PROBES: Final = 3
 _KEEPALIVE: Final = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4}
 # SQLSTATE classes and codes: connection, read-only, rollback, resources, lock, operator, system.
 _TEMPORARY: Final = ("08", "25006", "40", "53", "55P03", "57", "58")
@@ -64,7 +65,7 @@ def connect(url: str | StoreUrl, timeout_s: float = STATEMENT_TIMEOUT_S) -> Any:
     driver = _load_driver()
     try:
         connection = pg8000_options.connect(
-            driver, url.settings, lambda _warning: None, CONNECT_TIMEOUT_S
+            driver, url.settings, lambda _warning: None, url.connect_timeout_s or CONNECT_TIMEOUT_S
         )
         sock = connection._usock  # noqa: SLF001 - pg8000 has no options for these
         sock.settimeout(timeout_s)
@@ -74,6 +75,10 @@ def connect(url: str | StoreUrl, timeout_s: float = STATEMENT_TIMEOUT_S) -> Any:
     except (driver.Error, OSError, UnicodeError) as error:
         raise _translate(url, error) from None
     return connection
+
+
+def _backend_pid(connection: Any) -> int:
+    return int(connection.run("SELECT pg_backend_pid()")[0][0])
 
 
 def _sqlstate(error: Exception) -> str | None:
@@ -115,10 +120,30 @@ class Database:
         self._lock = threading.RLock()
         self._prepared: dict[str, Any] = {}
         try:
+            self._require_own_session(timeout_s)
             self.script(_SESSION)
         except StoreError:
             self.close()
             raise
+
+    def _require_own_session(self, timeout_s: float) -> None:
+        """Refuse a pooler that shares sessions, and with them leases and default schemas."""
+        with self._using():
+            own = {_backend_pid(self._connection)}
+            # A pooler makes up the process ID that it announces at login.
+            announced = getattr(self._connection, "_backend_key_data", None) or b""
+            if own == {int.from_bytes(announced[:4])}:
+                return
+            others = set()
+            with closing(connect(self.url, timeout_s)) as other:
+                for _ in range(_POOLER_PROBES):
+                    others |= {_backend_pid(other), _backend_pid(other)}
+                    own.add(_backend_pid(self._connection))
+        if len(own) > 1 or len(others) > 1 or own == others:
+            raise StoreError(
+                f"PostgreSQL at {self.url.server} is behind a pooler in transaction or statement "
+                "mode, where two servers could hold one lease; use the database's direct URL"
+            )
 
     def run(self, sql: str, **values: object) -> list[list[Any]]:
         """Run a statement with `:name` parameters and return its rows. It is prepared once."""

@@ -3,15 +3,18 @@
 import ssl
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from types import ModuleType
 from typing import Any, Final
+
+from roost.chassis.storage.postgres.channel_binding import connect_with_channel_binding
 
 INSTALL_PSYCOPG: Final = 'pip install "psycopg[binary]"'
 
 SSL_MODES: Final = ("disable", "allow", "prefer", "require", "verify-ca", "verify-full")
 SUPPORTED: Final = frozenset(
     {"host", "port", "dbname", "user", "password", "application_name", "sslmode", "sslrootcert",
-     "sslcert", "sslkey"}
+     "sslcert", "sslkey", "channel_binding"}
 )  # fmt: skip
 
 
@@ -38,10 +41,14 @@ def connect(
     if ignored := sorted(settings.keys() - SUPPORTED):
         warn(f"pg8000 ignores {', '.join(ignored)}; for full libpq support: {INSTALL_PSYCOPG}")
     unix_socket = f"{host}/.s.PGSQL.{port}" if host.startswith("/") else None
+    is_bound = settings.get("channel_binding") == "require"
+    open_connection = (
+        partial(connect_with_channel_binding, driver) if is_bound else driver.Connection
+    )
 
     def attempt(tls: ssl.SSLContext | bool | None) -> Any:
         try:
-            return driver.Connection(
+            return open_connection(
                 user=settings["user"],
                 password=settings.get("password", ""),  # None would crash its authentication.
                 host=host,
@@ -63,7 +70,7 @@ def connect(
         return attempt(_tls_context(mode, settings))
     # With None, pg8000 uses TLS without verification if the server offers it.
     preferred = _tls_context(mode, settings) if "sslcert" in settings else None
-    if mode == "allow":
+    if mode == "allow" and not is_bound:
         with suppress(driver.DatabaseError):
             return attempt(tls=False)
     return attempt(preferred)

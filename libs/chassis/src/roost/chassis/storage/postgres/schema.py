@@ -36,6 +36,12 @@ UPDATE meta SET tables_version = 2;
 DROP INDEX entities_key, timers_key, retained_key;
 {_KEY_INDEXES}
 """  # noqa: S608 - constants
+_WITHOUT_IDENTITY: Final = """
+SELECT oid::regclass::text FROM pg_class
+WHERE relnamespace = to_regnamespace(:name) AND relkind = 'r' AND relreplident = 'd'
+    AND pg_has_role(relowner, 'USAGE')
+    AND oid NOT IN (SELECT indrelid FROM pg_index WHERE indisprimary)
+"""
 _UNCOMPRESSED: Final = {
     "entities": ("body",),
     "outbox": ("body", "payload"),
@@ -131,9 +137,22 @@ def use_schema(database: Database, schema: str) -> None:
     """Make a schema the connection's default, and create or upgrade it and its tables."""
     database.script(f"SET search_path = {schema}")
     if _exists(database, schema):
+        allow_replication(database, schema)
         if database.script("SELECT 1 FROM meta WHERE tables_version = 1"):
             database.script(_UPGRADE_FROM_1)
         return
+    create_tables(database, schema, _TABLES)
+
+
+def create_tables(database: Database, schema: str, statements: str) -> None:
+    """Create tables in the connection's default schema, and that schema if it is missing."""
     # `IF NOT EXISTS` needs the privilege to create a schema even if an administrator has made it.
     ((is_missing,),) = database.run("SELECT to_regnamespace(:name) IS NULL", name=schema)
-    database.script(f"CREATE SCHEMA {schema}; {_TABLES}" if is_missing else _TABLES)
+    database.script(f"CREATE SCHEMA {schema}; {statements}" if is_missing else statements)
+    allow_replication(database, schema)
+
+
+def allow_replication(database: Database, schema: str) -> None:
+    """Give a replica identity to each table that lacks one, as logical replication requires."""
+    for (table,) in database.run(_WITHOUT_IDENTITY, name=schema):
+        database.script(f"ALTER TABLE {table} REPLICA IDENTITY FULL")

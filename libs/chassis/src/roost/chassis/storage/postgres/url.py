@@ -22,6 +22,12 @@ _URL: Final = re.compile(
     r"(?:/(?P<dbname>[^@?]*))?(?:\?(?P<query>(?:\w+=[^&]*(?:&|$))*))?"
 )
 _PREFIX: Final = re.compile(r"(?!pg_|pg$)[a-z][a-z0-9_]{0,49}")  # Names are limited to 63 bytes.
+_PARAMETERS: Final = SUPPORTED | {"connect_timeout", "target_session_attrs"}
+_CHOICES: Final = {
+    "sslmode": SSL_MODES,
+    "channel_binding": ("disable", "prefer", "require"),
+    "target_session_attrs": ("any", "read-write", "primary"),  # A lease refuses replicas anyway.
+}
 _MAX_PORT: Final = 65_535
 _HOST: Final = re.compile(r"(?:\[(?P<ipv6>[^]]+)\]|(?P<name>[^:]*))(?::(?P<port>[0-9]*))?")
 
@@ -62,10 +68,12 @@ class StoreUrl:
     Attributes:
         settings: The connection parameters, by their libpq keywords. They include the password.
         prefix: The start of the name of each service's schema.
+        connect_timeout_s: The time limit for connecting, or None for the default.
     """
 
     settings: Mapping[str, str] = field(repr=False)
     prefix: str
+    connect_timeout_s: int | None = None
 
     @property
     def server(self) -> str:
@@ -87,19 +95,27 @@ def parse_store_url(url: str) -> StoreUrl:
     prefix = parameters.pop("schema", DEFAULT_PREFIX)
     settings = {"user": "postgres", "host": "localhost", **with_environment(parameters)}
     settings |= trust_settings(settings)
-    port, mode = settings.get("port", "5432"), settings.get("sslmode", "prefer")
-    if unknown := sorted(parameters.keys() - SUPPORTED):
-        known = ", ".join(sorted({*SUPPORTED, "schema"}))
+    port, timeout = settings.get("port", "5432"), parameters.get("connect_timeout", "0")
+    invalid = [key for key in _CHOICES if key in settings and settings[key] not in _CHOICES[key]]
+    if unknown := sorted(parameters.keys() - _PARAMETERS):
+        known = ", ".join(sorted({*_PARAMETERS, "schema"}))
         problem = f"the parameter {unknown[0]!r} is not supported; use {known}"
     elif _PREFIX.fullmatch(prefix) is None:
         problem = (
             "schema must be at most 50 lowercase letters, digits and underscores, starting with "
             f"a letter and not with pg_, got {prefix!r}"
         )
-    elif mode not in SSL_MODES:
-        problem = f"sslmode must be one of {', '.join(SSL_MODES)}, got {mode!r}"
+    elif invalid:
+        key = invalid[0]
+        problem = f"{key} must be one of {', '.join(_CHOICES[key])}, got {settings[key]!r}"
+    elif not re.fullmatch(r"[0-9]{1,6}", timeout):
+        problem = f"connect_timeout must be a number of seconds, got {timeout!r}"
     elif "," in settings["host"] or not port.isdecimal() or not 0 < int(port) <= _MAX_PORT:
         problem = "it must name one host and a port up to 65535; use the primary's address"
     else:
-        return StoreUrl({key: settings[key] for key in settings.keys() & SUPPORTED}, prefix)
+        return StoreUrl(
+            {key: settings[key] for key in settings.keys() & SUPPORTED},
+            prefix,
+            int(timeout) or None,
+        )
     raise InvalidSettingError(f"invalid PostgreSQL URL: {problem}")
