@@ -40,3 +40,14 @@ def test_owner_commands_import_no_server_dependency() -> None:
     argv = [sys.executable, "-c", SCRIPT, missing, *OWNER_COMMANDS, "model"]
     result = subprocess.run(argv, capture_output=True, text=True, check=True)
     assert result.stdout.splitlines()[-1] == "failed: model", result.stderr
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("word", "hint"), [("stauts", "No such command"), ("join", "proplet join")]
+)
+def test_an_unknown_command_is_reported_without_the_server_dependencies(word, hint) -> None:
+    missing = " ".join(dependencies(".") - dependencies("deploy/board"))
+    argv = [sys.executable, "-c", SCRIPT, missing, word]
+    result = subprocess.run(argv, capture_output=True, text=True, check=True)
+    assert hint in result.stderr

@@ -1,6 +1,7 @@
 """Suggestions for command names that users know from other tools."""
 
 import re
+from contextlib import suppress
 
 import click
 
@@ -48,7 +49,10 @@ def suggest_command(error: click.ClickException) -> str | None:
     elif word in _TOP_LEVEL_HINTS:
         suggestions = [_TOP_LEVEL_HINTS[word]]
     else:
-        groups = {name: current.get_command(context, name) for name in _GROUPS}
+        groups = {}
+        for name in _GROUPS:
+            with suppress(ModuleNotFoundError):  # `roost-board` lacks the server's dependencies.
+                groups[name] = current.get_command(context, name)
         suggestions = [
             f"`roost {group} {name}`"
             for group, command in groups.items()
