@@ -48,6 +48,12 @@ _COMMAND_FILE = "work.toml"
     show_default="the name of the script in COMMAND",
     help="Name that tasks use to request COMMAND, as program:NAME.",
 )
+@click.option(
+    "--env",
+    multiple=True,
+    metavar="K=V",
+    help="Set an environment variable for COMMAND. Can be repeated.",
+)
 @allowed_programs.no_sandbox_option
 @click.option("--on-battery", is_flag=True, help="Also accept tasks while on battery.")
 @click.option(
@@ -65,7 +71,7 @@ _COMMAND_FILE = "work.toml"
     help="Folder for this computer's settings, state and data.",
 )
 @with_local_options
-def work(
+def work(  # noqa: PLR0913 - one for each option
     call: CommandContext,
     words: tuple[str, ...],
     node: str | None,
@@ -74,6 +80,7 @@ def work(
     settings: tuple[str, ...],
     directory: Path | None,
     *,
+    env: tuple[str, ...],
     no_sandbox: bool,
     on_battery: bool,
 ) -> int:
@@ -90,14 +97,16 @@ def work(
     command = words[1:] if is_invited else words
     device = DeviceFolder((directory or call.state.device_dir).absolute())
     overrides = _parse_overrides(parse_key_values("--set", settings))
-    if program is not None and not command:
-        raise UsageError("--program needs a command; put it after --")
+    if (program is not None or env) and not command:
+        raise UsageError(f"{'--env' if env else '--program'} needs a command; put it after --")
     name = require_id("program", program or _program_name(command)) if command else None
     entry = None
     if command:
         _require_command(command)
         allowed_programs.require_consent_if_unsandboxed(call.out, is_given=no_sandbox)
-        entry = allowed_programs.build_program_entry(command, Path.cwd(), devices=[GPU])
+        entry = allowed_programs.build_program_entry(
+            command, Path.cwd(), devices=[GPU], env=parse_key_values("--env", env)
+        )
     _require_not_running(device)
     if is_invited:
         if node is not None or broker is not None:

@@ -27,6 +27,7 @@ from roost.proplet.runtimes.interface import RunnableImage, RunRequest
 from roost.proplet.runtimes.program.allowlist import ProgramFiles
 from roost.proplet.runtimes.program.config import GPU, ProgramEntry
 from roost.proplet.runtimes.program.exit_classification import OutcomeClassifier
+from roost.proplet.runtimes.program.gpu import find_driver_problem, gpu_environment
 from roost.proplet.runtimes.program.limits import OutputLimit, memory_limit_mb
 from roost.proplet.runtimes.program.overlay_filesystem import (
     files_fingerprint,
@@ -301,6 +302,7 @@ class Program:
             **({} if threads is None else {"OMP_NUM_THREADS": str(threads)}),
             **({} if self.programs.shard is None else {"ROOST_SHARD": self.programs.shard}),
             **(environ_without_roost() if entry.unconfined else {}),
+            **gpu_environment(entry),
             **entry.env,
             **({POLICY_VARIABLE: run.env[POLICY_VARIABLE]} if POLICY_VARIABLE in run.env else {}),
             **{f"ROOST_{name.upper()}": path for name, path in task.by_name.items()},
@@ -310,6 +312,8 @@ class Program:
             argv = list(entry.command)
             cwd, user = entry.folder, place.user
         else:
+            if problem := find_driver_problem(entry):
+                get_logger().warning("gpu.unavailable", program=self.name, why=problem)
             view = SandboxDirectories(
                 self.programs.hidden, place.root, (place.out, place.home), place.temporary, binds
             )
