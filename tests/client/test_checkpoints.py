@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 from roost.client.checkpoints import attachments
-from roost.client.checkpoints.adapter_names import to_file_name, to_module_name
+from roost.client.checkpoints.adapter_names import plan_adapter_file, to_file_name, to_module_name
 from roost.client.checkpoints.attachments import read_attachments
 from roost.client.checkpoints.model_file import map_model, write_model
 from roost.client.checkpoints.reading import Checkpoint, read_checkpoint
@@ -118,6 +118,7 @@ def test_integer_buffers_are_restored_and_masks_dropped(tmp_path: Path) -> None:
 )
 def test_adapter_has_module_names_inside_roost(tmp_path: Path, stored: str, in_module: str) -> None:
     """MODEL-084: devices train the names of the module, and PEFT loads those of the file."""
+    stored, in_module = f"base_model.model.{stored}", f"base_model.model.{in_module}"
     assert (to_module_name(stored, ["score"]), to_file_name(in_module)) == (in_module, stored)
     save_file({stored: np.ones(2, np.float32)}, tmp_path / "adapter_model.safetensors")
     config = {"peft_type": "LORA", "modules_to_save": ["score"]}
@@ -370,3 +371,30 @@ def test_an_inaccessible_entry_does_not_prevent_a_push(folder: Path) -> None:
     (folder / "loop").symlink_to("loop")
     (folder / "dangling").symlink_to("missing")
     read(folder)
+
+
+@pytest.mark.parametrize("name", ["adapter_config.json", INDEX])
+def test_a_file_that_would_shadow_a_pulled_model_is_renamed(
+    folder: Path, tmp_path: Path, name: str
+) -> None:
+    """MODEL-090: no earlier backup is replaced either."""
+    file, warnings = tmp_path / "file", list[str]()
+    file.write_bytes(encode_model(read(folder).model))
+    for content in ("first", "second"):
+        (tmp_path / name).write_text(content)
+        write_directory(file, {}, tmp_path, warnings.append)
+    backups = {path.name: path.read_text() for path in tmp_path.glob(f"{name}*")}
+    assert backups == {f"{name}.bak": "first", f"{name}.2.bak": "second"}
+    assert f"to {name}.2.bak" in warnings[1]
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        ("model.q.lora_A.default.weight", "base_model.model.model.q.lora_A.weight"),
+        ("prompt_encoder.default.embedding.weight", "prompt_embeddings"),
+    ],
+)
+def test_an_adapter_without_recorded_names_gets_those_of_peft(stored: str, expected: str) -> None:
+    """MODEL-090: earlier releases stored such models."""
+    assert plan_adapter_file([stored], {}) == {expected: stored}

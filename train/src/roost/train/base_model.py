@@ -1,6 +1,6 @@
 """A stored model as the script sees it: views of the file's tensors under the script's names."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass, field
 
 from roost.train.model import Model
@@ -27,6 +27,11 @@ class BaseModel:
         matches = model.match_names(stored)
         names = {own: name for name in stored if (own := matches.get(name, name)) is not None}
         return cls({own: stored[name] for own, name in names.items()}, stored, names)
+
+    def without(self, unused: Container[str]) -> "BaseModel":
+        """Return the model with some of the script's tensors passed through unchanged."""
+        names = {own: name for own, name in self.stored_names.items() if own not in unused}
+        return BaseModel({own: self.tensors[own] for own in names}, self.stored, names)
 
     def to_stored(self, tensors: Views) -> dict[str, Tensor]:
         """Return the script's tensors under the file's names, plus the file's unused tensors."""

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from roost.train.errors import ModelMismatchError
+from roost.train.peft_adapters import adapter_name
 
 ADAPTER_CONFIG = "roost.file.adapter_config.json"
 """The metadata key that marks a model as a peft adapter."""
@@ -131,7 +132,7 @@ def config_metadata(module: Any, *, is_complete: bool) -> dict[str, str]:
     files: dict[str, str] = {}
     with suppress(Exception):  # these files are optional, and a custom config may raise anything
         if hasattr(module, "peft_config"):
-            adapter = module.peft_config["default"].to_dict()
+            adapter = module.peft_config[adapter_name(module)].to_dict()
             files[ADAPTER_CONFIG] = json.dumps(adapter, indent=2, sort_keys=True, default=sorted)
         elif is_complete:
             module = getattr(module, "_orig_mod", module)  # as wrapped by torch.compile

@@ -1,6 +1,7 @@
 """Support for PyTorch modules: all of ``state_dict()``, optionally without frozen parameters."""
 
 import hashlib
+import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -8,6 +9,7 @@ from typing import Any
 from roost.train.errors import InvalidModelError
 from roost.train.hugging_face import config_metadata, match_checkpoint_names
 from roost.train.model import StreamingModel
+from roost.train.peft_adapters import file_names_metadata, match_adapter_names
 from roost.train.tensors import Tensor, Views
 from roost.train.torch_tensors import TorchTensor, to_torch
 from roost.train.unchanged_parameters import OTHER_MODEL_HINT, UnchangedDiagnosis
@@ -15,6 +17,9 @@ from roost.train.unchanged_parameters import OTHER_MODEL_HINT, UnchangedDiagnosi
 _COMPILED = "_orig_mod."
 _ROUNDING = 1e-5
 _COPY, _TRAINED = ".original_module.", ".modules_to_save."
+_QUANTIZED = ("Params4bit", "Int8Params")
+_QUANTIZED_ENTRY = re.compile(r"\b(weight(\..+|_format)?|SCB)$")
+_SHARDED = ("DTensor", "ShardedTensor")
 _PARALLEL = ("DataParallel", "DistributedDataParallel")
 
 
@@ -32,7 +37,7 @@ class TorchModel(StreamingModel):
         self._torch = torch
         self._keep_frozen = keep_frozen
         # Unwrap it: the inner module has the same parameters, under names that other devices share.
-        self._module = module.module if type(module).__name__ in _PARALLEL else module
+        self._module = _without_parallel_wrappers(module)
 
     @property
     def module(self) -> Any:
@@ -58,17 +63,30 @@ class TorchModel(StreamingModel):
             else:  # the module computes this entry, so only its own code can load it
                 state[names[name]] = to_torch(tensor.to_array())
         # This runs the module's hooks. PyTorch skips the copy of a tensor onto itself.
-        module.load_state_dict(state)
+        quantized = self._quantized_entries(state)
+        for name in quantized:
+            del state[name]
+        module.load_state_dict(state, strict=not quantized)
 
     def match_names(self, stored: Collection[str]) -> dict[str, str | None]:
         """Match the names of a Hugging Face checkpoint, as ``from_pretrained`` does."""
         own = set(map(_strip_compile_prefix, self._module.state_dict()))
-        return match_checkpoint_names(self._module, own, stored)
+        matches = match_checkpoint_names(self._module, own, stored)
+        # Earlier releases exchanged the scales of 8-bit weights, which never change.
+        matches |= {name: None for name in self._quantized_entries(stored) if name.endswith(".SCB")}
+        if hasattr(self._module, "peft_config"):
+            matches |= match_adapter_names(self._module, self._all_tensors(), stored)
+        return matches
 
     def metadata(self, *, is_complete: bool) -> dict[str, str]:
         """Return the configuration files of a Hugging Face module."""
         has_local = any(map(self._is_device_local, self._module.parameters()))
-        return config_metadata(self._module, is_complete=is_complete and not has_local)
+        metadata = config_metadata(self._module, is_complete=is_complete and not has_local)
+        if hasattr(self._module, "peft_config"):
+            floats = (name for name, value in self._state() if value.is_floating_point())
+            sent = set(map(_strip_compile_prefix, floats if is_complete else ()))
+            metadata |= file_names_metadata(self._module, self._all_tensors(), sent)
+        return metadata
 
     @contextmanager
     def evaluation_context(self) -> Iterator[None]:
@@ -157,12 +175,30 @@ class TorchModel(StreamingModel):
     def _is_device_local(self, parameter: Any) -> bool:
         return self._keep_frozen and not parameter.requires_grad
 
+    def _all_tensors(self) -> dict[str, Any]:
+        return {
+            _strip_compile_prefix(name): value
+            for name, value in self._module.state_dict().items()
+            if isinstance(value, self._torch.Tensor)
+        }
+
+    def _quantized_entries(self, names: Collection[str]) -> set[str]:
+        """Return the names that belong to bitsandbytes weights: values, scales and formats."""
+        layers = {
+            name.removesuffix("weight")
+            for name, value in self._module.named_parameters(remove_duplicate=False)
+            if type(value).__name__ in _QUANTIZED and not value.requires_grad
+        }
+        return {name for name in names if layers and _QUANTIZED_ENTRY.sub("", name) in layers}
+
     def _state(self) -> Iterator[tuple[str, Any]]:
         """Yield the tensors to exchange from ``state_dict()``, skipping other values."""
         # A parameter that is used in two places has two names.
         parameters = self._module.named_parameters(remove_duplicate=False)
         local = {name for name, value in parameters if self._is_device_local(value)}
-        for name, value in self._module.state_dict().items():
+        state = self._module.state_dict()
+        local |= self._quantized_entries(state)
+        for name, value in state.items():
             if isinstance(value, self._torch.Tensor) and name not in local:
                 yield name, value
 
@@ -173,12 +209,24 @@ class TorchModel(StreamingModel):
                 f"tensor {_strip_compile_prefix(name)!r} belongs to an uninitialized lazy layer; "
                 "run a forward pass before the round, as in `model(x)`"
             )
+        if type(value).__name__ in _SHARDED:
+            raise InvalidModelError(
+                f"tensor {_strip_compile_prefix(name)!r} is sharded across processes (FSDP or "
+                "tensor parallelism), which is not supported; pass an unsharded model to the round"
+            )
         if value.is_complex():
             raise InvalidModelError(
                 f"cannot average the complex tensor {_strip_compile_prefix(name)!r}; store its "
                 "real and imaginary parts in two tensors"
             )
         return TorchTensor(value)
+
+
+def _without_parallel_wrappers(module: Any) -> Any:
+    """Return the module inside data-parallel wrappers, which may themselves be compiled."""
+    inner = getattr(module, "_orig_mod", module)
+    is_wrapper = type(inner).__name__ in _PARALLEL
+    return _without_parallel_wrappers(inner.module) if is_wrapper else module
 
 
 def _address(value: Any) -> int:

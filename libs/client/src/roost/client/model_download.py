@@ -193,5 +193,5 @@ def save_model(
                 f"the model has no {CONFIG}; if it includes all weights, copy the original one "
                 f"into {path} for `from_pretrained`"
             )
-    write_directory(file, files, path)
+    write_directory(file, files, path, warn)
     return True

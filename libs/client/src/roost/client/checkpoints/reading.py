@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.client.checkpoints import attachments
-from roost.client.checkpoints.adapter_names import to_module_name
+from roost.client.checkpoints.adapter_names import FILE_NAMES, to_file_name, to_module_name
 from roost.client.checkpoints.attachments import ADAPTER_CONFIG, BUFFERS, CONFIG
 from roost.client.checkpoints.model_file import map_file
 from roost.client.errors import UsageError
@@ -132,9 +132,16 @@ def _read_directory(folder: Path, warn: Callable[[str], None]) -> Checkpoint:
         )
     tensors, metadata = _read_shards(shards)
     weights, buffers = _split_tensors(folder, tensors, warn)
+    if is_adapter and buffers:
+        raise UsageError(
+            f"cannot push the adapter in {folder}: devices would not receive its integer tensor "
+            f"{min(buffers)!r}. Load the adapter in the script, which then creates version 0"
+        )
     if is_adapter and config.get("peft_type") == "LORA":
         saved = [str(module) for module in config.get("modules_to_save") or ()]
         weights = {to_module_name(name, saved): array for name, array in weights.items()}
+    elif is_adapter and (verbatim := {n: n for n in weights if to_file_name(n) != n}):
+        metadata[FILE_NAMES] = json.dumps(verbatim)
     check_tensors(weights)
     _check_attachment_size(folder, sum(map(len, files.values())), buffers)
     if buffers:

@@ -1,16 +1,17 @@
 """Writing a downloaded model as a Hugging Face directory that `from_pretrained` loads."""
 
+import itertools
 import json
 import shutil
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from roost.chassis.files import open_atomic, sync, write_atomic
-from roost.client.checkpoints.adapter_names import to_file_name
+from roost.client.checkpoints.adapter_names import FILE_NAMES, PROMPT, plan_adapter_file
 from roost.client.checkpoints.attachments import ADAPTER_CONFIG, BUFFERS
 from roost.client.checkpoints.model_file import map_file, map_model, write_model
 from roost.client.checkpoints.reading import ADAPTER_WEIGHTS, INDEX, WEIGHTS
@@ -81,24 +82,30 @@ def _stored_names(folder: Path) -> set[str]:
     return set()
 
 
-def write_directory(weights: Path, files: Mapping[str, bytes], folder: Path) -> None:
+def write_directory(
+    weights: Path,
+    files: Mapping[str, bytes],
+    folder: Path,
+    warn: Callable[[str], None] = lambda _message: None,
+) -> None:
     """Write a checkpoint directory. Files of the same names are replaced, and others stay.
 
     Args:
         weights: The model's safetensors file, which is hard-linked if possible.
         files: The model's attachments by name.
         folder: The directory, which is created if necessary.
+        warn: Receives a message for each renamed file, and for an incomplete adapter.
 
     Raises:
         OSError: If the directory cannot be written.
-        RoostError: If the attached buffers are damaged.
+        RoostError: If the attached buffers are damaged, or only PEFT can write the adapter.
     """
     model = stored = map_model(weights)
     contents = dict(files)
     buffers, name = contents.pop(BUFFERS, None), WEIGHTS
     if ADAPTER_CONFIG in contents:
         name = ADAPTER_WEIGHTS
-        model = replace(model, tensors={to_file_name(n): a for n, a in model.tensors.items()})
+        model = _as_adapter(model, weights, folder, warn)
     elif buffers is not None:  # A separate shard saves copying the weights.
         name = _WEIGHTS_SHARD
         shards = dict.fromkeys(_tensor_names(buffers), _BUFFERS_SHARD)
@@ -118,8 +125,40 @@ def write_directory(weights: Path, files: Mapping[str, bytes], folder: Path) -> 
         write_atomic(folder / file_name, content)
     # Files from an earlier checkpoint must not take precedence over this one.
     stale = {WEIGHTS, INDEX, ADAPTER_CONFIG} if name != ADAPTER_WEIGHTS else set()
-    for file_name in stale - {name, *contents}:
-        (folder / file_name).unlink(missing_ok=True)
+    for file_name in sorted(stale - {name, *contents}):
+        if (file := folder / file_name).exists():
+            backup = file.rename(_unused_path(file, ".bak"))
+            warn(f"renamed {file} to {backup.name}, so that `from_pretrained` loads the new model")
+
+
+def _unused_path(stem: Path, suffix: str) -> Path:
+    numbers = itertools.chain([""], (f".{number}" for number in itertools.count(2)))
+    paths = (stem.with_name(f"{stem.name}{number}{suffix}") for number in numbers)
+    return next(path for path in paths if not path.exists())
+
+
+def _as_adapter(model: Model, weights: Path, folder: Path, warn: Callable[[str], None]) -> Model:
+    """Return a model under the names that PEFT loads."""
+    sources = plan_adapter_file(model.tensors, model.metadata)
+    missing = [name for name, source in sources.items() if source is None]
+    fix = "load it into the script's model with `fl.load`, and call `save_pretrained`"
+    if PROMPT in missing:
+        folder.mkdir(parents=True, exist_ok=True)
+        link_or_copy(weights, copy := _unused_path(folder / "prompt_encoder", ".safetensors"))
+        raise RoostError(
+            "cannot write this adapter: only PEFT can compute its prompt. The trained encoder is "
+            f"in {copy}; {fix}"
+        )
+    if missing:
+        warn(
+            f"the adapter lacks tensors that stayed on the devices, such as {missing[0]!r}. For a "
+            f"complete one, save the model with `-o FILE.safetensors`, {fix}"
+        )
+    return Model(
+        model.form,
+        {name: model.tensors[source] for name, source in sources.items() if source},
+        {key: value for key, value in model.metadata.items() if key != FILE_NAMES},
+    )
 
 
 def _tensor_names(content: bytes) -> list[str]:
