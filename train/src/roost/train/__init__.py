@@ -49,7 +49,9 @@ __all__ = [
     "log",
     "private",
     "round",
+    "round_number",
     "rounds",
+    "seed",
     "settings",
     "shard",
     "split_by_person",
@@ -86,4 +88,6 @@ settings = _trainer.settings
 shard = _trainer.shard
 data_folder = _trainer.data_folder
 has_test_set = _trainer.has_test_set
+round_number = _trainer.round_number
+seed = _trainer.seed
 version = _trainer.version

@@ -23,7 +23,7 @@ from roost.train.output_suppression import OUTPUT_SUPPRESSOR
 from roost.train.preload import ImportRecorder, is_fork_unsafe, preload_imports
 from roost.train.progress_output import ProgressStdout, TrackedStderr
 from roost.train.project_imports import ScriptProject
-from roost.train.script_analysis import INTEGRATION_HINT, may_join_round
+from roost.train.script_analysis import INTEGRATION_HINT, calls_shard, may_join_round
 from roost.train.seeds import seed_all, seed_of
 from roost.train.task_setup import begin_task
 from roost.train.tasks import NextTaskSocket, TaskSource
@@ -51,7 +51,7 @@ def main() -> None:
     tasks = TaskSource(os.environ)
     is_simulated = os.environ.pop(_FORK_SERVER_VARIABLE, None) is not None
     if is_simulated or not tasks.stays_loaded or (tasks.has_tasks and tasks.first().is_cost_query):
-        _run_as_main(script, source)
+        _run_as_main(script, source, shards=calls_shard(script, source, project))
         return
     ahead = _preload(script, source, project)
     # Keep this open while the script runs, since the script may request further tasks itself.
@@ -59,7 +59,7 @@ def main() -> None:
     imports = _fork_for_each_task(control, project, ahead=ahead)
     source = _read(script)  # it may have been edited since the last task
     _check_joins(script, source, project)
-    _run_as_main(script, source)
+    _run_as_main(script, source, shards=calls_shard(script, source, project))
     _exit_fast(imports)
 
 
@@ -81,6 +81,7 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
         gc.disable()  # Modules live forever, and scanning them takes a fifth of the import time.
         is_preloaded = _preload(script, source, project)
         may_join = may_join_round(script, source, project)
+        shards = calls_shard(script, source, project)
         if is_preloaded:  # Each fork seeds again, but PyTorch's first seeding reads source files.
             seed_all(0)
         gc.freeze()
@@ -89,7 +90,7 @@ def _serve_simulation(script: Path, source: bytes, project: ScriptProject) -> No
         imports = ForkServer(descriptor, project, is_preloaded=is_preloaded).serve()
         if not may_join:
             _check_joins(script, source, project)
-        _run_as_main(script, source)
+        _run_as_main(script, source, shards=shards)
         _exit_fast(imports)
     sys.exit(f"Windows has no fork server: unset {_FORK_SERVER_VARIABLE}")
 
@@ -156,8 +157,12 @@ def _exit_like_child(code: int) -> None:
     os._exit(code)
 
 
-def _run_as_main(script: Path, source: bytes) -> None:
-    """Run the script as ``__main__``, with tracebacks that start in the script."""
+def _run_as_main(script: Path, source: bytes, *, shards: bool) -> None:
+    """Run the script as ``__main__``, with tracebacks that start in the script.
+
+    If it ``shards`` its data, all simulated devices start with the seed of the first, so that they
+    partition the same split. Other scripts may generate their data from the device's own seed.
+    """
     module = ModuleType("__main__")
     module.__file__ = str(script)
     sys.modules["__main__"] = module
@@ -172,7 +177,9 @@ def _run_as_main(script: Path, source: bytes) -> None:
         # Seed first, so that a random holdout split is the same in every round.
         task = tasks.first()
         begin_task(task)
-        seed_all(seed_of(str(task.settings.get("seed")), task.env.get("PROPLET_ID", "")))
+        is_common = shards and os.environ.get("ROOST_SHARD")
+        device = "proplet-1" if is_common else task.env.get("PROPLET_ID", "")
+        seed_all(seed_of(str(task.settings.get("seed")), device))
     try:
         exec(compile(source, str(script), "exec"), module.__dict__)  # noqa: S102 - it is the job
     except SystemExit as exit_request:

@@ -1,19 +1,24 @@
 """Device-local tensors, such as running means, that persist from one round to the next."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
 from fnmatch import fnmatchcase
 from pathlib import Path
 
 import numpy as np
+from roost.train.ancestry import Ancestry
 from roost.train.dtypes import BF16, widen
-from roost.train.errors import NonFiniteError
+from roost.train.errors import NonFiniteError, UsageError
 from roost.train.model_files import open_model, read_metadata, write_model
+from roost.train.progress_output import warn
 from roost.train.tasks import experiment_of
 from roost.train.tensors import AnyTensors, Array, Tensor, Views, as_tensor, as_views, to_arrays
 
 _DEFAULT = "~/.local/state/roost/kept"
 _EXPERIMENT = "experiment"
+_CONTINUES = "continues"
+_MAX_OTHER_LINEAGES = 2
 
 
 def local_tensors_folder(environ: Mapping[str, str]) -> Path:
@@ -24,12 +29,17 @@ def local_tensors_folder(environ: Mapping[str, str]) -> Path:
 class LocalTensors:
     """The tensors of one model that stay on one device.
 
+    A device learns only from a later base model whether its update counted. It therefore retains
+    the state from before its last update too, in a folder beside the file.
+
     Args:
         patterns: Shell-style patterns of their names.
         file: Where they are stored between runs of the script.
         round_id: The id of this round.
         is_first_version: Whether the round's model is version 0. Tensors from another experiment
             are then ignored, because they belong to a deleted model or an abandoned run.
+        ancestry: The training history of the round's model; None uses the last state written.
+        device: The id of this device.
     """
 
     def __init__(
@@ -39,7 +49,12 @@ class LocalTensors:
         round_id: str = "",
         *,
         is_first_version: bool = False,
+        ancestry: Ancestry | None = None,
+        device: str = "",
     ) -> None:
+        self._ancestry, self._device = ancestry, device
+        self._stamp = ancestry.stamp(round_id) if ancestry else {}
+        self._earlier = file.with_suffix(".earlier")
         self._experiment = experiment_of(round_id)
         self._is_first_version = is_first_version
         self._patterns = patterns
@@ -48,6 +63,20 @@ class LocalTensors:
     def has(self, name: str) -> bool:
         """Return whether a tensor stays on the device."""
         return any(fnmatchcase(name, pattern) for pattern in self._patterns)
+
+    def check_patterns(self, names: Sequence[str]) -> None:
+        """Check that each pattern matches one of the model's tensor names.
+
+        Raises:
+            UsageError: If one does not, since the tensors that it was meant for would be sent.
+        """
+        for pattern in self._patterns:
+            if not any(fnmatchcase(name, pattern) for name in names):
+                closest = ", ".join(map(repr, get_close_matches(pattern, names, cutoff=0)))
+                raise UsageError(
+                    f"keep pattern {pattern!r} matches no tensor of the model, so it keeps nothing "
+                    f"on the device; correct or remove it. The closest names are {closest}"
+                )
 
     def read(self, own: AnyTensors) -> dict[str, Array]:
         """Read the tensors that ``open`` returns into memory."""
@@ -67,12 +96,58 @@ class LocalTensors:
         }
 
     def _open_stored(self) -> Views:
-        if not self._patterns or not self._file.exists():
+        states = self._states() if self._patterns else {}
+        file = self._select(states)
+        if file is None:
             return {}
-        stored_by = read_metadata(self._file).get(_EXPERIMENT)  # earlier releases omitted it
-        if self._is_first_version and stored_by and stored_by != self._experiment:
-            return {}
-        return open_model(self._file)
+        if not self._is_counted(states[file]):
+            warn(
+                "the model was rolled back further than this device's `keep` tensors can be: they "
+                f"are from round {states[file]['round_id']}. Use --fresh to reset them"
+            )
+        return open_model(file)
+
+    def _states(self) -> dict[Path, dict[str, str]]:
+        """Return the metadata of each stored state, newest first."""
+        earlier = (file for file in self._earlier.glob("*") if file.name.isdecimal())
+        files = self._file, *sorted(earlier, key=lambda file: -int(file.name))
+        return {file: read_metadata(file) for file in files if file.exists()}
+
+    def _is_counted(self, metadata: Mapping[str, str]) -> bool:
+        ancestry, stored_by = self._ancestry, metadata.get(_EXPERIMENT)
+        if ancestry is not None and "round_number" in metadata:
+            return ancestry.includes(metadata, self._device)
+        # Earlier releases recorded only the experiment, or nothing.
+        root = experiment_of(ancestry.root) if ancestry else ""
+        is_restarted = self._is_first_version or (bool(root) and root == self._experiment)
+        return not (is_restarted and stored_by and stored_by != self._experiment)
+
+    def _select(self, states: Mapping[Path, Mapping[str, str]]) -> Path | None:
+        """Return the state of the last counted update, or the closest one after a rollback."""
+        counted = [file for file, metadata in states.items() if self._is_counted(metadata)]
+        if counted:
+            return counted[0]
+        related = [
+            file
+            for file, metadata in states.items()
+            if self._ancestry and self._ancestry.shares_lineage(metadata)
+        ]
+        return related[-1] if related and _CONTINUES in states[related[-1]] else None
+
+    def _archive(self) -> bool:
+        """Make room for a new state, and return whether it continues a stored one."""
+        states = self._states()
+        used, root = self._select(states), self._stamp.get("root")
+        others = dict.fromkeys(m["root"] for m in states.values() if m.get("root", root) != root)
+        retained_roots = list(others)[:_MAX_OTHER_LINEAGES]
+        number = 1 + max((int(file.name) for file in states if file != self._file), default=0)
+        for file, metadata in states.items():
+            if file != used and metadata.get("root") not in retained_roots:
+                file.unlink()
+            elif file == self._file:
+                self._earlier.mkdir(exist_ok=True)
+                file.replace(self._earlier / str(number))
+        return used is not None
 
     def check(self, own: AnyTensors) -> None:
         """Check the local tensors for NaN, which would persist through all later rounds.
@@ -100,4 +175,7 @@ class LocalTensors:
         }
         if local:
             os.makedirs(self._file.parent, exist_ok=True)  # noqa: PTH103 - one call, no race
-            write_model(self._file, local, {_EXPERIMENT: self._experiment})
+            metadata = {_EXPERIMENT: self._experiment, **self._stamp}
+            if self._archive():
+                metadata[_CONTINUES] = "true"
+            write_model(self._file, local, metadata)

@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 from roost.train.base_model import BaseModel
+from roost.train.base_verification import verify_base
 from roost.train.dtypes import BF16
 from roost.train.errors import UsageError
 from roost.train.hugging_face import ADAPTER_CONFIG
@@ -22,8 +23,9 @@ from roost.train.privacy import DP_SGD
 from roost.train.progress_output import warn
 from roost.train.quantization import QUANTIZED_TYPES, is_f16_saturated, stream_deltas
 from roost.train.repeat_detection import RepeatDetector
+from roost.train.reseed_detection import warn_if_reseeded
 from roost.train.secure_aggregation import SecureAggregationInput, write_contribution
-from roost.train.seeds import seed_all, seed_of
+from roost.train.seeds import seed_all
 from roost.train.steps import STEPS_METRIC
 from roost.train.tasks import Task
 from roost.train.tensor_exchange import (
@@ -100,11 +102,24 @@ class Participation:
             folder / f"{name or 'model'}.safetensors",
             self._round_id,
             is_first_version=self._uri.endswith("_v0"),
+            ancestry=task.ancestry,
+            device=self._proplet_id,
         )
+        if keep:
+            self._local_tensors.check_patterns([*model.views(), *sorted(model.frozen())])
         self._residuals = ResidualStore(
-            folder / f"{name or 'model'}.rest", self._uri, self._round_id
+            folder / f"{name or 'model'}.rest",
+            self._uri,
+            self._round_id,
+            ancestry=task.ancestry,
+            device=self._proplet_id,
         )
-        self._repeats = RepeatDetector(folder / f"{name or 'model'}.last", self._uri)
+        self._repeats = RepeatDetector(
+            folder / f"{name or 'model'}.last",
+            f"{self._uri.rpartition('_v')[0]}_v{task.ancestry.rounds}",
+        )
+        self._seeds_file = folder / f"{name or 'model'}.seeds"
+        self._base_digest = ""
         self._base = BaseModel()
         self._classes = ""
         self._evaluation: dict[str, float] = {}
@@ -154,7 +169,14 @@ class Participation:
         own = self._script_tensors()
         sent = shared_tensors(own, self._local_tensors)
         metadata = read_metadata(file)
+        self._base_digest = verify_base(self._base.stored, metadata, self._uri)
         made_with = metadata.get(_FROZEN, "")
+        if ADAPTER_CONFIG in metadata and not made_with:
+            # PEFT also saves frozen tensors, such as an adapted embedding, and loads them again.
+            fixed = self._model.frozen() - self._model.views().keys()
+            self._model.assign({name: base[name] for name in fixed if name in base})
+            self._base = self._base.without(fixed)
+            base = self._base.tensors
         self._classes = metadata.get(_CLASSES, "")
         frozen = self._model.fingerprint(self._local_tensors.has, made_with)
         check_keep_frozen(base, sent, made_with, frozen, self._uri, self._proplet_id)
@@ -167,8 +189,7 @@ class Participation:
         local = self._local_tensors.open(own, self.initial_local)
         del own, sent  # they would keep replaced arrays alive
         self._model.assign({**local, **base})
-        seed, version = self._task.settings.get("seed"), self._task.version
-        seed_all(seed_of(self._round_id if seed is None else f"{seed}:{version}", self._proplet_id))
+        seed_all(self._task.seed)
 
     def evaluate_base(self, function: EvaluateFunction) -> None:
         """Evaluate the base model, then restore its parameters for training."""
@@ -214,6 +235,8 @@ class Participation:
         fixed = self._non_trainable(new)
         same = find_unchanged(base, new)
         self._warn_if_unchanged(new, same, fixed)
+        if self._task.privacy is None:
+            warn_if_reseeded(self._seeds_file, self._task.seed)
         self._submitted_checksums = {
             name: quick_checksum(new[name]) for name in new if name not in fixed
         }
@@ -222,6 +245,7 @@ class Participation:
         header = {
             "round_id": self._round_id,
             "base_model_uri": self._uri,
+            **({"base_digest": self._base_digest} if self._base_digest else {}),
             _NUM_SAMPLES: self._samples,
             **({} if self._task.privacy is None else {DP_SGD: True}),
         }

@@ -63,7 +63,9 @@ def iid_partition(data: Data, number: int, total: int) -> Data:
     return _map_datasets(data, take)  # type: ignore[no-any-return]
 
 
-def dirichlet_partition(data: Data, labels: Any, alpha: float, number: int, total: int) -> Data:
+def dirichlet_partition(
+    data: Data, labels: Any, alpha: float, number: int, total: int, earlier_labels: Any = None
+) -> Data:
     """Return one of ``total`` non-IID partitions, which differ in size and class distribution.
 
     Each class is split in proportions drawn from a symmetric Dirichlet distribution (Hsu et al.
@@ -77,6 +79,8 @@ def dirichlet_partition(data: Data, labels: Any, alpha: float, number: int, tota
         alpha: The Dirichlet concentration; smaller is more non-IID.
         number: The partition to return, starting at 1.
         total: The number of partitions.
+        earlier_labels: The labels of an earlier call. If ``labels`` only lacks some of their
+            classes, the remaining classes have the same proportions as in that call.
 
     Raises:
         UsageError: If the data cannot be partitioned, is empty, or mismatches ``labels``.
@@ -90,6 +94,12 @@ def dirichlet_partition(data: Data, labels: Any, alpha: float, number: int, tota
     if classes.ndim != 1:
         raise UsageError(f"labels must have one class per sample, got shape {np.shape(labels)}")
     _check_enough(len(classes), total)
+    if earlier_labels is not None:
+        known = np.unique(np.asarray(earlier_labels)).tolist()
+        index = {label: position for position, label in enumerate(known)}
+        present = np.unique(np.asarray(labels)).tolist()
+        if all(label in index for label in present):
+            classes = np.array([index[label] for label in present], np.int64)[classes]
     rows = np.flatnonzero(_assign_partitions(classes, alpha, total) == number - 1)
 
     def take(dataset: Any, length: int) -> Any:
@@ -100,7 +110,9 @@ def dirichlet_partition(data: Data, labels: Any, alpha: float, number: int, tota
     return _map_datasets(data, take)  # type: ignore[no-any-return]
 
 
-def person_partition(data: Data, people: object, number: int, total: int) -> Data:
+def person_partition(
+    data: Data, people: object, number: int, total: int, assigned: dict[str, int] | None = None
+) -> Data:
     """Return one of ``total`` random partitions that have about equally many people.
 
     Args:
@@ -108,15 +120,20 @@ def person_partition(data: Data, people: object, number: int, total: int) -> Dat
         people: The person of each sample.
         number: The partition to return, starting at 1.
         total: The number of partitions.
+        assigned: The zero-based partition of each person in earlier calls. New people are added.
 
     Raises:
         UsageError: If the data cannot be partitioned, has too few people, or mismatches ``people``.
     """
     groups = People(people)
-    if len(groups) < total:
+    assigned = {} if assigned is None else assigned
+    if len(groups) < total and not assigned:
         raise UsageError(f"cannot partition {len(groups)} people across {total} devices")
-    order = np.random.default_rng(_SEED).permutation(len(groups))
-    rows = groups.samples_of(order[number - 1 :: total])
+    names = groups.names()
+    new = [name for name in names if name not in assigned]
+    for position, index in enumerate(np.random.default_rng(_SEED).permutation(len(new)).tolist()):
+        assigned[new[index]] = position % total
+    rows = groups.samples_of(np.flatnonzero([assigned[name] == number - 1 for name in names]))
 
     def take(dataset: Any, length: int) -> Any:
         if length != len(groups.of_sample):

@@ -38,7 +38,8 @@ class People:
         if any(value is None or value != value for value in array.tolist()):  # noqa: PLR0124 - NaN
             raise UsageError("`people` has missing ids; fill them in, or drop those samples")
         keys = array.astype(str) if array.dtype == object else array
-        self.of_sample: Rows = np.unique(keys, return_inverse=True)[1]
+        self._ids, inverse = np.unique(keys, return_inverse=True)
+        self.of_sample: Rows = inverse
         self._sizes = np.bincount(self.of_sample)
         self._starts = np.cumsum(self._sizes) - self._sizes
         self._samples = np.argsort(self.of_sample, kind="stable")
@@ -46,6 +47,13 @@ class People:
     def __len__(self) -> int:
         """Return the number of people."""
         return len(self._sizes)
+
+    def names(self) -> list[str]:
+        """Return each person's id as text, which is the same for 7, 7.0 and "7"."""
+        return [
+            str(int(id_) if isinstance(id_, float) and id_.is_integer() else id_)
+            for id_ in self._ids.tolist()
+        ]
 
     def draw_samples(self, people: Iterable[int]) -> list[int]:
         """Return one secretly chosen sample of each of these people."""

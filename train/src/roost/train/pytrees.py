@@ -1,5 +1,6 @@
 """Support for pytree models: arrays nested in dictionaries, lists, tuples and dataclasses."""
 
+import re
 from collections.abc import Callable, Iterator, Mapping, MutableMapping, MutableSequence
 from copy import copy
 from dataclasses import fields, is_dataclass
@@ -72,12 +73,37 @@ class PytreeModel(StreamingModel):
         return {name for name in self.views() if is_running_stat(name)}
 
     def diagnose_unchanged(self, idle: list[str], *, is_whole: bool) -> UnchangedDiagnosis:
-        """Return all unchanged arrays, since the script may have trained copies of them."""
+        """Return all unchanged arrays, since the script may have trained copies of them.
+
+        Training one of several equal models, as in clustered federated learning, is no mistake.
+        """
+        if not is_whole and _is_one_alternative_trained(self.views(), set(idle)):
+            return [], ""
         return idle, (
             "`w -= step` updates the model's array in place, while `w = w - step` creates a new "
             "one, "
             "which is not submitted" + (f". {RESUMED_HINT}" if is_whole else "")
         )
+
+
+def _is_one_alternative_trained(views: Views, idle: set[str]) -> bool:
+    """Return whether the idle arrays are whole numbered copies of the one part that was trained."""
+    parts: dict[tuple[str, str], dict[str, tuple[int, ...]]] = {}
+    trained = set[tuple[str, str]]()
+    for name, view in views.items():
+        if match := re.fullmatch(r"(\D*)(\d+)(.*)", name):
+            parts.setdefault((match[1], match[2]), {})[match[3]] = view.shape
+            if name not in idle:
+                trained.add((match[1], match[2]))
+    if len(trained) != 1:
+        return False
+    chosen = trained.pop()
+    return idle == {
+        "".join((*part, suffix))
+        for part, shapes in parts.items()
+        if part != chosen and part[0] == chosen[0] and shapes == parts[chosen]
+        for suffix in shapes
+    }
 
 
 def _items(tree: Any) -> list[tuple[Any, Any]]:

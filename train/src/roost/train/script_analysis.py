@@ -6,6 +6,7 @@ at exit if it submitted nothing.
 
 import ast
 import sys
+from collections.abc import Iterator
 from importlib.metadata import PackageNotFoundError, distribution, packages_distributions
 from pathlib import Path
 
@@ -29,15 +30,31 @@ def may_join_round(
 ) -> bool:
     """Return whether a script, or code that it imports, may make one of these library calls."""
     scan = _SourceScan(calls)
+    return (
+        any(scan.is_opaque or scan.has_joined for _ in _scan_files(script, source, project, scan))
+        or scan.may_join
+    )
+
+
+def calls_shard(script: Path, source: bytes, project: ScriptProject) -> bool:
+    """Return whether a script, or a project module that it imports, refers to `fl.shard`."""
+    scan = _SourceScan(frozenset({"shard"}))
+    return any(scan.has_joined for _ in _scan_files(script, source, project, scan))
+
+
+def _scan_files(
+    script: Path, source: bytes, project: ScriptProject, scan: "_SourceScan"
+) -> Iterator[None]:
+    """Add a script and the project modules that it imports to a scan, yielding after each."""
     pending, seen = [(script, source, "")], {script}
     while pending:
         _, text, package = pending.pop()
-        if b"ROOST_" in text:
-            return True  # it writes its outputs itself
+        scan.is_opaque |= b"ROOST_" in text  # it writes its outputs itself
         try:
             tree = ast.parse(text)
         except (SyntaxError, ValueError):
-            return True  # let running the script report the error
+            scan.is_opaque = True  # let running the script report the error
+            tree = ast.parse("")
         for node in ast.walk(tree):
             scan.words |= _identifiers(node)
             for name in imported_modules(node, package):
@@ -48,9 +65,7 @@ def may_join_round(
                     seen.add(file)
                     parent_package = name if file.stem == "__init__" else name.rpartition(".")[0]
                     pending.append((file, file.read_bytes(), parent_package))
-        if scan.has_joined:
-            return True
-    return scan.may_join
+        yield
 
 
 class _SourceScan:
@@ -58,6 +73,7 @@ class _SourceScan:
 
     def __init__(self, calls: frozenset[str]) -> None:
         self._calls = calls
+        self.is_opaque = False
         self.words = set[str]()
         self.libraries = set[str]()
 

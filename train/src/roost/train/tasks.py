@@ -17,8 +17,11 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from roost.train.ancestry import Ancestry
 from roost.train.errors import TrainError, UsageError
+from roost.train.model_files import read_metadata
 from roost.train.privacy import DP_SGD, DpSgdSettings
+from roost.train.seeds import seed_of
 from roost.train.steps import StepBudget
 
 
@@ -105,6 +108,18 @@ class Task:
         """The version number of the base model; 0 if there is none yet."""
         number = self.env.get("MODEL_URI", "").rpartition("_v")[2]
         return int(number) if number.isdecimal() else 0
+
+    @cached_property
+    def ancestry(self) -> Ancestry:
+        """The training history of the base model."""
+        return Ancestry.read(read_metadata(self.base) if self.base else {}, self.version)
+
+    @property
+    def seed(self) -> int:
+        """The random seed of this round on this device."""
+        seed = self.settings.get("seed")
+        key = self.env.get("ROUND_ID", "") if seed is None else f"{seed}:{self.ancestry.rounds}"
+        return seed_of(key, self.env.get("PROPLET_ID", ""))
 
     @property
     def is_evaluation(self) -> bool:

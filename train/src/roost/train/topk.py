@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import numpy as np
+from roost.train.ancestry import Ancestry
 from roost.train.errors import InvalidModelError
 from roost.train.model_files import open_model, read_metadata, write_model
 from roost.train.quantization import MAX_INT8, ROUNDING_MARGIN, to_int8
@@ -51,12 +52,16 @@ class ResidualStore:
         uri: The URI of this round's base model version.
         round_id: The id of this round.
         publish_id: The id of the round that produced the base model; empty if there is none.
+        ancestry: The training history of the base model, or None if it is unknown.
+        device: The id of this device.
     """
 
     file: Path
     uri: str
     round_id: str = ""
     publish_id: str = ""
+    ancestry: Ancestry | None = None
+    device: str = ""
 
     def read(self, like: AnyTensors) -> dict[str, Array]:
         """Read the residuals that ``open`` returns into memory."""
@@ -65,8 +70,8 @@ class ResidualStore:
     def open(self, like: AnyTensors) -> dict[str, Tensor]:
         """Return the unsent deltas to add to the next update; zeros where none match.
 
-        If the last update had the same base version, it was never aggregated, so the residual from
-        before that update is used. The residual of another lineage is ignored.
+        If the last update was never aggregated, the residual from before that update is used.
+        The residual of another lineage is ignored.
         """
         residuals = {name: zeros(tensor.shape) for name, tensor in like.items()}
         try:
@@ -75,7 +80,10 @@ class ResidualStore:
             return residuals
         if not self._continues(last):
             return residuals
-        prefix = _BEFORE if last.get("uri") == self.uri else _AFTER
+        is_counted = last.get("uri") != self.uri
+        if self.ancestry is not None and "round_number" in last:
+            is_counted = self.ancestry.includes(last, self.device)
+        prefix = _AFTER if is_counted else _BEFORE
         for name in like:
             tensor = stored.get(f"{prefix}{name}")
             if tensor is not None and tensor.shape == like[name].shape:
@@ -90,6 +98,7 @@ class ResidualStore:
             **{f"{_AFTER}{name}": array for name, array in after.items()},
         }
         metadata = {"uri": self.uri, "round_id": self.round_id, "publish_id": self.publish_id}
+        metadata |= self.ancestry.stamp(self.round_id) if self.ancestry else {}
         write_model(self.file, tensors, metadata)
 
     def prune(self, now: float, max_bytes: int = MAX_OTHER_BYTES) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import math
 import os
+import secrets
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
@@ -19,6 +20,7 @@ from roost.train.checkpoint_state import StateAccessors, state_of, state_of_esti
 from roost.train.epochs import Checkpoint, iterate_epochs
 from roost.train.errors import UsageError
 from roost.train.initial_model import InitialModel
+from roost.train.local_tensors import local_tensors_folder
 from roost.train.model import Model
 from roost.train.model_binding import ModelVariableBinding, caller_frame
 from roost.train.model_detection import as_model, is_torch_module
@@ -41,6 +43,7 @@ from roost.train.scikit import (
     on_first_fit,
     restore_partial_fit,
 )
+from roost.train.shard_agreement import warn_if_devices_disagree
 from roost.train.tasks import Task, TaskSource
 from roost.train.tensors import as_views
 
@@ -145,6 +148,9 @@ class Trainer:
         self.open: Round | None = None
         self._left_round = False
         self._has_own_data = False
+        self._partition_of_person: dict[str, int] = {}
+        self._shard_calls = 0
+        self._first_labels: object = None
         self._initial_model = InitialModel()
         self._initial_local = InitialModel()
         self._is_looping = False
@@ -367,7 +373,8 @@ class Trainer:
                 real devices; otherwise they are IID.
             alpha: The Dirichlet concentration for non-IID partitions: 100 is nearly IID, and with
                 0.1 most devices have only a few classes.
-            people: The person of each sample. If given, a person's samples stay on one device.
+            people: The person of each sample. If given, a person's samples stay on one device,
+                which is the same in every call.
 
         Raises:
             UsageError: If both ``labels`` and ``people`` are given.
@@ -379,11 +386,19 @@ class Trainer:
             return data
         device = self._current_task().env.get("PROPLET_ID", "") if self._tasks.has_tasks else ""
         partition = parse_shard(shard_spec, device)
+        if device and self._task is None:  # later calls may differ between devices on purpose
+            self._shard_calls += 1
+            file = local_tensors_folder(self._environ) / f".shard-{self._shard_calls}"
+            if round_id := self._current_task().env.get("ROUND_ID"):
+                warn_if_devices_disagree(data, file, round_id)
         if people is not None:
-            return person_partition(data, people, *partition)
+            return person_partition(data, people, *partition, self._partition_of_person)
         if labels is None:
             return iid_partition(data, *partition)
-        return dirichlet_partition(data, labels, alpha, *partition)
+        earlier = self._first_labels
+        if earlier is None:
+            self._first_labels = labels
+        return dirichlet_partition(data, labels, alpha, *partition, earlier)
 
     def data_folder(self, alone: str | Path) -> Path:
         """Return this device's folder for the dataset that the round names (``dataset``).
@@ -401,9 +416,28 @@ class Trainer:
     def version(self) -> int:
         """Return the version number of the round's base model; 0 when run standalone.
 
-        Use it for schedules across rounds, such as ``lr = 0.1 * 0.95 ** version()``.
+        Version numbers continue after ``--fresh``, so use ``round_number`` for schedules.
         """
         return self._current_task().version if self._tasks.has_tasks else 0
+
+    def round_number(self) -> int:
+        """Return the number of this round, counted from 1 at version 0; 1 when run standalone.
+
+        Use it for schedules, such as ``lr = 0.1 * 0.95 ** (round_number() - 1)``. It restarts with
+        ``--fresh``, follows a rollback, and does not count failed rounds.
+        """
+        return self._current_task().ancestry.rounds + 1 if self._tasks.has_tasks else 1
+
+    def seed(self) -> int:
+        """Return a 31-bit seed for this round and device; 0 when run standalone.
+
+        Pass it to code that seeds itself, as in ``TrainingArguments(seed=seed())``. In a private
+        round, each call returns a new secret seed.
+        """
+        if not self._tasks.has_tasks:
+            return 0
+        task = self._current_task()
+        return task.seed % 2**31 if task.privacy is None else secrets.randbits(31)
 
     def has_test_set(self) -> bool:
         """Return whether all of this device's data is a test set to evaluate on.
@@ -415,6 +449,9 @@ class Trainer:
 
     def finish(self) -> None:
         """At process exit, report a missing submission or calls that came too late to count."""
+        multiprocessing = sys.modules.get("multiprocessing")
+        if multiprocessing and multiprocessing.parent_process() and self._task is None:
+            return  # a spawned worker imports the script, but the round is not its job
         failed = getattr(sys, "last_value", None) is not None
         if self._tasks.has_tasks and not self._submitted and not failed:
             OUTPUT_SUPPRESSOR.restore_stderr()

@@ -17,7 +17,7 @@ from roost.cli.simulation.device_tasks import DeviceTask
 from roost.cli.simulation.script_output_files import device_changes_folder
 from roost.cli.simulation.script_workers import ScriptWorkers, stage_task
 from roost.client.state.participant_failures import abbreviate_names
-from roost.coordinator.core.planning.client_sampling import sample_uniformly
+from roost.coordinator.core.planning.client_sampling import sample_uniformly, sampling_id, seed_of
 from roost.proplet.errors import PropletError
 from roost.proplet.guest.cross_platform_process import environ_without_roost
 from roost.proplet.guest.untrusted_dirs import remove_tree
@@ -142,7 +142,7 @@ def _find_target(
         )
     devices, wanted = tuple(simulation.proplets), f"proplet-{device}"
     for candidate in [number] if number else range(1, simulation.rounds + 1):
-        round_id = _round_id(simulation, candidate)
+        round_id = sampling_id(_round_id(simulation, candidate), seed_of(simulation.hyperparams))
         sampled = sample_uniformly(devices, simulation.devices_per_round, round_id)
         if device is None or wanted in sampled:
             return candidate, sampled[0] if device is None else wanted

@@ -61,6 +61,8 @@ from roost.protocol.round.topics import ROUND_COMPLETE, ROUND_STATE
 from roost.protocol.round.update import BASE
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.tables import TableError, combine_table_summaries
+from roost.train.base_verification import loaded_digest
+from roost.train.tensors import as_views
 from roost.wire.ids import derive_id
 
 _EVALUATION_MODEL = "from-above"
@@ -159,6 +161,7 @@ class SiteRound:
             samples=last.samples,
             metrics={**last.metrics, **({BASE: measured} if measured else {})},
             scratch=self._folder,
+            base_digest=loaded_digest(as_views(base.tensors), base.metadata),
         )
         self.last_update.store_pending_update(
             Model(base.form, known), version.publish_id, self._upstream_env["ROUND_ID"]

@@ -41,6 +41,7 @@ def write_site_update(
     samples: int,
     metrics: Mapping[str, Any],
     scratch: Path,
+    base_digest: str = "",
 ) -> Tensors:
     """Write a site's trained model as an update: parameters or compressed deltas, as requested.
 
@@ -52,6 +53,7 @@ def write_site_update(
         samples: The number of samples that the site trained on.
         metrics: The training metrics.
         scratch: The directory for temporary files.
+        base_digest: The digest of the upstream version that was loaded; empty if unknown.
 
     Returns:
         The trained parameters, minus the residual that top-k sparsification left out.
@@ -72,6 +74,7 @@ def write_site_update(
     header = {
         "round_id": env["ROUND_ID"],
         "base_model_uri": env["MODEL_URI"],
+        **({"base_digest": base_digest} if base_digest else {}),
         "num_samples": samples,
     }
     is_accepted = env.get("UPDATE_FORMAT") == "safetensors"

@@ -163,6 +163,7 @@ def _label(effect: PublishModel) -> ModelLabel:
         metrics=dict(effect.metrics),
         parent_evaluation=effect.parent_evaluation,
         dp_spent=effect.privacy,
+        roost_ancestry=effect.ancestry,
     )
 
 

@@ -65,6 +65,7 @@ def summarize_update(sender: str, name: str, update: Update, size: int) -> Recei
         size=size,
         not_finite=update.not_finite,
         is_private=update.is_private,
+        base_digest=update.base_digest,
     )
 
 

@@ -133,6 +133,7 @@ class PublishModel:
     parent_evaluation: Evaluation = field(default_factory=dict)
     privacy: Spent | None = None
     on_demand: bool = False
+    ancestry: str | None = None
 
     lane = "publish"  # Versions must arrive in order.
     ahead = True  # The model server creates one version, however often the model is sent.

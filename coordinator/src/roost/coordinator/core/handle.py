@@ -53,7 +53,7 @@ from roost.coordinator.core.external_state import (
     RetentionLimits,
     TaskInfo,
 )
-from roost.coordinator.core.model import deletion, early_requests, ownership, rollbacks
+from roost.coordinator.core.model import ancestry, deletion, early_requests, ownership, rollbacks
 from roost.coordinator.core.participants import (
     INVITED,
     PARTICIPANT,
@@ -123,6 +123,7 @@ class CoordinatorCore:
         "rollback": Rollback,
         "rolled_back": CompletedRollback,
         "lineage": OwnedModel,
+        ancestry.KIND: ancestry.Ancestry,
         device_speeds.KIND: device_speeds.PublishedDeviceSpeeds,
         STATUS: CoordinatorStatus,
     }
@@ -179,6 +180,7 @@ def _index_read(changes: StateChanges, event: ModelIndexReceived) -> None:
     deleted = deletion.find_new_deletions(changes.get("index", ""), event.index)
     changes.put("index", "", event.index)
     if deleted:
+        ancestry.forget_unlisted(changes, event.index)
         rollbacks.cancel_if_deleted(changes, deleted, event.at)
         round_dispatch.clean_up_files(changes, event.at, deleted=True)
     ownership.claim_local_models(changes, event.index)

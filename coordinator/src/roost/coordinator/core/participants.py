@@ -44,6 +44,7 @@ class ReceivedUpdate:
         size: The number of bytes transferred.
         not_finite: The names of the sender's metrics that were NaN or infinite.
         is_private: Whether the sender reports that it added the requested noise.
+        base_digest: The digest of the model that the sender loaded; None if it reports none.
     """
 
     sender: str
@@ -63,6 +64,7 @@ class ReceivedUpdate:
     not_finite: tuple[str, ...] = ()
     is_private: bool = False
     beyond_bf16: tuple[str, ...] = ()
+    base_digest: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

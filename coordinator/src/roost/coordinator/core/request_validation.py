@@ -8,6 +8,7 @@ from roost.coordinator.core.states import Policy
 from roost.coordinator.core.strategy_loader import find_strategy_error, strategy_features
 from roost.protocol.round.device_speeds import find_step_budget_error
 from roost.protocol.round.feature_compatibility import find_conflict, request_features
+from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import EvaluationStart, ExperimentStart, RoundStart, UpdateType
 from roost.protocol.round.privacy import DpSgd, dp_sgd_of
 from roost.protocol.round.reserve_launch_ids import reserve_launch_id
@@ -105,6 +106,7 @@ def find_policy_error(
     )
     problem = problem or (str(conflict) if conflict else _reserve_problem(policy, id_))
     problem = problem or find_step_budget_error(policy) or _deadline_problem(policy)
+    problem = problem or find_nesting_error(policy.hyperparams)
     return problem or find_strategy_error(policy, Policy.of(policy).sufficient_update_count)
 
 

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.coordinator.core.model.ancestry import Ancestry
 from roost.coordinator.core.planning.evaluation_rounds import EvaluationKind
 from roost.coordinator.core.planning.schedule import ScheduleState
 from roost.protocol.round.messages import (
@@ -184,6 +185,7 @@ class ModelPublication:
         tries: The number of times it was sent.
         parent_evaluation: The evaluation metrics of the parent version.
         privacy: The privacy spend to include in its label.
+        ancestry: Its training history, or None if an earlier release stored it.
     """
 
     publish_id: str
@@ -196,6 +198,7 @@ class ModelPublication:
     tries: int = 0
     parent_evaluation: Evaluation = field(default_factory=dict)
     privacy: Spent | None = None
+    ancestry: Ancestry | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,6 +399,7 @@ class Experiment:
         timetable: With `cron`, the scheduling state.
         failed: With `cron`, the number of failed rounds that it continued after.
         requester: The user who started it, or None if the request named nobody.
+        sampling_seed: The seed of client sampling, or None if that follows from the round ids.
     """
 
     experiment_id: str
@@ -431,6 +435,7 @@ class Experiment:
     timetable: ScheduleState | None = None
     failed: int = 0
     requester: Requester | None = None
+    sampling_seed: int | None = None
 
     @property
     def rounds_ended(self) -> int:

@@ -11,7 +11,7 @@ from roost.coordinator.core.events import (
 )
 from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle
 from roost.coordinator.core.experiment.training_steps import assign_steps
-from roost.coordinator.core.planning import evaluation_rounds
+from roost.coordinator.core.planning import client_sampling, evaluation_rounds
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
 from roost.coordinator.core.request_validation import find_experiment_error
 from roost.coordinator.core.round.context import RoundContext
@@ -48,6 +48,8 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
     if existing is not None:
         _handle_duplicate(changes, existing, event)
         return
+    # An experiment that continues a model must not repeat the samples of the previous one.
+    is_fresh = order.model_uri.endswith("_v0")
     experiment = Experiment(
         order.experiment_id,
         event.sha256,
@@ -59,6 +61,7 @@ def on_start_requested(changes: StateChanges, event: ExperimentRequested) -> Non
         max_staleness=order.max_staleness or 0,
         continues=_publish_id_of(changes, unquantized_topic(order.model_uri)),
         requester=event.requester,
+        sampling_seed=client_sampling.seed_of(order.hyperparams) if is_fresh else None,
     )
     problem = find_experiment_error(order, evaluation_rounds.longest_round_id(order))
     if problem is not None:

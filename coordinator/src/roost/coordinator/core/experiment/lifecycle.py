@@ -120,7 +120,9 @@ def build_start_payload(experiment: Experiment) -> bytes:
     policy = {name: getattr(order, name) for name in RoundPolicy.model_fields}
     round_id = experiment.current_round or round_id_of(experiment, 1)
     policy["participants"] = experiment.invited or client_sampling.sample_uniformly(
-        order.participants, order.participants_per_round, round_id
+        order.participants,
+        order.participants_per_round,
+        client_sampling.sampling_id(round_id, experiment.sampling_seed),
     )
     policy["k_of_n"] = experiment.quorum or order.k_of_n
     policy["steps"] = dict(experiment.steps) or None
@@ -158,9 +160,10 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
     )
     if count is not None:
         count = max(1, count - busy)
+    draw = client_sampling.sampling_id(round_id, after.sampling_seed)
     if order.choose is not Choose.FAIR:
         if after.max_staleness:
-            after = replace(after, invited=client_sampling.sample_uniformly(free, count, round_id))
+            after = replace(after, invited=client_sampling.sample_uniformly(free, count, draw))
         return after, publish_round_start(after, at)
     eligible = client_sampling.with_sufficient_power(free, fleet.power)
     if not eligible or len(eligible) + busy < order.k_of_n:
@@ -171,7 +174,7 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
         message = f"waiting: {available} have {requirement}; {order.k_of_n} required"
         return replace(after, message=message), (_retry_timer(after, at),)
     count = count or len(eligible)
-    invited = client_sampling.sample_fairly(eligible, count, after.turns, fleet.power, round_id)
+    invited = client_sampling.sample_fairly(eligible, count, after.turns, fleet.power, draw)
     turns = client_sampling.count_invitations(after.turns, invited)
     after = replace(after, invited=invited, turns=turns, message=None)
     return after, publish_round_start(after, at)
@@ -397,7 +400,9 @@ def _final_evaluators(
         return last.evaluators
     next_round = round_id_of(after, after.rounds_ended + 1)
     return client_sampling.sample_uniformly(
-        _idle_participants(after, request), request.participants_per_round, next_round
+        _idle_participants(after, request),
+        request.participants_per_round,
+        client_sampling.sampling_id(next_round, after.sampling_seed),
     )
 
 

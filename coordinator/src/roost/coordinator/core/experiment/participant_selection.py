@@ -59,7 +59,8 @@ def _select_ready(
         )
         return experiment, RoundStartDelay(f"waiting with {shortage}", RECHECK_INTERVAL_S)
     count = max(1, (request.participants_per_round or MAX_PARTICIPANTS) - len(busy))
-    round_id, turns = experiment.current_round or "", experiment.turns
+    round_id = client_sampling.sampling_id(experiment.current_round or "", experiment.sampling_seed)
+    turns = experiment.turns
     if request.choose is Choose.FAIR:
         invited = client_sampling.sample_fairly(free, count, turns, fleet.power, round_id)
         turns = client_sampling.count_invitations(turns, invited)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from roost.chassis.effects import note
 from roost.coordinator.core.effects import DropOutgoing, FetchModel
 from roost.coordinator.core.events import BaseModelRead, BaseModelUnavailable, RollbackRequested
-from roost.coordinator.core.model import ownership, privacy_spend, versioning
+from roost.coordinator.core.model import ancestry, ownership, privacy_spend, versioning
 from roost.coordinator.core.state_changes import StateChanges
 from roost.coordinator.core.states import CompletedRollback, ModelPublication, Rollback, Round
 from roost.coordinator.core.status import count_refusal
@@ -89,7 +89,11 @@ def _rollback(changes: StateChanges, rollback_id: str, name: str, old: ModelVers
     return Rollback(
         rollback_id,
         old.topic,
-        replace(publication, privacy=privacy_spend.rollback_spend(changes, old)),
+        replace(
+            publication,
+            privacy=privacy_spend.rollback_spend(changes, old),
+            ancestry=ancestry.ancestry_of(changes, old.topic, old.version),
+        ),
     )
 
 
@@ -138,6 +142,7 @@ def advance_rollbacks(changes: StateChanges, at: float) -> None:
         if version is None:
             _advance_publication(changes, rollback_id, at, resend=False)
             continue
+        changes.put(ancestry.KIND, version.topic, rollback.publication.ancestry)
         changes.put("rollback", rollback_id, None)
         changes.emit(versioning.clear_retry_timer(rollback.publication), DropOutgoing(rollback_id))
         changes.emit(note("rollback.completed", rollback_id=rollback_id, model=version.topic))

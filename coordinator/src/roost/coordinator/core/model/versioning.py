@@ -129,6 +129,7 @@ def _publish_effect(
         publication.parent_evaluation,
         publication.privacy,
         on_demand,
+        publication.ancestry.encode() if publication.ancestry and publication.binary else None,
     )
 
 

@@ -41,6 +41,20 @@ MAINS: Final = PowerState()
 """The state of a cool, idle, mains-powered device. Also the default if a device reports nothing."""
 
 
+def seed_of(hyperparams: Mapping[str, object]) -> int | None:
+    """Return the hyperparameter `seed` if it is an integer."""
+    seed = hyperparams.get("seed")
+    return seed if type(seed) is int else None
+
+
+def sampling_id(round_id: str, seed: int | None) -> str:
+    """Return the id that a round's sample follows from.
+
+    With a seed, it is that of the same round in `roost try --seeds`, whatever the experiment's id.
+    """
+    return round_id if seed is None else f"try-{seed}:{round_id.partition(':')[2]}"
+
+
 def random_sort_key(round_id: str, participant: str) -> bytes:
     """Return a pseudorandom sort key that is deterministic for a given round and participant."""
     return hashlib.sha256(derive_id(round_id, participant).encode()).digest()

@@ -12,6 +12,7 @@ from roost.coordinator.core.round import transfers
 from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import MAX_DETAILED_FAILURES
 from roost.coordinator.core.states import PublishedRoundOutcome, Round
+from roost.protocol.round.hyperparameter_limits import MAX_HYPERPARAM_DEPTH
 from roost.protocol.round.messages import (
     Evaluation,
     RequestFields,
@@ -257,8 +258,8 @@ def start_request_fields(payload: str) -> RequestFields | None:
     if not 0 < len(payload) <= _MAX_REQUEST_LENGTH:
         return None
     try:
-        fields = read_json(payload)
-    except InvalidJsonError:  # An earlier release accepted it.
+        fields = read_json(payload, depth=MAX_HYPERPARAM_DEPTH + 1)
+    except InvalidJsonError:  # It is too deep to quote, or an earlier release accepted it.
         return None
     return {name: value for name, value in fields.items() if name not in _IDS}
 

@@ -28,7 +28,7 @@ from roost.coordinator.core.events import (
     UpdateManifestArrived,
     UpdateUnreadable,
 )
-from roost.coordinator.core.model import versioning
+from roost.coordinator.core.model import ancestry, versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
 from roost.coordinator.core.round import dropouts, reserve_participants, transfers
@@ -250,6 +250,19 @@ def _base_unavailable(context: RoundContext, event: BaseModelUnavailable) -> Non
     context.update_round(message=f"waiting for the base model: {event.detail}")
 
 
+def _new_ancestry(context: RoundContext, base_version: int) -> ancestry.Ancestry:
+    """Return the ancestry of the version that a round has aggregated."""
+    round_ = context.round
+    return ancestry.ancestry_of(context.changes, round_.model_uri, base_version).extended(
+        round_.round_id,
+        (name for name, participant in context.participants() if participant.accepted),
+        (
+            (name, participant.since or round_.round_id)
+            for name, participant in context.participants_without_update()
+        ),
+    )
+
+
 def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
     round_, name = context.round, MODEL.match(context.round.model_uri)
     if round_.status is not RoundStatus.AGGREGATING or round_.base is None or name is None:
@@ -263,6 +276,7 @@ def _aggregated(context: RoundContext, event: AggregationSucceeded) -> None:
         mean_metrics(context),
         parent_evaluation=base_evaluation(context),
         privacy=round_.privacy,
+        ancestry=_new_ancestry(context, round_.base.version),
     )
     findings = {"resumed": event.resumed, "non_trainable": event.non_trainable}
     context.update_round(publication=publication, **findings)

@@ -11,7 +11,7 @@ from roost.coordinator.core.effects import (
     FetchModel,
     SpooledUpdate,
 )
-from roost.coordinator.core.model import versioning
+from roost.coordinator.core.model import ancestry, versioning
 from roost.coordinator.core.round import (
     device_speeds,
     privacy_accounting,
@@ -105,6 +105,8 @@ def _completed(context: RoundContext) -> None:
     assert index is not None
     version = versioning.find_in_index(publication, index)
     assert version is not None
+    ancestry.forget_unlisted(context.changes, index)
+    context.changes.put(ancestry.KIND, version.topic, publication.ancestry)
     listed = {"version": version.version, "model_topic": version.topic}
     decline = find_degradation(context)
     warnings = [

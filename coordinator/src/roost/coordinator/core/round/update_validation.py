@@ -89,7 +89,10 @@ def receive_evaluation(
 def _accept(context: RoundContext, arrival: ReceivedUpdate, problem: Problem | None) -> None:
     """Run the final checks on a spooled update, then accept it or reject it and delete its file."""
     problem = (
-        problem or _shape_problem(context, arrival) or _columns_problem(context.round, arrival)
+        problem
+        or _digest_problem(context, arrival)
+        or _shape_problem(context, arrival)
+        or _columns_problem(context.round, arrival)
     )
     if problem is not None:
         reject_update(context, arrival.sender, problem)
@@ -226,6 +229,19 @@ def _header_problem(context: RoundContext, arrival: ReceivedUpdate) -> Problem |
     if not 0 < arrival.num_samples <= cap:
         return BAD_SAMPLES, f"num_samples must be 1 to {cap}, got {arrival.num_samples}"
     return None
+
+
+def _digest_problem(context: RoundContext, arrival: ReceivedUpdate) -> Problem | None:
+    """Return a problem if the sender loaded other parameters than those it was assigned."""
+    if arrival.base_digest is None:
+        return None
+    assigned = context.assignment(arrival.sender)
+    if assigned.digest in ("", arrival.base_digest):
+        return None
+    return WRONG_BASE, (
+        f"the device loaded a model with digest {arrival.base_digest:.12}, but "
+        f"{assigned.model_uri} has {assigned.digest:.12}; restart its proplet"
+    )
 
 
 def _dp_problem(round_: Round, *, is_private: bool) -> Problem | None:

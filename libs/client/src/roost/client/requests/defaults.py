@@ -39,6 +39,7 @@ from roost.client_wasm import guest_digest
 from roost.protocol.round import feature_compatibility
 from roost.protocol.round.device_speeds import find_step_budget_error
 from roost.protocol.round.feature_compatibility import Feature, Features
+from roost.protocol.round.hyperparameter_limits import find_nesting_error
 from roost.protocol.round.messages import (
     DEFAULT_MODEL_NAME,
     MAX_RESERVE,
@@ -408,9 +409,12 @@ def build_request(kind: type[AnyRequest], fields: RequestFields) -> AnyRequest:
         UsageError: If a field is missing or invalid.
     """
     try:
-        return kind.decode(json.dumps(fields, default=_to_builtin).encode())
+        request = kind.decode(json.dumps(fields, default=_to_builtin).encode())
     except RejectedError as error:
         raise UsageError(error.detail) from error
+    if problem := find_nesting_error(getattr(request, "hyperparams", {})):
+        raise UsageError(problem)
+    return request
 
 
 def _to_builtin(value: object) -> object:

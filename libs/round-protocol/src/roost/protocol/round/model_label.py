@@ -52,6 +52,9 @@ class ModelLabel(MessagePart):
     dp_spent: Spent | None = Field(
         default=None, description="privacy spent, if it and all its ancestors were trained with DP"
     )
+    roost_ancestry: str | None = Field(
+        default=None, description="JSON text of the rounds and updates that it was trained with"
+    )
 
 
 _FIELDS: Final = frozenset(ModelLabel.model_fields)

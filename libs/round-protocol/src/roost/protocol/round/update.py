@@ -38,7 +38,7 @@ from roost.protocol.round.tensorfile import (
     view,
 )
 from roost.protocol.round.update_envelope import UPDATE_FIELDS, is_safetensors, unpack
-from roost.wire.ids import DerivedId
+from roost.wire.ids import DerivedId, Sha256
 from roost.wire.message import Message
 from roost.wire.refusal import RejectedError
 
@@ -67,6 +67,7 @@ class UpdateHeader(Message):
     base_model_uri: ModelUri
     num_samples: int
     columns: str = Field(default="", max_length=MAX_COLUMNS)
+    base_digest: Sha256 | None = None
 
 
 _HEADER_FIELDS: Final = tuple(UpdateHeader.model_fields)
@@ -92,6 +93,7 @@ class Update:
         layout: The location of each tensor in ``file``.
         is_private: Whether the update claims to have been trained with the requested DP noise.
         magnitudes: The largest absolute value of each dense tensor, by name.
+        base_digest: The digest of the model that the sender loaded; None if it reports none.
     """
 
     round_id: str
@@ -106,6 +108,7 @@ class Update:
     not_finite: tuple[str, ...] = ()
     is_private: bool = False
     magnitudes: Mapping[str, float] = field(default_factory=dict)
+    base_digest: str | None = None
 
     @property
     def shapes(self) -> tuple[tuple[str, tuple[int, ...]], ...]:
@@ -147,6 +150,7 @@ def parse_update(payload: bytes | memoryview) -> Update:
         _not_finite(metrics),
         content.get(DP_SGD) is True,
         magnitudes,
+        header.base_digest,
     )
 
 
@@ -310,6 +314,7 @@ def _header_fields(header: UpdateHeader, metrics: Metrics) -> dict[str, Any]:
     columns = {"columns": header.columns} if header.columns else {}
     return {
         **columns,
+        **({"base_digest": header.base_digest} if header.base_digest else {}),
         "round_id": header.round_id,
         "base_model_uri": header.base_model_uri,
         "num_samples": header.num_samples,

@@ -1,0 +1,92 @@
+"""The training history that each version's label carries, as a device reads it (MODEL-089)."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from roost.coordinator.adapters.model_publisher import _label
+from roost.coordinator.core.effects import PublishModel
+from roost.coordinator.core.events import RollbackRequested
+from roost.coordinator.core.model import ancestry
+from roost.protocol.round.messages import Rollback
+from roost.protocol.round.model import ModelFormat
+from roost.protocol.round.model_label import with_label
+from roost.train.ancestry import Ancestry
+
+from tests.coordinator.core.test_experiments import begin, deliver, lively
+from tests.coordinator.world import World
+
+
+def published(effects: list[Any]) -> Ancestry:
+    """Return the ancestry of the version that these effects publish."""
+    effect = next(effect for effect in effects if isinstance(effect, PublishModel))
+    return Ancestry.read(with_label(ModelFormat.SAFETENSORS, {}, _label(effect)), effect.version)
+
+
+def train(world: World, round_id: str, version: int, fastest: str = "a") -> Ancestry:
+    """Complete a round in which only one of two updates counts."""
+    uri = f"fl/models/global_model_v{version}"
+    world.order(round_id, "ab", 1, model_uri=uri)
+    return published(
+        world.happen_update(replace(world.arrival(fastest, round_id), base_model_uri=uri))
+    )
+
+
+def test_rounds_are_counted_from_version_0_through_restarts_and_rollbacks() -> None:
+    """Version numbers only grow."""
+    world = lively()
+    rounds = [("e:0001", 0), ("e:0002", 1), ("f:0001", 0), ("f:0002", 3), ("g", 2)]
+    assert [train(world, *round_).rounds for round_ in rounds] == [1, 2, 1, 2, 3]
+    assert published(world.happen(RollbackRequested(world.now, Rollback(version=3)))).rounds == 1
+    last = train(world, "h", 6)
+    assert (last.rounds, last.root, last.runs) == (2, "f:0001", (("f:0001", 1), ("h", 1)))
+
+
+def test_a_straggler_is_listed_until_one_of_its_updates_counts() -> None:
+    """It may be sampled again many rounds later."""
+    world, stamp = lively(), Ancestry().stamp("e:0001")
+    train(world, "e:0001", 0)
+    second = train(world, "e:0002", 1)
+    assert [second.includes(stamp, device) for device in "ab"] == [True, False]
+    assert len(train(world, "e:0003", 2, "b").uncounted) == 1
+
+
+def test_records_are_deleted_with_their_versions() -> None:
+    """Retention bounds them."""
+    world = lively()
+    train(world, "e:0001", 0)
+    world.versions[1] = world.versions[1].model_copy(update={"topic": "fl/models/other_v1"})
+    train(world, "f:0001", 0)
+    assert list(world.states.all(ancestry.KIND)) == ["fl/models/global_model_v2"]
+
+
+def test_a_long_history_is_bounded_and_still_includes_its_first_round() -> None:
+    """Client state does not expire."""
+    history = ancestry.Ancestry()
+    for number in range(1000):
+        history = history.extended(f"r{number}", "a", [("b", f"r{number}")])
+    assert len(history.encode()) < 11_000
+    read = Ancestry.read({"roost_ancestry": history.encode()}, 1000)
+    assert read.includes(Ancestry().stamp("r0"), "a")
+    assert not read.includes(Ancestry().stamp("other"), "a")
+
+
+@pytest.mark.parametrize("options", [{}, {"max_staleness": 1}])
+def test_fresh_experiments_with_one_seed_sample_the_same_devices(options: dict[str, Any]) -> None:
+    """EXP-007."""
+
+    def sample(experiment_id: str, **hyperparams: int) -> tuple[str, ...]:
+        world, devices = lively(), tuple("abcdefghijkl")
+        world.see(*devices)
+        effects = begin(
+            world,
+            experiment_id=experiment_id,
+            participants=devices,
+            participants_per_round=4,
+            hyperparams=hyperparams,
+            **options,
+        )
+        return deliver(world, effects)[0].participants
+
+    assert sample("e", seed=1) == sample("f", seed=1) != sample("e", seed=2)
+    assert sample("e") != sample("f")

@@ -1,0 +1,44 @@
+"""Ancestries, client states and adapter names that an earlier release stored stay readable."""
+
+import json
+from pathlib import Path
+
+import numpy as np
+from pydantic import TypeAdapter
+from roost.client.checkpoints.adapter_names import plan_adapter_file
+from roost.coordinator.core.handle import CoordinatorCore
+from roost.train.ancestry import Ancestry
+from roost.train.local_tensors import LocalTensors
+from safetensors.numpy import save_file
+
+# Device "a" missed the quorum of e:0002. Never change these records.
+ANCESTRY = '{"rounds":2,"root":"e:0001","runs":[["e:0002",2]],"uncounted":["ca97811247e7f1ac"]}'
+STATES = {
+    "m.earlier/1": {"experiment": "e", "round_id": "e:0001", "round_number": "1", "root": "e:0001"},
+    "m.safetensors": {
+        "experiment": "e",
+        "round_id": "e:0002",
+        "round_number": "2",
+        "root": "e:0001",
+        "continues": "true",
+    },
+}
+
+
+def test_a_stored_ancestry_selects_the_stored_client_state(tmp_path: Path) -> None:
+    """The coordinator's record becomes the label."""
+    label = TypeAdapter(CoordinatorCore.kinds["ancestry"]).validate_json(ANCESTRY).encode()
+    ancestry = Ancestry.read({"roost_ancestry": label}, 2)
+    (tmp_path / "m.earlier").mkdir()
+    for number, (name, metadata) in enumerate(STATES.items(), 1):
+        save_file({"n": np.array([number])}, tmp_path / name, metadata)
+    for device, expected in {"a": 1, "b": 2}.items():
+        local = LocalTensors(("n",), tmp_path / "m.safetensors", ancestry=ancestry, device=device)
+        assert local.read({"n": np.zeros(1)})["n"].tolist() == [expected]
+
+
+def test_stored_adapter_names_are_applied() -> None:
+    """Null marks a tensor that PEFT computes."""
+    names = '{"base_model.vera_A": "base_model.vera_A.medical", "prompt_embeddings": null}'
+    plan = plan_adapter_file(["base_model.vera_A.medical"], {"roost.adapter_names": names})
+    assert plan == json.loads(names)
