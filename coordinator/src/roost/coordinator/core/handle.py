@@ -14,6 +14,7 @@ from roost.chassis.core import (
 )
 from roost.chassis.effects import SetTimer, note
 from roost.chassis.frozen import replace
+from roost.coordinator.core import ancestry
 from roost.coordinator.core.dispatch import retained_messages, round_dispatch, round_requests
 from roost.coordinator.core.effects import SERVICE_EFFECTS, DropSpools, FetchUpdate
 from roost.coordinator.core.events import (
@@ -53,7 +54,7 @@ from roost.coordinator.core.external_state import (
     RetentionLimits,
     TaskInfo,
 )
-from roost.coordinator.core.model import ancestry, deletion, early_requests, ownership, rollbacks
+from roost.coordinator.core.model import deletion, early_requests, ownership, rollbacks
 from roost.coordinator.core.participants import (
     INVITED,
     PARTICIPANT,

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from roost.coordinator.core.model.ancestry import Ancestry
+from roost.coordinator.core.ancestry import Ancestry
 from roost.coordinator.core.planning.evaluation_rounds import EvaluationKind
 from roost.coordinator.core.planning.schedule import ScheduleState
 from roost.protocol.round.messages import (

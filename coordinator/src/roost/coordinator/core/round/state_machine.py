@@ -12,6 +12,7 @@ from typing import Any, Final, TypeAlias
 from roost.chassis.core import Connected, Event, TimerFired
 from roost.chassis.effects import ClearTimer, SetTimer
 from roost.chassis.frozen import replace
+from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import DropSpools, FetchTotal
 from roost.coordinator.core.errors import IllegalTransitionError
 from roost.coordinator.core.events import (
@@ -28,7 +29,7 @@ from roost.coordinator.core.events import (
     UpdateManifestArrived,
     UpdateUnreadable,
 )
-from roost.coordinator.core.model import ancestry, versioning
+from roost.coordinator.core.model import versioning
 from roost.coordinator.core.participants import AcceptedUpdate
 from roost.coordinator.core.planning.device_readiness import has_all_device_states
 from roost.coordinator.core.round import dropouts, reserve_participants, transfers

@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from roost.chassis.effects import ClearTimer, SetTimer
+from roost.coordinator.core import ancestry
 from roost.coordinator.core.effects import (
     Average,
     CancelFetches,
@@ -11,7 +12,7 @@ from roost.coordinator.core.effects import (
     FetchModel,
     SpooledUpdate,
 )
-from roost.coordinator.core.model import ancestry, versioning
+from roost.coordinator.core.model import versioning
 from roost.coordinator.core.round import (
     device_speeds,
     privacy_accounting,
