@@ -58,3 +58,18 @@ def test_the_broker_tells_the_newest(broker: Mosquitto) -> None:
     finally:
         device.stop()
         watcher.stop()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("clean", [False, True])
+def test_rapid_changes_are_not_mistaken_for_a_duplicate(broker: Mosquitto, *, clean: bool) -> None:
+    settings = BrokerSettings(broker=broker.url)
+    device = Session(settings, "device", rng=random.Random(1), clean=clean, clock=lambda: 0.0)
+    device.start()
+    try:
+        for number in range(10):
+            assert device.wait_connected(DEADLINE_S)
+            device.set_will(will(f"{number} mounts"))
+        assert device.fault is None
+    finally:
+        device.stop()

@@ -103,6 +103,7 @@ class Session(SessionBase):
         )
         self._initial_subscribes: set[int] = set()
         self._is_resumed = False
+        self._is_stopping = False
         self._distrust: str | None = None
         self._blocked: str | None = None
         self.fault: BrokerFault | None = None
@@ -143,6 +144,7 @@ class Session(SessionBase):
 
     def start(self) -> None:
         """Open the connection, and keep it open until ``stop``."""
+        self._is_stopping = False
         self._client.connect_async(
             self._settings.host,
             self._settings.port,
@@ -154,6 +156,7 @@ class Session(SessionBase):
 
     def stop(self) -> None:
         """Disconnect cleanly, without triggering the last will, and stop the network thread."""
+        self._is_stopping = True
         self._client.release_messages()
         self._client.disconnect()
         with suppress(AttributeError):  # paho's thread may exit between its check and its join.
@@ -314,7 +317,8 @@ class Session(SessionBase):
         if not was_connected:
             return
         broker_reason = reason if flags.is_disconnect_packet_from_server else None
-        self._give_up(self._faults.on_disconnected(self._clock(), broker_reason))
+        if not self._is_stopping:  # A deliberate disconnect is no sign of a duplicate client ID.
+            self._give_up(self._faults.on_disconnected(self._clock(), broker_reason))
         if reason.is_failure:
             description = (
                 "connection lost"
