@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from roost.client.curve_export import export_to_mlflow, export_to_tensorboard, write_csv
-from roost.client.experiments import CurveRow
+from roost.client.experiments import CurvePoint, CurveRow, _row
 from tensorboardX.proto.event_pb2 import Event
 
 pytestmark = pytest.mark.extra
@@ -26,6 +26,21 @@ POINTS = {
 }  # fmt: skip
 
 
+@pytest.fixture(autouse=True)
+def _no_telemetry(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
+
+
+def read_events(folder: Path) -> set[tuple[str, int, float]]:
+    (file,) = folder.iterdir()
+    data, points = io.BytesIO(file.read_bytes()), set()
+    while head := data.read(12):
+        event = Event.FromString(data.read(struct.unpack("<Q", head[:8])[0]))
+        data.read(4)
+        points |= {(value.tag, event.step, value.simple_value) for value in event.summary.value}
+    return points
+
+
 def test_a_table_has_all_columns() -> None:
     """What one of its rounds lacks is empty there."""
     out = io.BytesIO()
@@ -38,12 +53,7 @@ def test_a_table_has_all_columns() -> None:
 def test_tensorboard_gets_a_point_for_each_number(tmp_path: Path) -> None:
     """Names may have any characters, of which it writes some as underscores."""
     export_to_tensorboard(ROWS, tmp_path)
-    (file,) = tmp_path.iterdir()
-    data, found = io.BytesIO(file.read_bytes()), set()
-    while head := data.read(12):
-        event = Event.FromString(data.read(struct.unpack("<Q", head[:8])[0]))
-        data.read(4)
-        found |= {(value.tag, event.step, value.simple_value) for value in event.summary.value}
+    found = read_events(tmp_path)
     assert found == {(re.sub(r"\W", "_", name), step, value) for name, step, value in POINTS}
 
 
@@ -62,3 +72,33 @@ def test_mlflow_gets_a_run(tmp_path: Path, form: str) -> None:
         for key in run.data.metrics
         for point in client.get_metric_history(name, key)
     } == {(re.sub("[(%)]", "_", name), *more) for name, *more in POINTS}
+
+
+AWKWARD = ["acc (%)", "acc [%]", "acc ___", "f1/", "f1", "/f1", "a//b", "../x", ".", "x" * 300]
+AWKWARD_ROWS: list[CurveRow] = [{"round": 1, **{name: n for n, name in enumerate(AWKWARD)}}]
+
+
+@pytest.mark.parametrize("name", ["round", "samples", "epsilon", "training loss"])
+def test_a_metric_never_replaces_another_column(name: str) -> None:
+    point = CurvePoint(round=3, outcome="completed", samples=100, metrics={"loss": 0.5})
+    assert _row(point, {name: 7.0}, {}) == _row(point, {}, {}) | {f"evaluation {name}": 7.0}
+    assert {7.0, 8.0} <= {*_row(point, {name: 7.0, f"evaluation {name}": 8.0}, {}).values()}
+
+
+def test_similar_names_get_separate_tensorboard_curves(tmp_path: Path) -> None:
+    export_to_tensorboard(AWKWARD_ROWS, tmp_path)
+    values = {tag: value for tag, _, value in read_events(tmp_path)}
+    assert (len(values), values["f1"]) == (len(AWKWARD), AWKWARD.index("f1"))
+
+
+def test_mlflow_accepts_every_name_in_the_chosen_experiment(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    mlflow = pytest.importorskip("mlflow", reason="SKIPPED LOUDLY: mlflow is not installed")
+    monkeypatch.setenv("MLFLOW_EXPERIMENT_NAME", "trial")
+    name = export_to_mlflow(AWKWARD_ROWS, "run", {"drop (%)": 1}, str(tmp_path), 1.0)
+    client = mlflow.MlflowClient(tracking_uri=f"sqlite:///{tmp_path}/mlflow.db")
+    run = client.get_run(name)
+    assert sorted(run.data.metrics.values()) == list(range(len(AWKWARD)))
+    assert run.data.metrics["acc ___"] == AWKWARD.index("acc ___")
+    assert client.get_experiment(run.info.experiment_id).name == "trial"

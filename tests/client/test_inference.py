@@ -119,3 +119,12 @@ def test_rows_on_standard_input(
     assert [json.loads(line) for line in said.out.splitlines()] == answers
     assert (answers[0]["model"], answers[-1]["model"]) == ("fl/models/rows_v0", "fl/models/rows_v1")
     assert "invalid JSON" in answers[1]["error"]
+
+
+def test_formulas_in_the_input_are_escaped_in_the_predictions(tmp_path: Path) -> None:
+    model, out = parse_model(base64.b64decode(CASES["models"][0]["model"])), io.BytesIO()
+    text = ",".join([*CASES["columns"], "@note\n"]) + ",".join([*CASES["rows"][0], "=1+1\n"])
+    (tmp_path / "new.csv").write_text(text, encoding="utf-8")
+    predict_rows(model, tmp_path / "new.csv", ReadOptions(), out)
+    (row,) = csv.DictReader(io.StringIO(out.getvalue().decode()))
+    assert row["'@note"] == "'=1+1"

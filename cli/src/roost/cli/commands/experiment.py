@@ -47,6 +47,7 @@ from roost.client.experiments import (
     stop_experiment,
 )
 from roost.client.ids import generate_id, require_id
+from roost.client.mlflow_destination import describe_destination
 from roost.client.mqtt.connection import BrokerConnection, get_retained
 from roost.client.requests.defaults import apply_defaults, build_request, resolve_labels
 from roost.client.requests.readiness_rule import save_device_selector
@@ -265,7 +266,7 @@ def export(
     destinations = [str(path) for path in (table, events) if path is not None and str(path) != "-"]
     if mlflow is not None:
         run = export_to_mlflow(rows, experiment_id, _hyperparams(state), mlflow, time.time())
-        destinations.append(f"run {run} at {mlflow}")
+        destinations.append(f"run {run} at {describe_destination(mlflow)}")
     if destinations:
         summary = {"experiment_id": experiment_id, "rounds": len(rows), "written": destinations}
         call.out.result(summary, f"{len(rows)} rounds written: {', '.join(destinations)}")

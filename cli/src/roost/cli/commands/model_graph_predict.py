@@ -1,6 +1,5 @@
 """The part of `roost model predict` for graph models."""
 
-import csv
 import io
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -11,6 +10,7 @@ import numpy as np
 from roost.cli.commands import data_media
 from roost.cli.errors import UsageError
 from roost.cli.options import CommandContext, combine_options
+from roost.client.formatting.csv_output import write_rows
 from roost.client.formatting.text_table import to_json_line
 from roost.client.modeling import graph_inference
 from roost.client.modeling.graph_inference import DEFAULT_TOP, MAX_TOP, GraphPrediction
@@ -120,12 +120,11 @@ def write_predictions(
         out.writelines(f"{to_json_line(prediction)}\n".encode() for prediction in predictions)
         return
     text = io.TextIOWrapper(out, "utf-8", "replace", newline="", write_through=True)
-    writer = csv.writer(text, lineterminator="\n")
     for index, prediction in enumerate(predictions):
         header, *rows = _table(prediction)
         if index == 0:
-            writer.writerow(["input", *header])
-        writer.writerows([prediction["input"], *row] for row in rows)
+            write_rows(text, [["input", *header]])
+        write_rows(text, ([prediction["input"], *row] for row in rows))
     text.detach()
 
 

@@ -24,6 +24,7 @@ from roost.client.curve_export import (
 )
 from roost.client.errors import NotFound, RoostError
 from roost.client.experiments import CurveRow, Experiment
+from roost.client.mlflow_destination import check_destination, describe_destination
 from roost.client.mqtt.connection import BrokerConnection
 
 _DELAY_S: Final = 1.0
@@ -145,6 +146,7 @@ class TrackingTargets:
         if self.tensorboard is not None:
             require_tensorboard()
         if self.mlflow is not None:
+            check_destination(self.mlflow)
             require_mlflow()
 
     @contextmanager
@@ -164,7 +166,7 @@ class TrackingTargets:
             for variable, value in _MLFLOW_DEFAULTS.items():
                 os.environ.setdefault(variable, value)
             writers.append(run := MlflowWriter(name, settings, self.mlflow))
-            out.note(f"MLflow run: {name} ({run.run_id})")
+            out.note(f"MLflow run: {name} ({run.run_id}) at {describe_destination(self.mlflow)}")
         if writers:  # Those rounds were written while they were retained.
             warnings.filterwarnings("ignore", ".* no longer retained")
         experiment = Experiment(experiment_id, partial(BrokerConnection.connect, url))

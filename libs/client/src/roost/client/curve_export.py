@@ -1,26 +1,29 @@
 """Exporting an experiment's learning curve to CSV, TensorBoard and MLflow."""
 
-import csv
 import io
+import os
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from importlib.util import find_spec
 from pathlib import Path
 from typing import BinaryIO, Literal, TypeAlias
-from urllib.parse import unquote, urlsplit
 
 from roost.client.errors import UsageError
-from roost.client.experiments import CURVE_COLUMNS, CurveRow
+from roost.client.experiments import CURVE_COLUMNS, CurveRow, unused_name
+from roost.client.formatting.csv_output import write_rows
+from roost.client.mlflow_destination import experiment_name, hide_credentials, tracking_uri
 
 RunStatus: TypeAlias = Literal["FINISHED", "FAILED", "KILLED"]
 _Point: TypeAlias = tuple[int, str, float]
 _BATCH_SIZE = 500
 """The number of metrics per request. MLflow accepts at most 1,000."""
+_MAX_NAME = 240
+"""MLflow accepts 250 characters, which leaves room for a suffix."""
 _NON_METRIC_COLUMNS = ("round", "outcome", "model")
-_FORBIDDEN_CHARACTERS = re.compile(r"[^\w .:/-]")
+_FORBIDDEN_CHARACTERS = re.compile(r"[^\w ./-]" if os.name == "nt" else r"[^\w .:/-]")
 """Characters that MLflow forbids in metric names, which training scripts choose freely."""
 
 
@@ -28,16 +31,30 @@ def write_csv(rows: Sequence[CurveRow], out: BinaryIO) -> None:
     """Write one UTF-8 CSV row per round, leaving missing metrics empty."""
     names = dict.fromkeys([*CURVE_COLUMNS, *(name for row in rows for name in row)])
     text = io.TextIOWrapper(out, encoding="utf-8", newline="", write_through=True)
-    writer = csv.DictWriter(text, names, lineterminator="\n")
-    writer.writeheader()
-    writer.writerows(rows)
+    write_rows(text, [names, *(map(row.get, names) for row in rows)])
     text.detach()
+
+
+class _DistinctNames:
+    """A one-to-one mapping to the names that a destination accepts."""
+
+    def __init__(self, make_valid: Callable[[str], str]) -> None:
+        self._make_valid = make_valid
+        self._assigned: dict[str, str] = {}
+
+    def assign(self, names: Iterable[str]) -> Mapping[str, str]:
+        """Extend the mapping, in which valid names take precedence, and return it."""
+        new = set(names) - self._assigned.keys()
+        for name in sorted(new, key=lambda name: (self._make_valid(name) != name, name)):
+            self._assigned[name] = unused_name(self._make_valid(name), self._assigned.values())
+        return self._assigned
 
 
 class CurveWriter(ABC):
     """A destination for a learning curve that is still growing."""
 
-    def __init__(self) -> None:
+    def __init__(self, make_valid: Callable[[str], str] = str) -> None:
+        self._names = _DistinctNames(make_valid)
         self._written: dict[int, set[str]] = {}
 
     def write(self, rows: Sequence[CurveRow], at: float) -> None:
@@ -51,9 +68,10 @@ class CurveWriter(ABC):
             UsageError: If the destination fails. The next call retries the remaining metrics.
         """
         points = [p for p in _iter_metrics(rows) if p[1] not in self._written.get(p[0], ())]
+        names = self._names.assign(name for _, name, _ in points)
         for start in range(0, len(points), _BATCH_SIZE):
             batch = points[start : start + _BATCH_SIZE]
-            self._write_points(batch, at)
+            self._write_points([(step, names[name], value) for step, name, value in batch], at)
             for step, name, _ in batch:
                 self._written.setdefault(step, set()).add(name)
         first = int(rows[0]["round"] or 0) if rows else 0
@@ -79,7 +97,7 @@ class TensorBoardWriter(CurveWriter):
     """
 
     def __init__(self, folder: Path) -> None:
-        super().__init__()
+        super().__init__(_tensorboard_name)
         require_tensorboard()
         from tensorboardX import SummaryWriter  # noqa: PLC0415 - an extra
 
@@ -98,7 +116,7 @@ class TensorBoardWriter(CurveWriter):
 
 
 class MlflowWriter(CurveWriter):
-    """A writer of one MLflow run, in the MLflow experiment `roost`.
+    """A writer of one MLflow run, in the experiment `MLFLOW_EXPERIMENT_NAME` or `roost`.
 
     Args:
         name: The name of the run.
@@ -113,27 +131,25 @@ class MlflowWriter(CurveWriter):
     """
 
     def __init__(self, name: str, settings: Mapping[str, object], where: str) -> None:
-        super().__init__()
+        super().__init__(_mlflow_name)
         require_mlflow()
         from mlflow import MlflowClient  # noqa: PLC0415 - an extra
         from mlflow.entities import Param  # noqa: PLC0415
 
-        self._where = where
+        self._where, title = hide_credentials(where), experiment_name()
         with self._converting_errors():
-            self._client = client = MlflowClient(tracking_uri=_tracking_uri(where))
-            existing = client.get_experiment_by_name("roost")
-            experiment = existing.experiment_id if existing else client.create_experiment("roost")
+            self._client = client = MlflowClient(tracking_uri=tracking_uri(where))
+            existing = client.get_experiment_by_name(title)
+            experiment = existing.experiment_id if existing else client.create_experiment(title)
             self.run_id = str(client.create_run(experiment, run_name=name).info.run_id)
-            params = [Param(key, str(value)) for key, value in settings.items()]
+            keys = _DistinctNames(_mlflow_name).assign(settings)
+            params = [Param(keys[key], str(value)) for key, value in settings.items()]
             client.log_batch(self.run_id, params=params)
 
     def _write_points(self, points: Sequence[_Point], at: float) -> None:
         from mlflow.entities import Metric  # noqa: PLC0415 - an extra
 
-        metrics = [
-            Metric(_FORBIDDEN_CHARACTERS.sub("_", name), value, int(at * 1000), step)
-            for step, name, value in points
-        ]
+        metrics = [Metric(name, value, int(at * 1000), step) for step, name, value in points]
         with self._converting_errors():
             self._client.log_batch(self.run_id, metrics=metrics)
 
@@ -207,19 +223,15 @@ def export_to_mlflow(
     return writer.run_id
 
 
-def _tracking_uri(where: str) -> str:
-    """Return the MLflow tracking URI for a server URL or a folder.
+def _mlflow_name(name: str) -> str:
+    """Return a name that MLflow accepts: a normalized relative path of allowed characters."""
+    parts = _FORBIDDEN_CHARACTERS.sub("_", name[:_MAX_NAME]).split("/")
+    return "/".join(re.sub(r"^\.\.|^\.?$", "_", part) for part in parts)[:_MAX_NAME].rstrip("/")
 
-    MLflow has retired its file store, so a folder gets an SQLite database unless it already
-    contains a file store.
-    """
-    if "://" in where and not where.startswith("file:"):
-        return where
-    folder = Path(unquote(urlsplit(where).path) if where.startswith("file:") else where).absolute()
-    if any(folder.glob("*/meta.yaml")):
-        return str(folder)
-    folder.mkdir(parents=True, exist_ok=True)
-    return f"sqlite:///{folder}/mlflow.db"
+
+def _tensorboard_name(name: str) -> str:
+    """Return a name that tensorboardX writes unchanged."""
+    return re.sub(r"[^-/\w.]", "_", name).lstrip("/") or "_"
 
 
 def _iter_metrics(rows: Sequence[CurveRow]) -> Iterator[_Point]:

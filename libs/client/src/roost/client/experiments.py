@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import inspect
+import itertools
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, TypeAlias, Unpack, overload
 
@@ -140,7 +141,7 @@ def _retention_warning(state: ExperimentState, rows: Sequence[CurveRow]) -> str 
 
 
 def _row(point: CurvePoint, quality: Mapping[str, float], test: Mapping[str, float]) -> CurveRow:
-    return {
+    row: CurveRow = {
         "round": point.round,
         "outcome": point.outcome.value,
         "model": point.model_topic,
@@ -149,10 +150,21 @@ def _row(point: CurvePoint, quality: Mapping[str, float], test: Mapping[str, flo
         "seconds": point.duration_s,
         "bytes": point.traffic,
         **({"epsilon": point.privacy.epsilon} if point.privacy else {}),
-        **{name: value for name, value in quality.items() if name != NUM_SAMPLES},
-        **_prefixed_metrics("test", test),
-        **_prefixed_metrics("training", point.metrics),
     }
+    prefixed = _prefixed_metrics("test", test) | _prefixed_metrics("training", point.metrics)
+    reserved = {*CURVE_COLUMNS, "epsilon", *prefixed}
+    for name, value in quality.items():
+        if name in reserved:
+            row[unused_name(f"evaluation {name}", quality)] = value
+        elif name != NUM_SAMPLES:
+            row[name] = value
+    return row | prefixed
+
+
+def unused_name(name: str, taken: Container[str]) -> str:
+    """Return a name, with a suffix such as `_2` if it is taken."""
+    candidates = (f"{name}_{number}" if number > 1 else name for number in itertools.count(1))
+    return next(candidate for candidate in candidates if candidate not in taken)
 
 
 def _prefixed_metrics(prefix: str, numbers: Mapping[str, float]) -> CurveRow:

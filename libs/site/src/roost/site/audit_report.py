@@ -1,6 +1,5 @@
 """Read the services' audit trails as one list, and group the entries of one piece of work."""
 
-import csv
 import json
 import math
 import sqlite3
@@ -15,6 +14,7 @@ from roost.chassis.audit import ACCEPTED, ANONYMOUS, REJECTED, SERVICE
 from roost.chassis.storage.audit_trail import RecordedEntry, RecordedTask, read_trail
 from roost.chassis.storage.store import open_readonly
 from roost.client.errors import RoostError, UsageError
+from roost.client.formatting.csv_output import write_rows
 from roost.protocol.round.topics import EXPERIMENT_START, ROUND_EVALUATE, ROUND_START
 from roost.site.paths import SitePaths
 from roost.site.state_dir import StateDir
@@ -32,7 +32,6 @@ OUTCOMES: Final = (
 )  # fmt: skip
 _HOUSEKEEPING: Final = ("cancel task", "publish model")
 """Actions that the coordinator takes for a round, which earlier releases send unlabeled."""
-_FORMULA_STARTS: Final = ("=", "+", "-", "@")
 
 
 @dataclass(frozen=True)
@@ -233,9 +232,9 @@ def summarize_group(rows: Sequence[AuditRow]) -> AuditRow:
 def write_csv(rows: Iterable[AuditRow], out: TextIO) -> None:
     """Write rows as CSV in which a spreadsheet finds no formula. Only JSON lists the tasks."""
     columns = [column.name for column in fields(AuditRow) if column.name != "tasks"]
-    writer = csv.writer(out, quoting=csv.QUOTE_ALL, lineterminator="\n")
-    writer.writerow(columns)
-    writer.writerows([_cell(getattr(row, name)) for name in columns] for row in rows)
+    write_rows(out, [columns], quote_all=True)
+    cells = ([_cell(getattr(row, name)) for name in columns] for row in rows)
+    write_rows(out, cells, quote_all=True)
 
 
 def to_json(rows: Iterable[AuditRow]) -> Iterator[dict[str, Any]]:
@@ -247,10 +246,4 @@ def _cell(value: object) -> str:
     if isinstance(value, dict):
         value = json.dumps(value, ensure_ascii=False, separators=(",", ":")) if value else ""
     text = " ".join(value) if isinstance(value, tuple) else str(value)
-    text = "".join(char if char.isprintable() else " " for char in text)
-    # A spreadsheet that expects semicolons starts a new cell after each one.
-    return ";".join(map(_defuse, text.split(";")))
-
-
-def _defuse(text: str) -> str:
-    return f"'{text}" if text.lstrip(' "').startswith(_FORMULA_STARTS) else text
+    return "".join(char if char.isprintable() else " " for char in text)

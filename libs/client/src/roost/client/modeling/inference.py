@@ -1,6 +1,5 @@
 """Local inference on the rows of a table."""
 
-import csv
 import io
 import math
 from collections.abc import Mapping, Sequence
@@ -10,6 +9,7 @@ from typing import Any, BinaryIO, Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 from roost.client.errors import UsageError
+from roost.client.formatting.csv_output import write_rows
 from roost.client.modeling.architectures import compute_scores
 from roost.client.modeling.trainable_models import dense_layers
 from roost.protocol.round.model import Model
@@ -180,18 +180,19 @@ def _predict(
     form, blocks = encode_table(file, schema, answers, unknown)
     encoding = "utf-8" if form.source.encoding == "utf-8" else "utf-8-sig"
     text = io.TextIOWrapper(out, encoding=encoding, newline="", write_through=True)
-    writer = csv.writer(text, delimiter=form.layout.separator, lineterminator="\n")
+    separator = form.layout.separator
     name = f"predicted {schema.output.name}"
     added_names = [name, "certainty"] if schema.output.classes else [name]
-    writer.writerow([*form.layout.names, *added_names])
+    write_rows(text, [[*form.layout.names, *added_names]], separator=separator)
     rows = 0
     for block, inputs in blocks:
         predictions = _predict_block(model, inputs, schema.output)
         block_rows = zip(zip(*block, strict=True), predictions, strict=True)
-        writer.writerows(
+        extended = (
             [*cells, *_cells(prediction, schema.output, form.decimal)]
             for cells, prediction in block_rows
         )
+        write_rows(text, extended, separator=separator)
         rows += len(predictions)
     text.detach()
     return rows
