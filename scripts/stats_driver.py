@@ -29,11 +29,11 @@ class Outcome:
 
 
 @functools.cache
-def compiled_guest() -> tuple[wasmtime.Linker, wasmtime.Module]:
-    """Return a linker and the compiled guest."""
+def compiled_guest(path: Path | None = None) -> tuple[wasmtime.Linker, wasmtime.Module]:
+    """Return a linker and the compiled guest, by default the current one."""
     linker = wasmtime.Linker(wasmtime.Engine())
     linker.define_wasi()
-    return linker, wasmtime.Module.from_file(linker.engine, str(stats_guest_path()))
+    return linker, wasmtime.Module.from_file(linker.engine, str(path or stats_guest_path()))
 
 
 def run_query(
@@ -41,11 +41,12 @@ def run_query(
     query: Mapping[str, Any] | bytes,
     env: Mapping[str, str] | None = None,
     model: bytes | None = None,
+    guest: Path | None = None,
 ) -> Outcome:
     """Run a query with `folder` as the mount `table`. `v` and `data` are filled in."""
     if not isinstance(query, bytes):
         query = json.dumps({"v": 1, "data": "table", **query}).encode()
-    linker, module = compiled_guest()
+    linker, module = compiled_guest(guest) if guest else compiled_guest()
     with tempfile.TemporaryDirectory() as name, wasmtime.Store(linker.engine) as store:
         root, wasi = Path(name), wasmtime.WasiConfig()
         for directory in ("in", "out"):

@@ -1,7 +1,9 @@
 /* The operations `counts` and `survival`: people and rows per cell. */
+#include "comparison.h"
 #include "operations.h"
 
 double counts_size(const query *q) {
+    if (q->pooled != NULL) return (double)q->grid_count * CODING_FLAGS;
     double cells = 0;
     for (size_t i = 0; i < q->grid_count; i++) cells += count_cells(&q->grids[i]->axes) + 1;
     return cells * (q->is_private ? 1 : TALLY_SIZE);
@@ -13,16 +15,18 @@ typedef struct {
     tally *cells;
 } grid_counts;
 
-static void put_grid(const policy *p, const grid *g, const grid_counts *counts, result *out) {
+static void put_grid(const policy *p, const grid *g, const grid_counts *counts,
+                     const double *pooled, result *out) {
     const char *name = g->axes.count > 0 ? g->axes.items[0].field->name : "the group";
     size_t size = (size_t)count_cells(&g->axes);
     check_subset(p, counts->present, "the rows with a value of ", name);
     for (size_t cell = 0; cell < size; cell++) {
         /* check_query() accepts a fine grid only if the owner exempted its bins. */
         if (!g->is_fine) check_cell(p, counts->cells[cell], "a cell of ", name);
-        put_tally(out, counts->cells[cell]);
+        if (pooled == NULL) put_tally(out, counts->cells[cell]);
     }
-    put_tally(out, counts->missing);
+    if (pooled == NULL) put_tally(out, counts->missing);
+    else put_coding_flag(out, counts->present, counts->cells, size - 1, pooled);
 }
 
 void run_counts(scan *s, result *out) {
@@ -45,7 +49,9 @@ void run_counts(scan *s, result *out) {
             }
         }
     }
-    for (size_t at = 0; at < count; at++) put_grid(s->policy, q->grids[at % grids], &all[at], out);
+    for (size_t at = 0; at < count; at++) {
+        put_grid(s->policy, q->grids[at % grids], &all[at], q->pooled ? q->pooled[at] : NULL, out);
+    }
 }
 
 typedef struct {

@@ -1,6 +1,7 @@
 /* The operations `moments` and `products`: sums of terms, and of pairs of terms. */
 #include <math.h>
 
+#include "comparison.h"
 #include "operations.h"
 
 /* Counts the cells of each term in the current block. `cells` is (groups, terms). */
@@ -52,6 +53,7 @@ static void add_grouped_block(const scan *s, term_sums *sums) {
 }
 
 double moments_size(const query *q) {
+    if (q->pooled != NULL) return (double)q->term_count * MAGNITUDE_FLAGS;
     return (double)q->term_count * (q->is_private ? 2 : TALLY_SIZE + 2 * WIDE_SIZE);
 }
 
@@ -71,6 +73,10 @@ void run_moments(scan *s, result *out) {
         running_moments m = sums[at].moments;
         check_subset(s->policy, sums[at].present, "the rows with a value of ", term_name(t));
         check_term_cells(s->policy, &cells[at], t);
+        if (q->pooled != NULL) {
+            put_magnitude_flags(out, sums[at].present, m, q->pooled[at]);
+            continue;
+        }
         put_tally(out, sums[at].present);
         if (q->is_private) put_number(out, m.count * (m.origin + m.mean));
         else put_moments(out, m);

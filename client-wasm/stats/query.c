@@ -19,12 +19,12 @@ enum {
 enum key {
     V, DATA, OP, WHERE, OPTIONAL, DEVICES, BY, PRIVACY, CELLS, COLUMNS, LEVELS, TERMS, COMPLETE,
     GRIDS, TIME, EVENT, TIME_STEP, FAMILY, RESPONSE, OFFSET, COEFFICIENTS, BINS, POSITIVE, ROWS,
-    HOLDOUT, CURVES,
+    HOLDOUT, CURVES, COMPARE,
 };
 static const char *const keys[] = {
     "v", "data", "op", "where", "optional", "devices", "by", "privacy", "cells", "columns",
     "levels", "terms", "complete", "grids", "time", "event", "time_step", "family", "response",
-    "offset", "coefficients", "bins", "positive", "rows", "holdout", "curves", NULL,
+    "offset", "coefficients", "bins", "positive", "rows", "holdout", "curves", "compare", NULL,
 };
 
 static const char *const operations[] = {"discover", "moments", "counts", "products", "survival",
@@ -34,8 +34,8 @@ static const struct {
     uint32_t required, optional;
 } operation_keys[] = {
     [DISCOVER] = {BIT(CELLS), BIT(COLUMNS) | BIT(LEVELS)},
-    [MOMENTS] = {BIT(TERMS), BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE)},
-    [COUNTS] = {BIT(GRIDS), BIT(BY) | BIT(PRIVACY)},
+    [MOMENTS] = {BIT(TERMS), BIT(BY) | BIT(PRIVACY) | BIT(COMPLETE) | BIT(COMPARE)},
+    [COUNTS] = {BIT(GRIDS), BIT(BY) | BIT(PRIVACY) | BIT(COMPARE)},
     [PRODUCTS] = {BIT(TERMS), BIT(BY)},
     [SURVIVAL] = {BIT(TIME) | BIT(EVENT), BIT(BY) | BIT(CURVES)},
     [GLM] = {BIT(FAMILY) | BIT(RESPONSE) | BIT(TERMS), BIT(BY) | BIT(OFFSET) | BIT(COEFFICIENTS)},
@@ -81,7 +81,7 @@ static grid *read_grid(json *j, field_list *fields) {
     return g;
 }
 
-/* Coefficients are skipped here and read last, once their shape is known. */
+/* Coefficients and pooled values are skipped here and read last, once their shape is known. */
 static void read_member(json *j, enum key key, query *q) {
     static const char *const families[] = {"gaussian", "binomial", "poisson", NULL};
     static const char *const row_sets[] = {"held_out", "held_out_private", "all", NULL};
@@ -123,6 +123,7 @@ static void read_member(json *j, enum key key, query *q) {
     case FAMILY: q->family = read_choice(j, "family", families); break;
     case RESPONSE: q->response = read_term(j, fields); break;
     case OFFSET: q->offset = read_term(j, fields); break;
+    case COMPARE:
     case COEFFICIENTS: json_skip(j); break;
     case BINS: q->score_bins = read_integer(j, "bins", 1, MAX_SCORE_BINS); break;
     case POSITIVE: q->positive = json_text(j); break;
@@ -146,6 +147,18 @@ static void read_coefficients(json *j, query *q) {
     if (lists != expected) {
         json_fail(j, "expected %zu lists of coefficients, got %zu", expected, lists);
     }
+}
+
+static void read_pooled(json *j, query *q) {
+    size_t lists = 0, expected = q->op == MOMENTS ? q->term_count : q->grid_count, count;
+    q->pooled = allocate(expected, sizeof *q->pooled, "the pooled values");
+    FOR_EACH_ELEMENT(j) {
+        check_room(j, "lists of pooled values", lists, expected);
+        size_t size = q->op == MOMENTS ? 3 : (size_t)count_cells(&q->grids[lists]->axes);
+        q->pooled[lists++] = read_number_list(j, "pooled values", size, &count);
+        if (count != size) json_fail(j, "expected %zu pooled values, got %zu", size, count);
+    }
+    if (lists != expected) json_fail(j, "each term or grid needs a list of pooled values");
 }
 
 /* Validation */
@@ -173,6 +186,18 @@ static void validate_terms(const query *q) {
             "a response or offset cannot have \"low\" and \"high\"");
 }
 
+static void validate_comparison(const query *q, uint32_t seen) {
+    require(!(seen & (BIT(BY) | BIT(PRIVACY) | BIT(DEVICES))),
+            "compare cannot be combined with by, privacy or devices");
+    for (size_t i = 0; i < q->term_count; i++) {
+        require(is_plain(q->terms[i]), "compare takes only plain columns");
+    }
+    for (size_t i = 0; i < q->grid_count; i++) {
+        const axis_list *axes = &q->grids[i]->axes;
+        require(axes->count == 1 && axes->items[0].bins == 0, "compare takes one axis with levels");
+    }
+}
+
 static void validate(const query *q, uint32_t seen) {
     require(q->name_cells % 4 == 0, "cells must be a multiple of 4");
     require(q->term_count > 0 || !(seen & BIT(TERMS)), "terms cannot be empty");
@@ -186,6 +211,7 @@ static void validate(const query *q, uint32_t seen) {
         require(!(q->is_private && q->grids[i]->is_fine), "a fine grid cannot have \"privacy\"");
     }
     validate_terms(q);
+    if (seen & BIT(COMPARE)) validate_comparison(q, seen);
     if ((q->op == GLM || q->op == COX) && q->term_count > MAX_MODEL_TERMS) {
         fail(EXIT_BAD_INPUT, "query: a model can have %d terms, got %zu", MAX_MODEL_TERMS,
              q->term_count);
@@ -204,10 +230,10 @@ query *read_query(const char *path, const char *proplet_id) {
     query *q = allocate(1, sizeof *q, "the query");
     q->max_rows = 1;
     q->wants_levels = true;
-    json j = json_open(file.bytes, file.size, "query"), coefficients = j;
+    json j = json_open(file.bytes, file.size, "query"), deferred = j;
     object_reader o = open_object(&j, "this query", keys);
     for (int key; (key = next_key(&o)) != END_OF_OBJECT;) {
-        if (key == COEFFICIENTS) coefficients = j;
+        if (key == COEFFICIENTS || key == COMPARE) deferred = j;
         read_member(&j, key, q);
     }
     json_finish(&j);
@@ -228,7 +254,8 @@ query *read_query(const char *path, const char *proplet_id) {
     if (q->op == GLM || q->op == COX) {
         q->coefficients = allocate(q->group_count * q->term_count, sizeof(double), "coefficients");
     }
-    if (o.seen & BIT(COEFFICIENTS)) read_coefficients(&coefficients, q);
+    if (o.seen & BIT(COEFFICIENTS)) read_coefficients(&deferred, q);
+    if (o.seen & BIT(COMPARE)) read_pooled(&deferred, q);
     return q;
 }
 

@@ -39,6 +39,7 @@ typedef struct {
     bool wants_complete_rows;
     grid *grids[MAX_GRIDS];
     size_t grid_count;
+    const double **pooled; /* for each term or grid; NULL unless the query is a comparison */
     axis time_bins;
     axis_list curves; /* one axis or none */
     term *time, *event, *response, *offset; /* NULL if absent */

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from roost.cli.commands import stats_allow
-from roost.client_wasm import released_guests
+from roost.client_wasm import released_guests, released_stats_guests
 from roost.proplet.adapters.logs.egress_log import EgressLog, EgressRecord
 from roost.proplet.adapters.secure_sum.key_store import SumKeys
 from roost.proplet.core.data_grants import DataAccessGrant, read_grants
@@ -44,7 +44,11 @@ def grants(rules: Path) -> tuple[DataAccessGrant, ...]:
 def test_the_defaults_require_sums_and_warn_of_missing_partners(allow: Roost, rules: Path) -> None:
     done = allow()
     [grant] = grants(rules)
-    assert (grant.images, grant.topics, grant.sum_of) == ({"1" * 64}, ("stats/#",), 3)
+    assert (grant.images, grant.topics, grant.sum_of) == (
+        {"1" * 64, *released_stats_guests()},
+        ("stats/#",),
+        3,
+    )
     assert grant.settings == {"min_subset": 5}
     assert "no results for this device alone" in done.out
     assert "without --partner, the operator can isolate" in done.err
@@ -61,7 +65,7 @@ def test_repeating_the_command_changes_only_the_given_terms(
     monkeypatch.setattr(stats_allow, "stats_guest_digest", lambda: "2" * 64)
     assert allow("--min-subset", 3, "--per-device", "--partner", NEW_P2).code == 0
     other, grant = grants(rules)
-    assert (other.images, grant.images) == ({"program:x"}, {"2" * 64})
+    assert (other.images, grant.images) == ({"program:x"}, {"2" * 64, *released_stats_guests()})
     assert (grant.partners, grant.sum_of, grant.budget.epsilon) == ((NEW_P2, P3), 4, 2)
     assert grant.settings == {
         "columns": ["age", "größe"], "min_subset": 3, "min_cell": 5, "per_device": True,
@@ -156,3 +160,14 @@ def test_the_log_names_people_partners_and_refusals(run: Roost, state: StateDir)
     for options, tasks in (((), ["t"]), (("--refusals",), ["t", "u"])):
         lines = run("data", "sent", "--json", *options).out.splitlines()
         assert [json.loads(line)["task"] for line in lines] == tasks
+
+
+@pytest.mark.parametrize("program", [(), ("--image", "program:x")])
+def test_the_owner_is_warned_that_training_ignores_the_allowed_columns(
+    allow: Roost, run: Roost, program: tuple[str, ...]
+) -> None:
+    assert "--leave-out" not in allow("--columns", "age").err
+    training = run("data", "allow", "--mount", "patients", "--partner", P2, *program)
+    for done in (training, allow(), run("data", "policy")):
+        assert "--leave-out" in done.err
+    assert "--leave-out" not in allow("--reset").err

@@ -14,7 +14,8 @@ from roost.client.stats.classification import Classifier
 from roost.client.stats.options import Options
 from roost.client.stats.policies import Policies, refusal
 from roost.client.stats.study import Study
-from roost.client_wasm import stats_guest_digest
+from roost.client.stats.transport import choose_guest, guest_file
+from roost.client_wasm import released_stats_guests, stats_guest_digest
 from roost.protocol.round.model import encode_model
 from roost.protocol.task.owner_policy import POLICY_VARIABLE, REFUSED_EXIT_CODE, MountPolicy
 from roost.protocol.task.presence import Presence, PresenceStatus
@@ -38,10 +39,13 @@ def write_csv(file: Path, columns) -> Path:
     return file
 
 
-def presence(name: str, settings=None, **fields) -> Presence:
+def presence(name: str, settings=None, digests=(), **fields) -> Presence:
     """Return the presence of an online device that has the table, with its owner's settings."""
     if settings is not None:
-        policy = MountPolicy(images=(f"sha256:{stats_guest_digest()}",), settings=settings)
+        digests = digests or (stats_guest_digest(), *released_stats_guests())
+        policy = MountPolicy(
+            images=tuple(f"sha256:{digest}" for digest in digests), settings=settings
+        )
         fields["policies"] = {DATA: (policy,)}
     usual = {"status": PresenceStatus.ONLINE, "mounts": (DATA,), "runtimes": (SUMS,)}
     return Presence(proplet_id=name, boot_id="b", **{**usual, **fields})
@@ -71,6 +75,7 @@ class LocalFleet(Stats):
             presence(n, self.settings.get(n), **self.fields.get(n, {})) for n in self.names
         ]
         policies = Policies.select(presences, options, image_reference(stats_guest_digest()))
+        policies = choose_guest(policies)
         self.queries, self.totals = [], []
 
         def add(query, thresholds, model):
@@ -92,7 +97,13 @@ class LocalFleet(Stats):
         env = {"PROPLET_ID": name}
         if name in self.settings:
             env[POLICY_VARIABLE] = json.dumps([self.settings[name]])
-        outcome = run_query(self.root / name, query, env, model and encode_model(self.model))
+        outcome = run_query(
+            self.root / name,
+            query,
+            env,
+            model and encode_model(self.model),
+            guest_file(policies.image)[1],
+        )
         if outcome.code == REFUSED_EXIT_CODE:
             raise refusal(
                 [(name, policies.explain_refusal(name, None, analysis, query))], "refused"

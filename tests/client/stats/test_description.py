@@ -45,7 +45,7 @@ def test_description_equals_that_of_the_pooled_table(fleet, min_count):
         assert counts_of(result, name) == dict(zip(*np.unique_counts(POOLED[name]), strict=True))
     assert rows["age"]["50%"] == np.median(POOLED["age"])
     assert "Cohort:  3 devices, 660 people, 660 rows, 0 dropped" in str(result)
-    assert json.loads(json.dumps(result.to_dict(), allow_nan=False))["cohort"]["sums"] == 4
+    assert json.loads(json.dumps(result.to_dict(), allow_nan=False))["cohort"]["sums"] == 5
 
 
 def test_filters_and_groups(fleet):
@@ -119,7 +119,7 @@ def test_small_bins_are_merged_before_they_are_published(fleet):
         low, high = row["low"] or -np.inf, row["high"] or np.inf
         assert row["count"] == ((low <= weights) & (weights < high)).sum()
         assert not 0 < row["count"] < 5
-    assert "merged" in fleet.totals[-1]
+    assert "merged" in fleet.totals[[query["op"] for query in fleet.queries].index("counts")]
     assert "were merged with their neighbors" in str(result)
     assert result.cohort.dropped == np.isnan(weights).sum()
 

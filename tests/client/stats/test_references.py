@@ -408,6 +408,17 @@ def test_roc(scored, table):
     assert abs(merged["auc"] - metrics.roc_auc_score(labels, scores)) <= merged["auc_error"] < 0.05
 
 
+def test_the_drawn_boxes_contain_the_exact_roc_curve(scored, table):
+    """STAT-070."""
+    fleet, scores = scored
+    axes = fleet.roc(DATA, all_rows=True).plot().axes[0]
+    boxes = [path.get_extents().padded(1e-9) for path in axes.collections[0].get_paths()]
+    for point in zip(*metrics.roc_curve(table["died"], scores)[:2], strict=True):
+        assert any(box.contains(*point) for box in boxes)
+    assert sum(box.width * box.height for box in boxes) < 0.1
+    assert any("compare" in query for query in fleet.queries)
+
+
 def test_every_analysis_prints_and_plots(fleet, scored, tmp_path):
     survival = {"time": "days", "event": "died"}
     results = [

@@ -4,8 +4,10 @@ import threading
 import time
 
 import pytest
+from roost.cli.commands import stats_allow
 from roost.client import connect
 from roost.client.mqtt.connection import list_retained
+from roost.client_wasm import released_stats_guests
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.site.state_dir import StateDir
@@ -67,6 +69,22 @@ def test_results_per_device(run, fleet, tmp_path):
     result = run("stats", "histogram", "age", "--data", "shared", "--bins", "0,200", "--per-device")
     counts = {row["device"]: row["count"] for row in result["tables"]["bins"]}
     assert counts == dict(zip(DEVICES, (300, 220, 140), strict=True))
+
+
+def test_owners_of_different_releases_share_the_earlier_guest(run, fleet, tmp_path, monkeypatch):
+    """STAT-069. The first owner allows only the released guest."""
+
+    def run_as_owner(*args):
+        with monkeypatch.context() as patch:
+            if DEVICES[0] in args:
+                patch.setattr(stats_allow, "stats_guest_digest", [*released_stats_guests()].pop)
+                patch.setattr(stats_allow, "released_stats_guests", dict)
+            return run(*args)
+
+    prepare(run_as_owner, fleet, tmp_path, "earlier", "--min-subset", 5)
+    result = run("stats", "describe", "age", "--data", "earlier", "--quantiles", "")
+    assert result["tables"]["numeric"][0]["mean"] == pytest.approx(pool(clinics())["age"].mean())
+    assert "earlier statistics guest is allowed on proplet-1;" in result["notes"][-1]
 
 
 def test_noise_is_charged_to_the_budget(run, roost, fleet, tmp_path):

@@ -102,6 +102,10 @@ def test_operators_find_out_what_the_broker_does(
     monkeypatch.setenv("ROOST_PASSWORD", shared.passwords["eye"])
     with pytest.raises(CliError, match="Only operators can send requests"):
         find_missing_features(broker_settings())
+    with BrokerConnection.connect(shared.site.url) as connection:
+        for topic in ("stats/start", "stats/score"):
+            with pytest.raises(CliError, match="Statistics need the analyst role"):
+                connection.publish(topic, b"{}")
 
 
 @pytest.mark.parametrize("role", [Role.VIEWER, Role.ANALYST])

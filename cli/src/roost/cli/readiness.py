@@ -25,7 +25,13 @@ with gc_paused_for_imports():
     from roost.client.mqtt.connection import BrokerConnection, decode_received, image_reference
     from roost.client.state.queries import list_rounds, model_index, online_proplets
     from roost.client.wasm_images import publish_image
-    from roost.client_wasm import guest_digest, guest_path, released_guests, stats_guest_path
+    from roost.client_wasm import (
+        guest_digest,
+        guest_path,
+        released_guests,
+        released_stats_guests,
+        stats_guest_path,
+    )
     from roost.protocol.round.messages import DEFAULT_MODEL_NAME, CoordinatorState
     from roost.protocol.round.topics import COORDINATOR_STATE
     from roost.site.phone_invitations import get_phones_state, invite_phone, wait_for_bridge
@@ -93,7 +99,12 @@ def _offer_all(connection: BrokerConnection, folder: Path) -> None:
     log = get_logger()
     # Deduplicate by name: `roost image push` may have copied a released guest into the folder.
     files = {file.name: file for file in (*released_guests(), *sorted(folder.glob("*.wasm")))}
-    for file in (guest_path(), stats_guest_path(), *files.values()):
+    for file in (
+        guest_path(),
+        stats_guest_path(),
+        *released_stats_guests().values(),
+        *files.values(),
+    ):
         try:
             manifest = publish_image(connection, file)
         except (CliError, OSError) as error:  # Retried at the next reconnect.

@@ -17,6 +17,7 @@ __all__ = [
     "guest_digest",
     "guest_path",
     "released_guests",
+    "released_stats_guests",
     "stats_guest_digest",
     "stats_guest_path",
 ]
@@ -60,6 +61,12 @@ def stats_guest_digest() -> str:
         GuestDamagedError: If the file does not match the recorded digest.
     """
     return _verified_digest(stats_guest_path())
+
+
+def released_stats_guests() -> dict[str, Path]:
+    """Return the statistics guests of earlier releases by digest, since owners' consent pins it."""
+    paths = sorted(Path(__file__).with_name("released").glob("stats/*.wasm"))
+    return {hashlib.sha256(path.read_bytes()).hexdigest(): path for path in paths}
 
 
 def _verified_digest(path: Path) -> str:

@@ -32,6 +32,7 @@ function HistogramChart({ bins, summary: { column, kind } }) {
           <p class="quiet">{edges.map((edge) => <span key={edge}>{formatValue(edge, kind)}</span>)}</p>
         </div>
       )}
+      {bars.some(({ bin }) => bin.merged) && <p class="quiet">Dashed frames are merged bins: only their totals are known.</p>}
       {open.length > 0 && <p class="quiet">{`Not drawn: ${open.map((bin) => `${countText(bin)} ${binLabel(bin, kind)}`).join("; ")}.`}</p>}
       <details class="more">
         <summary>Counts</summary>

@@ -46,7 +46,7 @@ export function binLabel({ low, high }, kind) {
 }
 
 /**
- * Lay out bins in a box of 100 by 100. A bar's area is proportional to its count, so merged bins do not look fuller.
+ * Lay out bins in a box of 100 by 100. A bar's area is proportional to its count. A merged bin has no known shape, so it spans the box.
  * Bins with an open end have no width, and are returned separately.
  * @param {Bin[]} bins in ascending order
  */
@@ -57,6 +57,6 @@ export function layOutBins(bins) {
   if (filled.length === 0) return { bars: [], edges: [], open };
   const [first, last] = [filled[0].low, filled[filled.length - 1].high];
   const peak = Math.max(...filled.map(({ density }) => density));
-  const bars = filled.map(({ bin, low, high, density }) => ({ bin, x: (100 * (low - first)) / (last - first), width: (100 * (high - low)) / (last - first), height: (100 * density) / peak }));
+  const bars = filled.map(({ bin, low, high, density }) => ({ bin, x: (100 * (low - first)) / (last - first), width: (100 * (high - low)) / (last - first), height: bin.merged && density > 0 ? 100 : (100 * density) / peak }));
   return { bars, edges: [first, (first + last) / 2, last], open };
 }

@@ -25,3 +25,8 @@ test("values are formatted by their column's kind", () => {
   assert.deepEqual([1, 30].map((std) => formatLocation(20_454.25, { kind: "date", std })), ["2026-01-01 06:00", "2026-01-01"]);
   assert.deepEqual([formatSpread(3.14159, "date"), formatSpread(null, "date")], ["3.14 days", "–"]);
 });
+
+test("a merged bin is a frame without a height of its own", () => {
+  const { bars } = layOutBins([bin(0, 10, 80), bin(10, 20, 40), { ...bin(20, 50, 6), merged: true }]);
+  assert.deepEqual(bars.map(({ height }) => height), [100, 50, 100]);
+});

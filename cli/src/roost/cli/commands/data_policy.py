@@ -1,6 +1,6 @@
 """`roost data policy`: show the access policies of this machine's proplets."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
@@ -9,6 +9,7 @@ from roost.cli.commands.policy_options import file_option, select_rules_file
 from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
     describe_budget,
+    describe_column_gap,
     describe_partners,
     describe_settings,
     describe_sum_policy,
@@ -49,6 +50,7 @@ def policy(call: CommandContext, proplet: str | None, file: Path | None) -> None
         for mount in sorted({grant.mount for grant in grants if grant.sum_of}):
             for line in describe_sum_policy(grants, mount, name):
                 call.out.note(line)
+        _warn_of_column_gaps(call, grants)
         for grant in grants:
             if grant.settings is not None:
                 call.out.note(f"{grant.mount!r} of {name}: {describe_settings(grant)}")
@@ -84,3 +86,9 @@ def _row(proplet: str, grant: DataAccessGrant) -> dict[str, object]:
         **({} if grant.settings is None else {"settings": grant.settings}),
         **({} if grant.budget is None else {"budget": asdict(grant.budget)}),
     }
+
+
+def _warn_of_column_gaps(call: CommandContext, grants: Sequence[DataAccessGrant]) -> None:
+    for mount in sorted({grant.mount for grant in grants}):
+        if gap := describe_column_gap(grants, mount):
+            call.out.note(gap)

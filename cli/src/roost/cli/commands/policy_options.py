@@ -9,6 +9,7 @@ from pathlib import Path
 import click
 from roost.cli.device import local_proplets, mount_rules
 from roost.cli.device.policy_descriptions import (
+    describe_column_gap,
     describe_exemption,
     describe_partner_exemption,
     exempt_programs,
@@ -117,6 +118,8 @@ def warn_of_gaps(call: CommandContext, proplet: str | None, rules_file: Path, mo
             f"{describe_partner_exemption(image, mount, proplet or 'this device')}. Remove its "
             f"entry, or run `{shlex.join(('roost', 'data', 'allow', *owner, *rule))}`"
         )
+    if gap := describe_column_gap(grants, mount):
+        call.out.note(gap)
     if thresholds := replaced_thresholds(grants, mount):
         call.out.note(
             f"warning: the privacy budget of {mount!r} turns off {' and '.join(thresholds)}. Only "

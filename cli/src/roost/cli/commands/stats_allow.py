@@ -30,7 +30,7 @@ from roost.cli.errors import UsageError
 from roost.cli.help_sections import SectionedCommand
 from roost.cli.options import CommandContext, with_local_options
 from roost.client.ids import require_id
-from roost.client_wasm import ANALYSES, stats_guest_digest
+from roost.client_wasm import ANALYSES, released_stats_guests, stats_guest_digest
 from roost.proplet.core.data_grants import DataAccessGrant, privacy_budgets_by_mount
 from roost.protocol.task.owner_policy import partner_name
 from roost.protocol.task.sums import MAX_SUM_DEVICES, MIN_SUM_DEVICES
@@ -68,7 +68,7 @@ _THRESHOLD: Final = click.IntRange(1, 1_000_000)
     multiple=True,
     metavar="NAMES",
     show_default="all",
-    help="Columns that queries may read, comma-separated.",
+    help="Columns that statistics may read, comma-separated. Does not apply to training.",
 )
 @click.option(
     "--min-subset",
@@ -151,9 +151,10 @@ def allow(  # noqa: PLR0913 - one for each option
     current = sorted({partner_name(partner): partner for partner in named}.values())
     sum_of = sum_of or previous.sum_of or MIN_SUM_DEVICES
     limit = resolve_budget(privacy_budgets_by_mount(before).get(mount), epsilon, delta)
-    image = f"sha256:{stats_guest_digest()}"
+    # All devices of a sum run one guest, and other owners may only have allowed an earlier one.
+    images = [f"sha256:{digest}" for digest in (stats_guest_digest(), *released_stats_guests())]
     added = mount_rules.add_grant(
-        rules_file, mount, [image], [STATISTICS_TOPICS], reports=False, sum_of=sum_of,
+        rules_file, mount, images, [STATISTICS_TOPICS], reports=False, sum_of=sum_of,
         budget=limit, partners=current, settings=settings, replaces=is_replaced,
     )  # fmt: skip
     warning = local_proplets.unused_rules_file_warning(call.state, rules_file)
@@ -165,7 +166,7 @@ def allow(  # noqa: PLR0913 - one for each option
     ]
     status = "not in force: " if warning else ""
     call.out.result(
-        {"mount": mount, "images": [image], "sum_of": sum_of, "partners": current,
+        {"mount": mount, "images": images, "sum_of": sum_of, "partners": current,
          "settings": settings, "budget": limit and asdict(limit), "file": str(rules_file),
          "new": added is not None, "in_force": warning is None},
         "\n  ".join([f"{status}statistics on {mount!r} are allowed ({rules_file}):", *terms]),

@@ -48,6 +48,21 @@ def replaced_thresholds(grants: Sequence[DataAccessGrant], mount: str) -> list[s
     return [name for name in _THRESHOLDS if any(name in (e.settings or {}) for e in entries)]
 
 
+def describe_column_gap(grants: Sequence[DataAccessGrant], mount: str) -> str | None:
+    """Warn of programs that a mount's list of columns does not bind; None if there are none."""
+    entries = [grant for grant in grants if grant.mount == mount]
+    listing = [e for e in entries if is_statistics_grant(e) and "columns" in (e.settings or {})]
+    others = {image for entry in entries for image in entry.images}
+    others.difference_update(*(entry.images for entry in listing))
+    if not (listing and others):
+        return None
+    return (
+        f"warning: the allowed columns of {mount!r} apply only to statistics. Training and other "
+        f"allowed programs ({', '.join(map(format_image, sorted(others)))}) can read every column. "
+        "To withhold one, import the table again with `roost data import --leave-out COLUMN`"
+    )
+
+
 def _describe_statistics(settings: Mapping[str, Any]) -> Iterator[str]:
     if "analyses" not in settings:
         yield "any analysis"

@@ -261,6 +261,12 @@ class BrokerConnection:
         """Explain why the broker may have denied a message."""
         if self.requester is not None and self.requester.role is RequesterRole.ANALYST:
             return f"analyst {self.requester.name} may not publish {topic}; ask an administrator"
+        if topic.startswith("stats/"):
+            return (
+                f"{self.client} may not publish {topic}. Statistics need the analyst role: ask an "
+                "administrator to run `roost user add NAME --role analyst`, and use all of that "
+                "user's settings, including ROOST_REQUESTER"
+            )
         return (
             f"{self.client} may not publish {topic}. Only operators can send requests, and only "
             "operators and viewers can list: use the credentials of such a user (create one with "

@@ -72,10 +72,10 @@ def roc(
     if holdout is not None:
         check_range("holdout", holdout, 0, 1)
         query["holdout"] = holdout
-    study.policies.check(
-        study.analysis, [*(c.name for c in model.schema.inputs), output.name], study.options
-    )
+    names = [*(column.name for column in model.schema.inputs), output.name]
+    study.policies.check(study.analysis, names, study.options)
     study.open([])
+    study.compare_columns(names)
     binned = Section(bins, _COUNTS + REAL_DIGITS, CellRule.MERGE, counts=_COUNTS)
     total = study.sum(query, [single_cell(2 + 2 * REAL_DIGITS), binned], model=model.topic)
     if total.has_undefined:

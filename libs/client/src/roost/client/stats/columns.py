@@ -2,9 +2,11 @@
 
 import itertools
 import math
+import re
+import unicodedata
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from roost.client.errors import UsageError
@@ -14,6 +16,7 @@ OTHER: Final = "(other)"
 """The label of the categories that have no name in an analysis."""
 WORDS, YES_NO, NUMBER, EMPTY, UNKNOWN = "words", "yes/no", "number", "empty", "unknown"
 _DIGITS: Final = {"no": "0", "yes": "1"}
+_MAX_CODES: Final = 200
 
 
 @dataclass(frozen=True)
@@ -30,6 +33,11 @@ class Column:
         conflict: Why the devices' values cannot be pooled; empty if they can.
         mixed_codings: Each category with the number of devices that named it, if these suggest
             that the devices code the column differently; otherwise empty.
+        named: Each category with the number of devices that named it.
+        possible_synonyms: The categories that may never occur on the same device as another one.
+        empty: The number of devices on which the column has no value.
+        stated_unit: The unit that some or all devices state; `unit` requires all.
+        unitless: The number of devices that state no unit, if others do.
     """
 
     name: str
@@ -39,6 +47,11 @@ class Column:
     absent: int = 0
     conflict: str = ""
     mixed_codings: tuple[tuple[str, int], ...] = ()
+    named: tuple[tuple[str, int], ...] = ()
+    possible_synonyms: frozenset[str] = frozenset()
+    empty: int = 0
+    stated_unit: str = ""
+    unitless: int = 0
 
     @property
     def is_categorical(self) -> bool:
@@ -80,6 +93,15 @@ def is_number(text: str) -> bool:
         return False
 
 
+def other_spellings(name: str, known: Iterable[str]) -> list[str]:
+    """Return the names that differ from `name` only in letter case, accents or punctuation."""
+
+    def normalize(text: str) -> str:
+        return re.sub(r"[\W_]", "", unicodedata.normalize("NFKD", text)).casefold()
+
+    return [other for other in known if other != name and normalize(other) == normalize(name)]
+
+
 def merge_columns(items: Mapping[tuple[Any, ...], int], devices: int) -> dict[str, Column]:
     """Return the columns by name, in the order of the devices' tables.
 
@@ -89,13 +111,13 @@ def merge_columns(items: Mapping[tuple[Any, ...], int], devices: int) -> dict[st
     """
     kinds: dict[str, Counter[str]] = defaultdict(Counter)
     levels: dict[str, Counter[str]] = defaultdict(Counter)
-    units: dict[str, set[str]] = defaultdict(set)
+    units: dict[str, Counter[str]] = defaultdict(Counter)
     positions: dict[str, int] = defaultdict(int)
     for (tag, name, *rest), count in items.items():
         if tag == "column":
             kind, unit, position = rest
             kinds[name][kind] += count
-            units[name] |= {unit} if unit else set()
+            units[name] += Counter({unit: count} if unit else {})
             positions[name] += position * count
         elif tag == "level":
             levels[name][str(rest[0])] += count
@@ -109,7 +131,7 @@ def merge_columns(items: Mapping[tuple[Any, ...], int], devices: int) -> dict[st
 def _merge(
     name: str,
     kinds: Counter[str],
-    units: set[str],
+    units: Counter[str],
     levels: Counter[str],
     has_many_values: bool,
     devices: int,
@@ -117,20 +139,37 @@ def _merge(
     used, absent = set(kinds) - {EMPTY}, devices - kinds.total()
     kind = next((kind for kind in (WORDS, NUMBER) if kind in used), min(used, default=EMPTY))
     words = _merge_spellings(levels) if kind == WORDS else Counter()
-    names = set(words) or {_DIGITS.get(n, n) for n in levels}
+    counts = words or Counter(_DIGITS.get(level, level) for level in levels.elements())
+    names, filled = set(counts), kinds.total() - kinds[EMPTY]
+    column = Column(name, kind, absent=absent, empty=kinds[EMPTY])
     if len(used) > 1 and (used & {"date", "time"} or (kind == WORDS and has_many_values)):
         conflict = f"its type differs between devices ({', '.join(sorted(used))})"
-        return Column(name, kind, absent=absent, conflict=conflict)
+        return replace(column, conflict=conflict)
     if len(units) > 1:
         conflict = f"its unit differs between devices ({', '.join(sorted(units))})"
-        return Column(name, kind, absent=absent, conflict=conflict)
+        return replace(column, conflict=conflict)
     if YES_NO in used and not has_many_values and names <= {"0", "1", "no", "yes"}:
-        return Column(name, WORDS if WORDS in used else YES_NO, "", ("no", "yes"), absent)
-    is_continuous = has_many_values or kind in ("date", "time")
-    ordered = None if is_continuous else _sort_levels(names)
-    is_mixed = _suggests_mixed_codings(words, kinds.total() - kinds[EMPTY])
-    mixed = tuple(sorted(words.items())) if is_mixed else ()
-    return Column(name, kind, min(units, default=""), ordered, absent, mixed_codings=mixed)
+        return replace(column, kind=WORDS if WORDS in used else YES_NO, levels=("no", "yes"))
+    if units:
+        unit, unitless = min(units), max(0, filled - units.total())
+        column = replace(column, unit="" if unitless else unit, stated_unit=unit, unitless=unitless)
+    if has_many_values or kind in ("date", "time"):
+        return column
+    ordered = _sort_levels(names)
+    named = tuple((level, counts[level]) for level in ordered)
+    return replace(
+        column,
+        levels=ordered,
+        named=named,
+        mixed_codings=named if _suggests_mixed_codings(words, filled) else (),
+        possible_synonyms=_possible_synonyms(counts, filled),
+    )
+
+
+def _possible_synonyms(levels: Counter[str], devices: int) -> frozenset[str]:
+    """Return the categories in pairs that so few devices named that none need have both."""
+    pairs = itertools.combinations(levels if len(levels) <= _MAX_CODES else (), 2)
+    return frozenset(name for a, b in pairs if levels[a] + levels[b] <= devices for name in (a, b))
 
 
 def _merge_spellings(levels: Counter[str]) -> Counter[str]:

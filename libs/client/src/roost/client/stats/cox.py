@@ -13,7 +13,7 @@ from roost.client.stats.newton import Evaluation, NewtonFit
 from roost.client.stats.regression import open_formula
 from roost.client.stats.results import Result, Row
 from roost.client.stats.study import Study
-from roost.client.stats.survival import check_duration, undefined_event_message
+from roost.client.stats.survival import check_duration, check_time_column, undefined_event_message
 from roost.client.stats.totals import decode_reals, single_cell
 from roost.client_wasm.stats_vectors import REAL_DIGITS
 
@@ -30,7 +30,7 @@ def cox(
         )
     factor = parse_event(event_text)
     formula = open_formula(study, text, time, factor.column)
-    study.column(time).require_numeric()
+    check_time_column(study, time)
     event = binary_term(study, factor)
     terms = build_terms(study, formula, has_intercept=True)
     if not terms or formula.offset is not None:
@@ -42,7 +42,9 @@ def cox(
     for group in groups:
         if group.error is None:
             events = max(1.0, float(group.moments[-1].total))
-            group.newton = NewtonFit([term.name for term in terms], np.zeros(size), events)
+            names = [term.name for term in terms]
+            varying = [name for name, m in zip(names, group.moments, strict=False) if m.spread]
+            group.newton = NewtonFit(names, np.zeros(size), events, stratified=varying)
     query: dict[str, Any] = {"op": "cox", "time": time, "event": event.to_query()}
     query |= {"terms": scaling.to_query(), **({} if step is None else {"time_step": step})}
     sections = [single_cell(2), single_cell(2 + REAL_DIGITS * (1 + size + size * (size + 1) // 2))]

@@ -57,6 +57,12 @@ def describe(study: Study, names: Sequence[str], quantiles: Sequence[float]) -> 
     optional = [column.name for column in columns if column.absent]
     keys = {"optional": optional} if optional else {}
     summaries = _summarize(study, numeric, keys)
+    if not (study.options.filters or study.options.by or study.options.per_device):
+        study.table_moments = {
+            summary.column.name: (moments.rows, moments.mean, moments.spread)
+            for summary in summaries
+            for moments in summary.published.values()
+        }
     if summaries and quantiles and (refusing := study.policies.refusing_quantiles()):
         study.note(
             f"Quantiles are omitted: they need fine bins, which the policy of {refusing} does not "
@@ -100,7 +106,7 @@ def _usable_columns(study: Study, names: Sequence[str]) -> list[Column]:
                 devices = len(study.policies.devices)
                 study.note(
                     f"{name!r} is absent on {column.absent} of {devices} devices, whose rows "
-                    "count as missing."
+                    f"count as missing{study.spelling_hint(name)}."
                 )
     if not usable:
         fix = "give --bounds, --levels or --sample" if study.is_noisy else " ".join(study.notes)

@@ -67,7 +67,7 @@ def start_groups(study: Study, terms: Sequence[Term], size: int) -> list[GroupFi
         rare = [
             term.name
             for term, moments in zip(terms, group.moments, strict=False)
-            if term.is_indicator and 0 < min(moments.total, moments.rows - moments.total) < least
+            if term.is_indicator and 0 < moments.minority < least
         ]
         if (group.rows or 0) <= size:
             problem = f"too few rows have every value to estimate {size} coefficients"

@@ -49,6 +49,11 @@ class Moments:
         return float(self.total / self.rows) if self.rows else math.nan
 
     @property
+    def minority(self) -> int:
+        """The number of rows with the rarer of the values 0 and 1, free of rounding errors."""
+        return round(min(self.total, self.rows - self.total))
+
+    @property
     def spread(self) -> float:
         """The standard deviation with the divisor n; 0 for a constant or without rows."""
         deviations = self.squares - self.total**2 / self.rows if self.rows else Fraction()

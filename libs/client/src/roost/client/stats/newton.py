@@ -3,6 +3,7 @@
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import compress
 from typing import Final, Self
 
 import numpy as np
@@ -50,7 +51,13 @@ class NewtonFit:
     """
 
     def __init__(
-        self, names: Sequence[str], start: Array, weight: float, *, is_linear: bool = False
+        self,
+        names: Sequence[str],
+        start: Array,
+        weight: float,
+        *,
+        is_linear: bool = False,
+        stratified: Sequence[str] = (),
     ) -> None:
         """Start a fit.
 
@@ -59,7 +66,9 @@ class NewtonFit:
             start: The first coefficients to evaluate.
             weight: The information of a standardized term at the start, roughly.
             is_linear: Whether the log-likelihood is quadratic, so that no step is too long.
+            stratified: In a model stratified by device, the terms that vary in the pooled rows.
         """
+        self._stratified = stratified
         self.coefficients, self.is_converged, self.steps = start, False, 0
         self._names, self._start, self._weight, self._is_linear = names, start, weight, is_linear
         self._first: Evaluation | None = None
@@ -140,6 +149,12 @@ class NewtonFit:
             if len(terms) == 1
             else f"the terms {', '.join(terms)} are collinear; remove one from the formula"
         )
+        is_flat = np.diag(information) < _SINGULAR * max(self._weight, values[-1])
+        if flat := [name for name in compress(self._names, is_flat) if name in self._stratified]:
+            problem = (
+                f"{', '.join(flat)} is constant within each device, among the rows at risk. "
+                "Devices are strata, whose baseline hazards absorb it; remove it from the formula"
+            )
         raise FitError(problem, reason="collinearity", terms=terms)
 
     def _separation(self) -> FitError:

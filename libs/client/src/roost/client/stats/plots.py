@@ -1,7 +1,9 @@
 """Plots of results. matplotlib is imported on first use, and needs no display."""
 
 import importlib
+import itertools
 import math
+import textwrap
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -9,10 +11,13 @@ from typing import Any, Final
 
 from roost.client.errors import UsageError
 from roost.client.stats.errors import require_packages
+from roost.client.stats.survival_boxes import Rectangle, last_time_shown, survival_boxes
 from roost.client.stats.text import (
     Fields,
     format_cohort,
     format_number_as,
+    format_selection,
+    group_label,
     printable,
     split_groups,
     square_correlations,
@@ -26,6 +31,11 @@ _PANEL_INCHES: Final = (4.2, 3.2)
 _DARK: Final = 0.6
 _NARROW_RATIO: Final = 8
 _WIDE_RATIO: Final = 1000
+_CAPTION_POINTS: Final = 8
+_CAPTION_CHARACTERS_PER_INCH: Final = 15
+_CAPTION_LINE_INCHES: Final = 0.14
+_SIDES: Final = {"low": "below", "high": "above"}
+_HATCHES: Final = ("///", "\\\\\\", "||", "--")
 
 
 def check_plot_file(file: Path | None) -> None:
@@ -43,8 +53,21 @@ def draw(result: Fields) -> Any:
     _PLOTS[result["analysis"]](figure, result)
     by = f", by {result['cohort']['by']}" if result["cohort"]["by"] else ""
     figure.suptitle(_literal(result["title"] + by))
-    figure.supxlabel(format_cohort(result), fontsize="small", color="dimgray")
+    _add_caption(figure, result)
     return figure
+
+
+def _add_caption(figure: Any, result: Fields) -> None:
+    """Print the cohort and every caveat of the text report below the plot."""
+    width = int(figure.get_figwidth() * _CAPTION_CHARACTERS_PER_INCH)
+    wrapper = textwrap.TextWrapper(width, subsequent_indent="  ", break_on_hyphens=False)
+    paragraphs = [format_cohort(result), *format_selection(result), *result["notes"]]
+    lines = [line for text in paragraphs for line in wrapper.wrap(printable(text))]
+    figure.set_figheight(figure.get_figheight() + _CAPTION_LINE_INCHES * len(lines))
+    caption = "\n".join(lines).replace("$", r"\$")
+    figure.supxlabel(caption, x=0.02, ha="left", fontsize=_CAPTION_POINTS, color="0.25")
+    if any(note.startswith("Warning") for note in result["notes"]):
+        figure.suptitle(f"{figure.get_suptitle()}\nSee the warning below", color="firebrick")
 
 
 def save(figure: Any, file: Path) -> None:
@@ -81,7 +104,19 @@ def _panels(figure: Any, titles: Sequence[str]) -> list[Any]:
 
 def _legend(axes: Any, handles: Mapping[str, Any]) -> None:
     if any(handles):  # The leading space keeps names that start with an underscore.
-        axes.legend([*handles.values()], [f" {_literal(label)}" for label in handles])
+        axes.legend(
+            [*handles.values()], [f" {_literal(label)}" for label in handles], fontsize="small"
+        )
+
+
+def _swatch(**style: Any) -> Any:
+    return importlib.import_module("matplotlib.patches").Patch(**style)
+
+
+def _unknown_style(color: str = "gray", index: int = 0) -> dict[str, Any]:
+    """Return the style of a region in which the data's shape is unknown."""
+    hatch = _HATCHES[index % len(_HATCHES)]
+    return {"facecolor": "none", "edgecolor": color, "hatch": hatch, "linewidth": 0, "alpha": 0.7}
 
 
 def _values(rows: Sequence[Fields], key: str) -> list[float]:
@@ -132,7 +167,7 @@ def _describe(figure: Any, result: Fields) -> None:
             continue
         spread = "std" if "std" in rows[0] else "noise"
         axes.errorbar(_values(rows, "mean"), range(len(rows)), xerr=_values(rows, spread), fmt="o")
-        _name_rows(axes, [*split_groups(rows)])
+        _name_rows(axes, [group_label(r) + " (withheld)" * bool(r.get("withheld")) for r in rows])
         axes.set_xlabel(f"mean ± {spread}")
         _label_dates(axes, rows[0].get("kind"))
 
@@ -148,12 +183,25 @@ def _histogram(figure: Any, result: Fields) -> None:
         for row in rows:
             low = edges[0] - step if row["low"] is None else row["low"]
             width = (edges[-1] + step if row["high"] is None else row["high"]) - low
-            style = {"hatch": "//" if row["merged"] else "", "color": "C0", "edgecolor": "white"}
-            axes.bar(low, (row["count"] or 0) * step / width, width, align="edge", **style)
+            is_open = row["low"] is None or row["high"] is None
+            if row["count"] is None or (row["count"] and (row["merged"] or is_open)):
+                _unknown_bin(axes, row, low, width)
+            else:
+                height = row["count"] * step / width
+                axes.bar(low, height, width, align="edge", color="C0", edgecolor="white")
         _label_dates(axes, details["kind"])
         unit = details["unit"]
         axes.set_xlabel(_literal(details["column"] + (f" ({unit})" if unit else "")))
         axes.set_ylabel(f"rows per {step:g}")
+
+
+def _unknown_bin(axes: Any, row: Fields, low: float, width: float) -> None:
+    """Mark a merged, unbounded or withheld bin with its count, because it has no known height."""
+    axes.axvspan(low, low + width, **_unknown_style("silver") | {"linewidth": 1})
+    beyond = "".join(f" or {word}" for key, word in _SIDES.items() if row[key] is None)
+    text = "withheld" if row["count"] is None else f"{row['count']:,} somewhere here{beyond}"
+    position = {"ha": "center", "va": "center", "transform": axes.get_xaxis_transform()}
+    axes.text(low + width / 2, 0.5, text, rotation=90, fontsize="small", **position)
 
 
 def _heat_map(axes: Any, rows: Sequence[Fields], side: str, top: str, key: str) -> None:
@@ -167,7 +215,7 @@ def _heat_map(axes: Any, rows: Sequence[Fields], side: str, top: str, key: str) 
     _name_rows(axes, sides)
     for index, row in enumerate(rows if len(rows) <= _MAX_ANNOTATED else ()):
         value = row[key]
-        text = "*" if row["withheld"] else "" if value is None else f"{round(value, 2):g}"
+        text = "*" if row["withheld"] else "" if value is None else f"{round(value, 2):.12g}"
         color = "white" if abs(value or 0) > _DARK * limit else "black"
         axes.text(
             index % len(tops), index // len(tops), text, ha="center", va="center", color=color
@@ -212,33 +260,53 @@ def _forest(figure: Any, result: Fields) -> None:
 
 
 def _km(figure: Any, result: Fields) -> None:
-    axes, handles = figure.add_subplot(ylim=(0, 1.02), ylabel="survival"), {}
-    for label, rows in split_groups(result["tables"]["curve"]).items():
-        times = [0.0, *_values(rows, "time")]
-        survival, low, high = ([1.0, *_values(rows, k)] for k in ("survival", "ci_low", "ci_high"))
-        # An open last interval may extend beyond the follow-up, so it is only indicated.
-        end = len(times) - rows[-1]["open"]
-        (handles[label],) = axes.step(times[:end], survival[:end], where="post")
-        color = handles[label].get_color()
-        axes.plot(times[end - 1 :], survival[end - 1 :], ":", color=color)
-        times, low, high = times[:end], low[:end], high[:end]
-        axes.fill_between(times, low, high, step="post", color=color, alpha=0.2, linewidth=0)
-    known = max(row["start" if row["open"] else "time"] for row in result["tables"]["curve"])
-    axes.set_xlim(0, 1.05 * known or None)
-    axes.set_xlabel(_literal(result["details"]["time"]))
+    axes, handles = figure.add_subplot(ylim=(0, 1.02), ylabel="survival"), dict[str, Any]()
+    curve, details = result["tables"]["curve"], result["details"]
+    has_merged = False
+    for index, (label, rows) in enumerate(split_groups(curve).items()):
+        color, boxes = f"C{index}", list(survival_boxes(rows, details["step"]))
+        _fill(axes, [box.band for box in boxes], "band", facecolor=color, alpha=0.13, linewidth=0)
+        solid = [box.curve for box in boxes if not box.is_merged]
+        _fill(axes, solid, "curve", color=color, alpha=0.65, linewidth=1.2)
+        merged = [box.curve for box in boxes if box.is_merged]
+        _fill(axes, merged, "unknown", **_unknown_style(color, index))
+        ends = [row for row in rows if not row["open"]]
+        lows = [row["survival"] - row["error"] for row in ends]
+        style = {"color": color, "linewidth": 3, "capstyle": "round", "gid": "ends"}
+        axes.vlines(_values(ends, "time"), lows, _values(ends, "survival"), **style)
+        handles |= {label: _swatch(color=color)} if label else {}
+        has_merged |= bool(merged)
+    handles["the curve lies within each box"] = _swatch(color="gray", alpha=0.65)
+    if has_merged:
+        handles["merged interval: course unknown"] = _swatch(**_unknown_style())
+    handles[f"{100 * details['confidence']:g}% confidence"] = _swatch(color="gray", alpha=0.13)
+    axes.set_xlim(0, last_time_shown(curve))
+    axes.set_xlabel(_literal(details["time"]))
     if len(tests := result["tables"]["tests"]) == 1 and tests[0]["p"] is not None:
-        axes.text(0.03, 0.04, f"log-rank p = {tests[0]['p']:.2g}", transform=axes.transAxes)
+        basis = f"approximate, from {len(tests[0]['times'])} intervals"
+        axes.set_title(f"log-rank p = {tests[0]['p']:.2g} ({basis})", fontsize="medium")
     _legend(axes, handles)
+
+
+def _fill(axes: Any, rectangles: Sequence[Rectangle], name: str, **style: Any) -> None:
+    corners = [[(x0, y0), (x1, y0), (x1, y1), (x0, y1)] for x0, x1, y0, y1 in rectangles]
+    collections = importlib.import_module("matplotlib.collections")
+    axes.add_collection(collections.PolyCollection(corners, gid=name, **style))
 
 
 def _roc(figure: Any, result: Fields) -> None:
     curve, calibration = _panels(figure, ["ROC curve", "Calibration"])
     tables, handles = result["tables"], {}
     points, bins = split_groups(tables["curve"]), split_groups(tables["calibration"])
-    for label, (summary,) in split_groups(tables["summary"]).items():
-        name = ", ".join(filter(None, [label, f"AUC {summary['auc']:.3f}"]))
-        (handles[name],) = curve.plot(_values(points[label], "fpr"), _values(points[label], "tpr"))
+    for index, (label, (summary,)) in enumerate(split_groups(tables["summary"]).items()):
+        auc = f"AUC {summary['auc']:.3f} (binning error {summary['auc_error']:.2g})"
+        name, rows = ", ".join(filter(None, [label, auc])), points[label]
+        (handles[name],) = curve.plot(_values(rows, "fpr"), _values(rows, "tpr"), ".")
+        # The order of the scores within a bin is unknown, and so is the path between two points.
+        boxes = [(a["fpr"], b["fpr"], a["tpr"], b["tpr"]) for a, b in itertools.pairwise(rows)]
+        _fill(curve, boxes, "curve", color=f"C{index}", alpha=0.4)
         calibration.plot(_values(bins[label], "predicted"), _values(bins[label], "observed"), "o-")
+    handles["the curve lies within each box"] = _swatch(color="gray", alpha=0.4)
     curve.set(xlabel="false positive rate", ylabel="true positive rate")
     calibration.set(xlabel="predicted probability", ylabel="observed frequency")
     for axes in (curve, calibration):

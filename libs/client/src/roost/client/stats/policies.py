@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from roost.client.errors import NotFound, RoostError, UsageError
+from roost.client.stats.columns import other_spellings
 from roost.client.stats.errors import AnalysisRefusedError
 from roost.client.stats.options import Options
 from roost.protocol.task.accounting import Renyi
@@ -36,7 +37,8 @@ def list_devices(names: Iterable[str]) -> str:
 
 def suggest_column(name: str, known: Iterable[str]) -> str:
     """Return ` (did you mean 'x'?)` for the known column closest to a name; empty if none is."""
-    close = difflib.get_close_matches(name, sorted(known), n=1)
+    names = sorted(known)
+    close = other_spellings(name, names) or difflib.get_close_matches(name, names, n=1)
     return f" (did you mean {close[0]!r}?)" if close else ""
 
 
@@ -49,12 +51,14 @@ class Policies:
         image: The reference of the statistics guest.
         presences: The presence of each selected device, sorted by name.
         offline: The devices that may have the mount, but were left out because they are offline.
+        outdated: The devices for whose sake `image` is the guest of an earlier release.
     """
 
     mount: str
     image: str
     presences: tuple[Presence, ...]
     offline: tuple[str, ...] = ()
+    outdated: tuple[str, ...] = ()
 
     @classmethod
     def select(cls, presences: Iterable[Presence], options: Options, image: str) -> Self:
@@ -117,10 +121,24 @@ class Policies:
 
     def refusing_quantiles(self) -> str:
         """Return the names of the devices whose policy forbids quantiles; empty if none does."""
+        return self.refusing(["quantiles"])
+
+    def refusing(self, analyses: Sequence[str]) -> str:
+        """Return the names of the devices that allow none of the analyses; empty if all do."""
         return list_devices(
             presence.proplet_id
             for presence in self.presences
-            if not all(_allows(settings, "quantiles") for settings in self._settings(presence))
+            if not all(any(_allows(s, name) for name in analyses) for s in self._settings(presence))
+        )
+
+    def requiring(self, image: str) -> tuple[str, ...]:
+        """Return the devices whose consent or terms cover `image`, but not the selected guest."""
+        mount = self.mount
+        return tuple(
+            p.proplet_id
+            for p in self.presences
+            if (p.may_read(mount, image) and not p.may_read(mount, self.image))
+            or any(t not in p.policies_for(mount, self.image) for t in p.policies_for(mount, image))
         )
 
     def check(self, analysis: str, columns: Sequence[str], options: Options) -> None:

@@ -131,7 +131,7 @@ def _start(model: _Model, group: GroupFit, undefined: str, min_count: int) -> No
         problem = f"the response {name} is constant in the rows used"
         group.error = FitError(problem, reason="separation", terms=[name])
         return
-    if model.family == BINOMIAL and min(response.total, response.rows - response.total) < min_count:
+    if model.family == BINOMIAL and response.minority < min_count:
         problem = f"an outcome of {name} has fewer than {min_count} rows; lower --min-count"
         group.error = FitError(problem, reason="too_few_rows", terms=[name])
         return
@@ -164,6 +164,17 @@ def _evaluate(model: _Model, group: GroupFit) -> Evaluation:
     return Evaluation.unpack(-deviance / 2, derivatives, len(model.scaling.terms))
 
 
+def _null_deviance(model: _Model, start: Evaluation) -> float | None:
+    """Return the deviance with only the intercept and the offset; None if it needs another fit."""
+    if not model.has_intercept or (model.offset is not None and model.family == BINOMIAL):
+        return None
+    gain = 0.0
+    if model.family == POISSON:  # The best intercept scales the fitted total to the observed one.
+        residual, fitted = float(start.score[0]), float(start.information[0, 0])
+        gain = (fitted + residual) * math.log1p(residual / fitted) - residual
+    return -2 * (start.objective + gain) * model.unit**2
+
+
 def _summarize(
     study: Study, model: _Model, group: GroupFit, confidence: float
 ) -> tuple[list[Row], Row]:
@@ -187,8 +198,11 @@ def _summarize(
         ratio=_RATIOS.get(model.family),
         freedom=freedom if is_gaussian else None,
     )
-    has_null = model.has_intercept and (model.offset is None or is_gaussian)
-    null = -2 * fit.first.objective * model.unit**2 if has_null else None
+    if (null := _null_deviance(model, fit.first)) is None:
+        study.note(
+            "There is no null deviance for a model without an intercept, or a logistic model with "
+            "an offset. Fit the null model separately to compare deviances."
+        )
     deviance *= model.unit**2
     row: Row = {**group.block.labels, "n": rows, "df_resid": freedom}
     row |= {"deviance": deviance, "null_deviance": null}

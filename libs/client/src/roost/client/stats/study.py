@@ -5,16 +5,18 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.stats.columns import OTHER, UNKNOWN, WORDS, Column, merge_columns
+from roost.client.stats.columns import OTHER, UNKNOWN, WORDS, Column, merge_columns, other_spellings
 from roost.client.stats.errors import CohortChangedError
 from roost.client.stats.filters import MAX_CONDITIONS, Condition, parse_filter
 from roost.client.stats.options import Options
 from roost.client.stats.policies import Policies, suggest_column
 from roost.client.stats.results import Cohort, Result, Row, to_json_types
+from roost.client.stats.site_comparison import SiteComparison, schema_warnings
 from roost.client.stats.totals import Cell, Copy, Layout, Section
 from roost.client_wasm.reference import fnv1a
 from roost.client_wasm.stats_vectors import MAX_NUMBERS, NAME_CELL_SIZE, decode_names
 from roost.protocol.task.sum_thresholds import BELOW_THRESHOLD, MAX_RANGES, SumThresholds
+from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
 Item = TypeVar("Item")
@@ -78,6 +80,8 @@ class Study:
         columns: The columns that the analysis reads, by name. `open` fills it.
         by_axis: The guest's axis for the groups; None without `by`. `open` sets it.
         notes: The caveats collected for the result.
+        table_moments: The rows, mean and standard deviation of columns over the whole tables, if
+            the analysis computed them. They save the comparison of the devices one sum.
     """
 
     def __init__(self, analysis: str, options: Options, policies: Policies, summer: Summer) -> None:
@@ -85,6 +89,10 @@ class Study:
         self.columns: dict[str, Column] = {}
         self.by_axis: dict[str, Any] | None = None
         self.notes: list[str] = []
+        self.table_moments: dict[str, Sequence[float]] = {}
+        self._compared: dict[str, Column] = {}
+        self._all_names: list[str] | None = None
+        self._table_people = 0
         self._summer = summer
         self._clauses = [clause for text in options.filters for clause in parse_filter(text)]
         if sum(map(len, self._clauses)) > MAX_CONDITIONS:
@@ -143,7 +151,7 @@ class Study:
             self.columns = {name: Column(name, UNKNOWN) for name in (*public, *needed)}
         elif everything or needed:
             self.columns = self._discover(self._allowed_columns() if everything else needed)
-        self._note_mixed_codings()
+        self._add_compared(self.columns)
         for name, levels in self.options.levels.items():
             if name in self.columns:
                 named = tuple(map(str, levels))
@@ -159,6 +167,26 @@ class Study:
             self.by_axis = self.columns[by].axis()
             if not self.is_noisy:
                 self._count_groups(by)
+
+    def compare_columns(self, names: Collection[str]) -> None:
+        """Also check that the devices agree on columns that only a model reads."""
+        try:
+            self._add_compared(self._discover(names))
+        except UsageError:
+            self.note("The check that the devices agree was skipped: there are too many names.")
+
+    def spelling_hint(self, name: str) -> str:
+        """Describe other spellings of a column that some devices lack; empty if there are none."""
+        if self._all_names is None:
+            try:
+                self._all_names = list(self._discover(None, levels=False))
+            except UsageError:  # There are too many columns to list.
+                self._all_names = []
+        others = " or ".join(map(repr, other_spellings(name, self._all_names)))
+        return others and (
+            f"; it is also spelled {others}. Names must match exactly, so the owners must import "
+            "it under one name"
+        )
 
     def column(self, name: str) -> Column:
         """Return a column that every device has and that can be pooled."""
@@ -229,7 +257,7 @@ class Study:
         noisy_rows: float | None = None,
         **details: Any,
     ) -> Result:
-        """Assemble the result.
+        """Check that the devices agree on the columns, and assemble the result.
 
         Args:
             title: A one-line description of the analysis.
@@ -238,6 +266,7 @@ class Study:
             noisy_rows: The number of selected rows under differential privacy.
             details: The analysis's own arguments.
         """
+        self._compare_sites()
         options, used = self.options, list(used_rows)
         people, rows = self._size or (None, None if noisy_rows is None else round(noisy_rows))
         is_known = self._size is not None and None not in used
@@ -253,7 +282,7 @@ class Study:
             min_count=None if self.is_noisy else options.min_count,
             sums=self._sums,
         )
-        notes = tuple(self.notes)
+        notes = tuple(sorted(self.notes, key=lambda note: not note.startswith("Warning")))
         return Result(self.analysis, title, cohort, to_json_types(tables), notes, details)
 
     def _labels(self, position: int, group: str | None) -> dict[str, str]:
@@ -279,6 +308,7 @@ class Study:
         for cells in _NAME_CELLS[0 if is_small else 1 :]:
             layout = Layout([Section(1, cells * NAME_CELL_SIZE)], selections=["the data"])
             (copy,) = self._run({**query, "cells": cells}, layout, None)
+            self._table_people = copy.header["people"]
             items = decode_names(copy.groups[0][0][0].values or ())
             if items is not None:
                 columns = merge_columns(items, len(self.policies.devices))
@@ -304,15 +334,31 @@ class Study:
             f"are {abbreviate_names(list(known), _NAMES_SHOWN)}"
         )
 
-    def _note_mixed_codings(self) -> None:
-        for column in (column for column in self.columns.values() if column.mixed_codings):
-            counts = [f"{level} ({devices})" for level, devices in column.mixed_codings]
+    def _add_compared(self, columns: Mapping[str, Column]) -> None:
+        self._compared |= columns
+        for column in columns.values():
+            for warning in schema_warnings(column, len(self.policies.devices)):
+                self.note(warning)
+
+    def _compare_sites(self) -> None:
+        if self.is_noisy:
             self.note(
-                f"Warning: the devices may code {column.name!r} differently. Its categories, with "
-                f"the number of devices that have each: {abbreviate_names(counts, _NAMES_SHOWN)}. "
-                f"In a formula, combine synonyms with I({column.name} in ('A', 'B')); for tables "
-                "and --by, the owners must import the column with the same names."
+                "The check that the devices' codes, units and magnitudes agree was skipped: it "
+                "needs exact values, which differential privacy and privacy budgets rule out."
             )
+            return
+        comparison = SiteComparison(self.policies, self._sum_tables)
+        columns = list(self._compared.values())
+        for text in comparison.check_codes(columns):
+            self.note(text)
+        for text in comparison.check_magnitudes(columns, self.table_moments):
+            self.note(text)
+
+    def _sum_tables(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
+        """Run a query without the filter, which could hide a device that has other units."""
+        if self._size and self._table_people - self._size[0] < self.options.min_count:
+            query = {**query, **self._shared}  # The difference would describe a few people.
+        return self._run(query, Layout(sections, selections=["the data"]), None)[0]
 
     def _require_column(self, name: str, *, on_every_device: bool) -> Column:
         if name not in self.columns:
@@ -325,10 +371,13 @@ class Study:
                 "alike; `roost data import` prints each column's type and unit"
             )
         if column.absent and on_every_device:
-            raise UsageError(
-                f"{column.absent} of {len(self.policies.devices)} devices have no column {name!r}; "
-                "select the devices that have it with --devices"
+            devices = len(self.policies.devices)
+            fix = self.spelling_hint(name) or (
+                "; select the devices that have it with --devices"
+                if devices - column.absent >= MIN_SUM_DEVICES
+                else "; too few others remain for a secure sum, so leave the column out"
             )
+            raise UsageError(f"{column.absent} of {devices} devices have no column {name!r}{fix}")
         return column
 
     def _count_groups(self, by: str) -> None:

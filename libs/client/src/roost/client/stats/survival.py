@@ -36,11 +36,23 @@ def check_duration(name: str, value: float | None) -> None:
         raise UsageError(f"{name} must be a positive number, got {value!r}")
 
 
+def check_time_column(study: Study, time: str) -> None:
+    """Require a numeric column, and warn if it holds dates instead of durations."""
+    column = study.column(time)
+    column.require_numeric()
+    if column.kind == "date":
+        study.note(
+            f"Warning: {time!r} holds calendar dates, not durations, so everyone counts as at risk "
+            "since 1970-01-01. The owners must import the time since each person's start of "
+            "follow-up as a column for --time."
+        )
+
+
 def undefined_event_message(event: str) -> str:
     """Explain that an event column has values other than 0 and 1."""
     return (
         f"the event {event} must be 0 or 1, but it has other values; name the one that marks an "
-        f'event, as in --event "{event} == 2"'
+        f'event, as in --event "{event} == 2", provided that all devices use the same codes'
     )
 
 
@@ -57,7 +69,7 @@ def km(
     check_duration("until", until)
     factor = parse_event(event_text)
     study.open([time, factor.column])
-    study.column(time).require_numeric()
+    check_time_column(study, time)
     event = binary_term(study, factor)
     bins = _choose_bins(study, time, step, until)
     axis = {**bins.axis(time), "closed": "right"}

@@ -62,14 +62,19 @@ def format_cohort(result: Fields) -> str:
     return ", ".join(parts)
 
 
+def format_selection(result: Fields) -> Iterator[str]:
+    """Yield a line for the devices that were left out, and one for each filter."""
+    if offline := result["cohort"]["offline"]:
+        yield f"Offline or draining, and not included: {list_devices(offline)}"
+    yield from (f"Where:   {condition}" for condition in result["cohort"]["where"])
+
+
 def format_result(result: Fields) -> str:
     """Return the report of `Result.to_dict()`: the cohort, the tables and the notes."""
     cohort = result["cohort"]
     lines = [result["title"] + (f", by {cohort['by']}" if cohort["by"] else "")]
     lines += [f"Cohort:  {format_cohort(result)}", f"Devices: {list_devices(cohort['devices'])}"]
-    if cohort["offline"]:
-        lines.append(f"Offline or draining, and not included: {list_devices(cohort['offline'])}")
-    lines += [f"Where:   {condition}" for condition in cohort["where"]]
+    lines += format_selection(result)
     for table in _SECTIONS.get(result["analysis"], _all_tables)(result):
         lines += ["", *table] if table else []
     lines += [""] if result["notes"] else []

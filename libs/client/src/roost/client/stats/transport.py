@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import Any, Final
 
 from roost.chassis.received_message import ReceivedMessage
@@ -27,7 +28,7 @@ from roost.client.stats.options import Options
 from roost.client.stats.policies import Policies, list_devices, refusal
 from roost.client.stats.study import Study
 from roost.client.wasm_images import publish_image
-from roost.client_wasm import stats_guest_digest, stats_guest_path
+from roost.client_wasm import released_stats_guests, stats_guest_digest, stats_guest_path
 from roost.protocol.task.presence import Presence, PresenceStatus
 from roost.protocol.task.refusals import DATA_REFUSED
 from roost.protocol.task.report import FailureReason
@@ -81,10 +82,25 @@ def open_study(wire: BrokerConnection, analysis: str, subject: str, options: Opt
         )
     presences = list_retained(wire, PRESENCE, Presence)
     policies = Policies.select(presences, options, image_reference(stats_guest_digest()))
+    policies = choose_guest(policies)
     description = summarize_request(analysis, subject, options)
     latest = {presence.proplet_id: presence for presence in presences}
     summer = _BrokerSummer(wire, analysis, description, options.timeout_s, policies, latest)
     return Study(analysis, options, policies, summer)
+
+
+def choose_guest(policies: Policies) -> Policies:
+    """Switch to an earlier release's guest if an owner's consent or terms cover only that one."""
+    for image in map(image_reference, released_stats_guests()):
+        if outdated := policies.requiring(image):
+            return replace(policies, image=image, outdated=outdated)
+    return policies
+
+
+def guest_file(image: str) -> tuple[str, Path]:
+    """Return the digest and the path of the statistics guest that an image reference names."""
+    guests = {stats_guest_digest(): stats_guest_path(), **released_stats_guests()}
+    return next(guest for guest in guests.items() if image_reference(guest[0]) == image)
 
 
 def summarize_request(analysis: str, subject: str, options: Options) -> str:
@@ -162,9 +178,10 @@ class _BrokerSummer:
         check_partners(
             wire, self._presences.values(), policies.devices, policies.mount, policies.image
         )
-        if wire.retained(BLOB_MANIFEST.format(owner=OPERATOR, sha256=stats_guest_digest())) is None:
+        digest, path = guest_file(policies.image)
+        if wire.retained(BLOB_MANIFEST.format(owner=OPERATOR, sha256=digest)) is None:
             try:
-                publish_image(wire, stats_guest_path())
+                publish_image(wire, path)
             except NoBroker:
                 raise
             except RoostError as error:

@@ -1,0 +1,179 @@
+"""Warnings about devices that disagree on a column's codes, unit or magnitude (STAT-069)."""
+
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+from roost.client.stats.columns import NUMBER, Column
+from roost.client.stats.errors import AnalysisRefusedError
+from roost.client.stats.policies import Policies, list_devices
+from roost.client.stats.totals import Cell, Copy, Section, single_cell
+from roost.client_wasm.stats_vectors import WIDE_DIGITS, decode_number
+from roost.protocol.task.sum_thresholds import CellRule
+from roost.wire.name_lists import abbreviate_names
+
+Pooled: TypeAlias = Mapping[str, Sequence[float]]
+"""The values with which devices compare themselves, by column (STAT-039)."""
+TableSummer: TypeAlias = Callable[[Mapping[str, Any], Sequence[Section]], Copy]
+
+_BATCH: Final = 100
+_NAMES_SHOWN: Final = 30
+_MIN_NAMED: Final = 5
+"""A device names a category only if this many of its people have it."""
+_ALLOWING_MEANS: Final = ("describe", "quantiles", "corr", "glm", "cox")
+_ALLOWING_ONE_MEAN: Final = (*_ALLOWING_MEANS, "histogram", "km")
+_ALLOWING_COUNTS: Final = ("describe", "histogram", "crosstab", "glm", "cox")
+
+
+class _SkippedError(Exception):
+    """A comparison cannot be made. The message is the reason."""
+
+
+def schema_warnings(column: Column, devices: int) -> Iterator[str]:
+    """Yield the warnings that follow from the types, units and categories that devices named."""
+    if column.mixed_codings:
+        yield _coding_warning(column)
+    if column.unitless:
+        yield (
+            f"Warning: {column.name!r} has no unit on {column.unitless} of {devices} devices, and "
+            f"is in {column.stated_unit} on the others. The values were pooled without conversion; "
+            "ask the owners whether they use the same unit."
+        )
+    if 0 < column.empty < devices - column.absent:
+        yield (
+            f"Warning: {column.name!r} is empty on {column.empty} of {devices} devices, so results "
+            f"that need its values cover only {devices - column.absent - column.empty} of them."
+        )
+
+
+class SiteComparison:
+    """Secure sums that count the devices whose columns differ from the pooled ones."""
+
+    def __init__(self, policies: Policies, add: TableSummer) -> None:
+        self._policies, self._add = policies, add
+
+    def check_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
+        """Yield notes on numeric columns. `known` has the moments that need no further sum."""
+        numeric = [c for c in columns if c.kind == NUMBER and not c.levels and not c.conflict]
+        size = 1 if self._policies.refusing(_ALLOWING_MEANS) else _BATCH
+        for start in range(0, len(numeric), size):
+            batch = numeric[start : start + size]
+            try:
+                self._require_consent(_ALLOWING_ONE_MEAN, "means")
+                yield from self._compare_magnitudes(batch, known)
+            except _SkippedError as reason:
+                yield _skipped_note("magnitudes", batch, reason)
+
+    def check_codes(self, columns: Sequence[Column]) -> Iterator[str]:
+        """Yield notes on columns with categories that may be synonyms."""
+        suspects = [c for c in columns if c.possible_synonyms and not c.mixed_codings]
+        for start in range(0, len(suspects), _BATCH):
+            batch = suspects[start : start + _BATCH]
+            try:
+                self._require_consent(_ALLOWING_COUNTS, "category counts")
+                yield from self._compare_codes(batch)
+            except _SkippedError as reason:
+                names = "; ".join(f"{c.name}: {_list_categories(c)}" for c in batch)
+                yield (
+                    f"{_skipped_note('codes', batch, reason)} Look for synonyms among these "
+                    f"categories, shown with the number of devices that named each: {names}."
+                )
+
+    def _require_consent(self, analyses: Sequence[str], what: str) -> None:
+        policies = self._policies
+        if policies.outdated:
+            raise _SkippedError(
+                f"only an earlier statistics guest is allowed on {list_devices(policies.outdated)}"
+                f"; after upgrading, an owner can run `roost stats allow --data {policies.mount}`"
+            )
+        if refusing := policies.refusing(analyses):
+            raise _SkippedError(f"the policy of {refusing} does not allow {what}")
+
+    def _sum(
+        self, query: Mapping[str, Any], columns: Sequence[Column], sections: Sequence[Section]
+    ) -> list[list[Cell]]:
+        optional = [column.name for column in columns if column.absent]
+        try:
+            copy = self._add({**query, "optional": optional} if optional else query, sections)
+        except AnalysisRefusedError as error:
+            raise _SkippedError("an owner's policy refused it") from error
+        if copy.header["overflow"]:
+            raise _SkippedError("some values are too large to add up")
+        return copy.groups[0]
+
+    def _compare_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
+        query = {"op": "moments", "terms": [{"column": column.name} for column in columns]}
+        if all(column.name in known for column in columns):
+            pooled = [known[column.name] for column in columns]
+        else:
+            sections = [single_cell(2 + 2 * WIDE_DIGITS)] * len(columns)
+            pooled = [_decode_moments(cell) for (cell,) in self._sum(query, columns, sections)]
+        comparison = {**query, "compare": _round(pooled)}
+        (cells,) = self._sum(comparison, columns, [Section(len(columns), 2)])
+        for column, cell in zip(columns, cells, strict=True):
+            counts = zip(("smaller", "larger"), cell.values or (), strict=True)
+            if sides := [f"much {side} on {count}" for side, count in counts if count]:
+                yield (
+                    f"Warning: the magnitude of {column.name!r} differs between devices: compared "
+                    f"with the rest, its values are {' and '.join(sides)} of "
+                    f"{len(self._policies.devices)} devices. Unless their populations differ that "
+                    "much, the owners must import it with the same unit and missing-value codes."
+                )
+
+    def _compare_codes(self, columns: Sequence[Column]) -> Iterator[str]:
+        query = {"op": "counts", "grids": [{"axes": [column.axis()]} for column in columns]}
+        sections = []
+        for column in columns:
+            sections += [Section(len(column.named) + 1, 2, CellRule.WITHHOLD), Section(1, 2)]
+        grids = self._sum(query, columns, sections)[::2]
+        comparison = {**query, "compare": _round(list(map(_decode_people, columns, grids)))}
+        (cells,) = self._sum(comparison, columns, [Section(len(columns), 1)])
+        for column, cell in zip(columns, cells, strict=True):
+            if any(cell.values or ()):
+                yield _coding_warning(column)
+
+
+def _round(pooled: Sequence[Sequence[float]]) -> list[list[float]]:
+    """Round to two significant digits, so that devices receive no exact totals to subtract."""
+    return [[float(f"{value:.2g}") for value in values] for values in pooled]
+
+
+def _decode_moments(cell: Cell) -> Sequence[float]:
+    """Return the rows, mean and standard deviation; zeros if the cell is empty or withheld."""
+    if cell.values is None or not (rows := cell.values[1]):
+        return 0, 0, 0
+    mean = decode_number(cell.values[2 : 2 + WIDE_DIGITS]) / rows
+    variance = decode_number(cell.values[2 + WIDE_DIGITS :]) / rows - mean**2
+    return rows, float(mean), math.sqrt(max(0, variance))
+
+
+def _decode_people(column: Column, cells: Sequence[Cell]) -> Sequence[float]:
+    """Return all people, then those of each possible synonym: a lower bound where withheld."""
+    people = {
+        level: _MIN_NAMED * devices if cell.values is None else cell.values[0]
+        for (level, devices), cell in zip(column.named, cells, strict=False)
+    }
+    total = sum(people.values()) + (cells[-1].values or [0])[0]
+    return [total, *(count * (name in column.possible_synonyms) for name, count in people.items())]
+
+
+def _skipped_note(what: str, columns: Sequence[Column], reason: Exception) -> str:
+    names = abbreviate_names([repr(column.name) for column in columns], _NAMES_SHOWN)
+    return f"The check that the devices' {what} agree was skipped for {names}: {reason}."
+
+
+def _list_categories(column: Column) -> str:
+    return abbreviate_names([f"{level} ({count})" for level, count in column.named], _NAMES_SHOWN)
+
+
+def _coding_warning(column: Column) -> str:
+    fix = (
+        "If one number has different meanings, the owners must import it with the same codes."
+        if column.kind == NUMBER
+        else f"In a formula, combine synonyms with I({column.name} in ('A', 'B')); for tables and "
+        "--by, the owners must import the column with the same names."
+    )
+    return (
+        f"Warning: the devices may code {column.name!r} differently. Its categories, with the "
+        f"number of devices that have each: {_list_categories(column)}. {fix}"
+    )
