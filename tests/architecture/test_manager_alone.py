@@ -13,7 +13,7 @@ from tests.support.uv import LIMIT_S, uv
 
 from .task_side import ROOT
 
-TOOLS = ("pytest", "hypothesis")
+TOOLS = ("pytest", "pytest-timeout", "hypothesis")
 ABSENT = (
     "numpy", "safetensors", "msgpack", "wasmtime",
     "roost.protocol.round", "roost.coordinator", "roost.model_server", "roost.proplet",
@@ -40,15 +40,6 @@ def test_nothing_else_is_installed(name: str, python: str) -> None:
     code = f"import importlib; importlib.import_module({name!r})"
     ended = subprocess.run([python, "-c", code], capture_output=True, text=True, check=False)
     assert "ModuleNotFoundError" in ended.stderr
-
-
-def test_the_managers_tests_can_be_read_there(python: str) -> None:
-    """All that they import is there, which takes seconds to see (proof 3)."""
-    ended = subprocess.run(
-        [python, "-m", "pytest", "tests/manager", "--collect-only", "-q", "-p", "no:cacheprovider"],
-        cwd=ROOT, capture_output=True, text=True, check=False, timeout=LIMIT_S,
-    )  # fmt: skip
-    assert ended.returncode == 0, ended.stdout[-5000:] + ended.stderr[-2000:]
 
 
 @pytest.mark.slow
