@@ -18,6 +18,7 @@ from roost.client.errors import RoostError, UsageError
 from roost.dashboard.adapters.credentials import AccessTokens, Credentials
 from roost.ios_bridge.invitation import local_invite_marker
 from roost.site import device_admin
+from roost.site.broker_folder import BrokerFolder
 from roost.site.certificate_renewal import ca_fingerprints
 from roost.site.enrollment import JOIN_PATH, JoinRequest, redeem_invitation_token
 from roost.site.invitations import EnrollmentError
@@ -25,12 +26,14 @@ from roost.site.phone_invitations import record_invited_phone
 from roost.site.shared import status
 from roost.site.shared.assets import sync_assets
 from roost.site.shared.database import SETTINGS, SiteDatabase
-from roost.site.shared.membership import DatabaseUnavailableError
+from roost.site.shared.membership import DatabaseUnavailableError, Membership
 from roost.site.standby.bindings import has_unpublished_bindings, publish_bindings
+from roost.site.standby.follower import SettingsFollower
 from roost.site.standby.joining import SiteAddress
 from roost.site.users import Role, new_password
 
 from tests.support.cli import Roost
+from tests.support.full_disk import file_size_limit
 from tests.support.ports import free_port
 from tests.support.postgresql import PASSWORD, Server, postgresql
 from tests.support.secured_broker import Serve
@@ -386,6 +389,22 @@ def test_bindings_are_published_only_on_request(tmp_path: Path, url: str, first:
     first.sync()
     assert (Path(first.folder.site().workloads) / "greetings.toml").read_text() == BINDING
     assert "greetings/" in first.folder.paths.acl.read_text()
+
+
+def test_doctor_reports_another_servers_full_disk_until_it_has_space(
+    first: Host, second: Host
+) -> None:
+    member = Membership.read(first.state.broker)
+
+    def poll_and_check() -> str:
+        SettingsFollower(BrokerFolder(first.state.broker), member).poll(database)
+        return next(f.found for f in check_machines(second.state) if f.what.endswith("/first"))
+
+    with closing(SiteDatabase(member)) as database:
+        with file_size_limit(32_768):
+            finding = poll_and_check()
+        assert finding.startswith("cannot write to its state folder")
+        assert poll_and_check().startswith("standby")
 
 
 @breaks("MACHINE")

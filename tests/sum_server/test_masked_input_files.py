@@ -10,6 +10,8 @@ from roost.chassis.storage.disk_faults import is_storage_error
 from roost.protocol.task.sums import PartHead
 from roost.sum_server.adapters.masked_input_files import MaskedInputFiles
 
+from tests.support.full_disk import file_size_limit
+
 PART = PartHead(plan="0" * 64, count=1, boxes=(), checks="00").encode() + b"\n" + bytes(4)
 
 
@@ -32,3 +34,9 @@ def test_a_disk_that_does_not_keep_a_part_ends_the_process(
     with pytest.raises(SyncFailedError, match="No space") as raised:
         files.unsynced.sync_all()
     assert not is_storage_error(raised.value)
+
+
+def test_failed_save_leaves_no_partial_file(tmp_path: Path) -> None:
+    with pytest.raises(OSError, match="too large"), file_size_limit(10):
+        MaskedInputFiles(tmp_path, lambda: "new").save(PART)
+    assert list(tmp_path.iterdir()) == []

@@ -2,6 +2,9 @@
 
 import errno
 import os
+import resource
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -17,3 +20,14 @@ def fill_the_disk(monkeypatch: pytest.MonkeyPatch, after: int) -> None:
         sync(handle)
 
     monkeypatch.setattr(os, "fsync", full)
+
+
+@contextmanager
+def file_size_limit(size: int) -> Iterator[None]:
+    """Make this process's writes fail beyond `size` bytes of any file."""
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
+    try:
+        yield
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)

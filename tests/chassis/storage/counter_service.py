@@ -1,13 +1,16 @@
 """A service that stores each message once, and publishes how many it has."""
 
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from roost.chassis.core import Connected, Decision, StateView
 from roost.chassis.effects import Publish
-from roost.chassis.service import ServiceComponents, load_settings, serve
+from roost.chassis.errors import InsufficientSpaceError
+from roost.chassis.service import ServiceComponents, ServiceContext, load_settings, serve
 from roost.chassis.settings import StatefulServiceSettings
+from roost.wire.blob import Manifest
 
 
 @dataclass(frozen=True)
@@ -33,6 +36,20 @@ class Core:
         return Decision(puts, (Publish("count", str(count).encode(), retain=True),))
 
 
+def build(context: ServiceContext) -> ServiceComponents:
+    """Assemble the service. A number starts a download of that size, which may fail."""
+
+    def decode(received: Any, _at: float) -> Word:
+        if received.payload.isdigit():
+            manifest = Manifest(owner="o", sha256="0" * 64, size=int(received.payload))
+            download = context.fetcher.partials.open(manifest, settings.state_dir / "blob")
+            with suppress(OSError, InsufficientSpaceError), download as file:
+                file.write(bytes(manifest.size))
+        return Word(received.payload.decode())
+
+    return ServiceComponents(Core(), decode, ["word"])
+
+
 if __name__ == "__main__":
-    components = ServiceComponents(Core(), lambda got, _at: Word(got.payload.decode()), ["word"])
-    sys.exit(serve("counter", load_settings(StatefulServiceSettings), lambda _: components))
+    settings = load_settings(StatefulServiceSettings)
+    sys.exit(serve("counter", settings, build))

@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import resource
 import signal
 import subprocess
 import sys
@@ -20,6 +21,7 @@ from roost.chassis.storage.postgres.backend import lease_holders
 
 from tests.conftest import Mosquitto
 from tests.support.database_link import DatabaseLink
+from tests.support.fault_injection import limit_files
 from tests.support.ports import free_port
 from tests.support.postgresql import PASSWORD
 from tests.support.stores import DEADLINE_S, LONG_LEASE_S, Location, eventually
@@ -174,6 +176,31 @@ def test_partitioned_leader_exits_and_acknowledges_nothing(postgresql, start, cl
         assert leader.process.wait(DEADLINE_S) == EXIT_RESTART
         client.wait_for(2)
     assert standby.events("lease.revoked")
+
+
+def test_leader_with_a_full_disk_yields_only_to_a_standby_that_can_write(postgresql, start, client):
+    """STORE-017."""
+    url = postgresql.new_store_url()
+    leader, standby = start_pair(start, client, url, url)
+    limit_files(leader.process.pid, 90_000)  # One download fails, but the disks are equally good.
+    client.send("100000")
+    client.wait_for(2)
+    assert str(leader.folder) in leader.wait_for("state.unwritable")["why"]
+
+    for service in (leader, standby):
+        limit_files(service.process.pid, 32_768)
+    eventually(lambda: "full or read-only" in standby.get("/healthz")[1])
+    client.send("100001")
+    client.wait_for(3)
+    assert not leader.events("lease.lost")
+
+    limit_files(standby.process.pid, resource.RLIM_INFINITY)
+    eventually(lambda: standby.get("/healthz")[1] == "standby")
+    client.send("100002")
+    client.wait_for(4)
+    assert (standby.folder / "blob").stat().st_size == 100_002
+    assert leader.process.wait(DEADLINE_S) == EXIT_RESTART
+    assert "yielding to a standby" in leader.wait_for("lease.lost")["why"]
 
 
 def test_services_wait_while_postgresql_is_down(postgresql, start, client):

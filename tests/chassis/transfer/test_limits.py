@@ -97,11 +97,14 @@ def test_a_blob_that_does_not_fit_is_refused_at_once(
     for digit in (1, 2):
         interrupt(partials, tmp_path, digit, 100)
     monkeypatch.setattr(shutil, "disk_usage", lambda _path: SimpleNamespace(free=1000))
+    reported: list[Exception] = []
+    partials.on_error = reported.append
     for digit in (2, 3):
         manifest = Manifest(owner="o", sha256=str(digit) * 64, size=5100)
         with pytest.raises(InsufficientSpaceError, match=r"needs 5,\d00 bytes, but .* 1,000 free"):
             RetainedFetcher(session, partials=partials).fetch_blob(manifest, WAIT_S, tmp_path / "x")
     assert digits(tmp_path) == [1, 2]
+    assert list(map(type, reported)) == [InsufficientSpaceError] * 2
 
 
 class UnacknowledgedSession(MemorySession):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import os
 import signal
@@ -17,6 +18,7 @@ from roost.cli.supervision.child_process import ChildProcess, ProcessSpec, resta
 from roost.cli.supervision.log_sink import LogSink
 from roost.cli.supervision.supervisor import Supervisor
 
+from tests.support.full_disk import file_size_limit
 from tests.support.ports import free_port
 
 LISTENER = (
@@ -278,3 +280,27 @@ def test_all_end_in_good_order_when_nobody_reads_along_any_more(tmp_path: Path) 
     with pytest.raises(BrokenPipeError):
         story.run(tmp_path, None, python("service", code))
     assert (tmp_path / "logs" / "service.log").read_text() == "up\ngood\nbye\n"
+
+
+def test_log_lines_are_dropped_and_counted_while_the_disk_is_full(tmp_path: Path) -> None:
+    sink = LogSink(tmp_path, None, ["one"])
+    sink.write("one", "before")
+    with file_size_limit(10):
+        sink.write("one", "truncated")
+        sink.log_exit("one", 1, 1, 0.5)
+    sink.write("one", "after")
+    sink.close()
+    *kept, warning, last = (tmp_path / "one.log").read_text().splitlines()
+    assert (kept, last) == (["before", "tru"], "after")
+    assert warning.endswith("log.lines_dropped count=2")
+
+
+def test_services_are_restarted_while_the_console_is_on_a_full_disk(tmp_path: Path) -> None:
+    class FullConsole(io.StringIO):
+        def write(self, _text: str) -> int:
+            raise OSError(errno.ENOSPC, "No space left on device")
+
+    story = Story(lambda s: len(s.names("ended")) == 2 or bool(s.console.write("event")))
+    story.console = FullConsole()
+    story.run(tmp_path, None, python("one", "print('hello')"))
+    assert story.names("started") == ["one", "one"]

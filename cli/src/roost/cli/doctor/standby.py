@@ -60,6 +60,9 @@ def _describe(machine: Machine, leaders: Mapping[str, str] | None) -> Finding:
         since = datetime.now(UTC) - timedelta(seconds=machine.silent_s)
         remedy = f"Run `{command}` there, and check that it reaches the database"
         return fault_finding(subject, "has not reported", remedy, since=since, level=WARNING)
+    if not machine.is_writable:
+        remedy = "Free up disk space there, or check that its disk is not read-only"
+        return fault_finding(subject, "cannot write to its state folder", remedy)
     if not machine.is_current:
         remedy = "Read logs/site-sync.log in its state folder"
         return fault_finding(subject, "has not applied the latest users or certificates", remedy)

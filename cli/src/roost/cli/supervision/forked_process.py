@@ -55,8 +55,9 @@ class ForkedProcess:
         if sys.platform == "win32":
             raise NotImplementedError
         read_fd, write_fd = os.pipe()
-        sys.stdout.flush()
-        sys.stderr.flush()
+        with suppress(OSError):  # They may be redirected to a full disk.
+            sys.stdout.flush()
+            sys.stderr.flush()
         self.pid = os.fork()
         if self.pid == 0:
             _run_child(module, env, {write_fd, *pass_fds}, write_fd, preexec)

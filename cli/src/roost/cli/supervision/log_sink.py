@@ -1,7 +1,11 @@
 """Output of supervised processes: coloured by service on the console, and written to files."""
 
+import errno
 import json
 import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TextIO
@@ -22,6 +26,23 @@ _ROTATE_AT_BYTES = 5_000_000
 """The size in bytes at which a log is rotated to NAME.log.1; a service uses up to twice that."""
 
 
+@contextmanager
+def ignore_full_disk() -> Iterator[None]:
+    """Drop console output that is redirected to a full disk. A closed console still raises."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EROFS):
+            raise
+
+
+def _format_warning(event: str, **fields: object) -> str:
+    now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
+    if log_format_from_env() == "json":
+        return json.dumps({**fields, "event": event, "level": "warning", "timestamp": now})
+    return " ".join([f"{now} [warning  ] {event}", *(f"{k}={v}" for k, v in fields.items())])
+
+
 def shorten_log_line(line: str) -> str:
     """Shorten a log line for the console: use the local time of day and drop the service name."""
     stamp = _TIMESTAMP.match(line)
@@ -33,6 +54,8 @@ def shorten_log_line(line: str) -> str:
 
 class LogSink:
     """The destination for the log lines of all services.
+
+    Lines that a file cannot take are dropped, and their number is logged once it can.
 
     Args:
         folder: The folder that gets one NAME.log per service.
@@ -52,6 +75,7 @@ class LogSink:
         self._width = max((len(n) for n in names), default=0)
         self._use_colour = console is not None and supports_colour(console)
         self._files: dict[str, TextIO] = {}
+        self._dropped = Counter[str]()
 
     def write(self, name: str, line: str) -> None:
         """Record a line printed by the service `name`."""
@@ -64,7 +88,8 @@ class LogSink:
             prefix = colourize(prefix, self._colours.get(name, "37"))
             line = _LEVEL.sub(lambda match: colourize(match[0], _LEVEL_COLOURS[match[1]]), line)
         try:
-            print(f"{prefix} {line}", file=self._console, flush=True)
+            with ignore_full_disk():
+                print(f"{prefix} {line}", file=self._console, flush=True)
         except OSError as error:  # The terminal closed, or a reader such as `head` exited.
             self.console_error, self._console = error, None
 
@@ -77,17 +102,8 @@ class LogSink:
             failures: The number of consecutive early exits.
             restart_delay_s: The restart delay in seconds.
         """
-        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%fZ}"
-        line = (
-            f"{now} [warning  ] {PROCESS_ENDED_EVENT} code={code} in_a_row={failures} "
-            f"again_s={restart_delay_s}"
-        )
-        if log_format_from_env() == "json":
-            fields = {"code": code, "in_a_row": failures, "again_s": restart_delay_s}
-            line = json.dumps(
-                {**fields, "event": PROCESS_ENDED_EVENT, "level": "warning", "timestamp": now}
-            )
-        self._to_file(name, line)
+        fields = {"code": code, "in_a_row": failures, "again_s": restart_delay_s}
+        self._to_file(name, _format_warning(PROCESS_ENDED_EVENT, **fields))
 
     def close(self) -> None:
         """Close the files."""
@@ -96,6 +112,17 @@ class LogSink:
         self._files.clear()
 
     def _to_file(self, name: str, line: str) -> None:
+        if dropped := self._dropped.pop(name, 0):  # The last line may have been truncated.
+            line = f"\n{_format_warning('log.lines_dropped', count=dropped)}\n{line}"
+        try:
+            self._append(name, line)
+        except OSError:
+            self._dropped[name] = dropped + 1
+            if (file := self._files.pop(name, None)) is not None:
+                with suppress(OSError):  # Closing also frees the space of a deleted log.
+                    file.close()
+
+    def _append(self, name: str, line: str) -> None:
         file = self._files.get(name)
         path = self._folder / f"{name}.log"
         if file is not None and file.tell() > _ROTATE_AT_BYTES:

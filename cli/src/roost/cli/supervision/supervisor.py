@@ -24,7 +24,7 @@ from types import FrameType
 
 from roost.cli.errors import NoBroker
 from roost.cli.supervision.child_process import ChildProcess, ProcessSpec
-from roost.cli.supervision.log_sink import LogSink
+from roost.cli.supervision.log_sink import LogSink, ignore_full_disk
 from roost.cli.supervision.process_info import StartupTimeout
 from roost.client.mqtt.broker_discovery import is_port_open
 
@@ -63,8 +63,8 @@ class Supervisor:
         self._services = [ChildProcess(program) for program in programs]
         self._address = address
         self._sink = sink
-        self._on_event = on_event
-        self._on_report = on_report
+        self._on_event = ignore_full_disk()(on_event)
+        self._on_report = ignore_full_disk()(on_report)
         self._selector = selectors.DefaultSelector()
         self._stop_signals = 0
         self._reports: dict[int, bytes] = {}

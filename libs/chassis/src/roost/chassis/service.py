@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, TypeVar
 
 from pydantic import ValidationError
@@ -17,7 +17,12 @@ from roost.chassis.audit import Auditor
 from roost.chassis.clock import Clock, SteadyClock
 from roost.chassis.core import Core, migrations_of
 from roost.chassis.effects import Publish
-from roost.chassis.errors import ChassisError, LeaseLostError, StoreUnavailableError
+from roost.chassis.errors import (
+    ChassisError,
+    InsufficientSpaceError,
+    LeaseLostError,
+    StoreUnavailableError,
+)
 from roost.chassis.health_server import HealthServer
 from roost.chassis.log_causes import LogCause
 from roost.chassis.log_level import LogLevelController
@@ -314,6 +319,7 @@ class _Process:
             files=self._files,
             tell_trouble=DiskFaultReporter(self._name, self._session),
         )
+        runner.disk.on_local_fault = partial(backend.lease.yield_to_standby, store.folder)
         self._session.on_fatal = self._fatal
         self._files.start(backend.lease.is_held, self._restart)
         if wiring.auditor is not None:
@@ -378,6 +384,8 @@ class _Process:
         blobs = BlobFolder(self._settings.blobs_dir)
         partials = PartialFiles(self._settings.state_dir / PARTIALS_NAME)
         partials.prune()
+        if isinstance(self._settings, StatefulServiceSettings):  # A device fails the task instead.
+            partials.on_error = self._download_failed
         return ServiceContext(
             session=self._session,
             fetcher=RetainedFetcher(self._session, blobs, reader=self._name, partials=partials),
@@ -398,6 +406,10 @@ class _Process:
             state=backend.reader,
             files=self._files.files,
         )
+
+    def _download_failed(self, error: Exception) -> None:
+        if isinstance(error, InsufficientSpaceError) or is_storage_error(error):
+            self._require_runner().disk.failed(error)
 
     def _leave(self, will: Publish) -> None:
         self._will = will
@@ -432,8 +444,9 @@ class _Process:
     @staticmethod
     def _end(code: int) -> int:
         """Exit immediately. Effect threads may block forever, and their effects are journaled."""
-        sys.stderr.flush()
-        sys.stdout.flush()
+        with suppress(OSError):  # They may be redirected to a full disk.
+            sys.stderr.flush()
+            sys.stdout.flush()
         os._exit(code)
 
     def _require_runner(self) -> Runner:

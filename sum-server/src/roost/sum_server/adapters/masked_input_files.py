@@ -47,7 +47,11 @@ class MaskedInputFiles:
         """
         header = read_header(payload, len(payload))
         path = self.temporary()
-        path.write_bytes(payload)
+        try:
+            path.write_bytes(payload)
+        except OSError:  # Each retry would otherwise leave another partial file on a full disk.
+            path.unlink(missing_ok=True)
+            raise
         self.unsynced.add(path)
         self._files.add(path)
         return path.name, *header

@@ -145,6 +145,11 @@ class Runner:
         return len(self._queue)
 
     @property
+    def disk(self) -> DiskHealth:
+        """The tracker of this service's storage faults."""
+        return self._disk
+
+    @property
     def storage_error(self) -> str | None:
         """The error that currently prevents writing the state, or None."""
         return self._disk.problem

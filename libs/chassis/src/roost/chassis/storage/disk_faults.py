@@ -10,13 +10,14 @@ import shutil
 import socket
 import sqlite3
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from roost.chassis.effects import Publish
-from roost.chassis.errors import FilesNotStoredError, StoreUnavailableError
+from roost.chassis.errors import FilesNotStoredError, InsufficientSpaceError, StoreUnavailableError
 from roost.chassis.log_causes import LogCause
 from roost.chassis.logs import get_logger
 from roost.chassis.ports import SessionPort
@@ -34,6 +35,7 @@ _SQLITE: Final = frozenset(
 )
 _PRIMARY: Final = 0xFF
 _MIN_FREE_BYTES: Final = 1_000_000
+_PROBE_BYTES: Final = 65_536
 _FULL: Final = "database or disk is full"
 
 
@@ -47,15 +49,34 @@ def is_storage_error(error: BaseException) -> bool:
     return isinstance(error, StoreUnavailableError)
 
 
+def _nearest_existing(folder: Path) -> Path:
+    return next(path for path in (folder, *folder.absolute().parents) if path.exists())
+
+
+def writable_bytes(folder: Path) -> int | None:
+    """Return the free space for a folder, without creating the folder.
+
+    Returns:
+        0 if a trial write fails because of the disk, or None if it fails for another reason.
+    """
+    try:
+        existing = _nearest_existing(folder)
+        with tempfile.TemporaryFile(dir=existing) as file:
+            file.write(bytes(_PROBE_BYTES))
+        return max(shutil.disk_usage(existing).free, _PROBE_BYTES)
+    except OSError as error:
+        return 0 if is_storage_error(error) else None
+
+
 def is_full(folder: Path, error: BaseException) -> bool:
     """Return whether a write to `folder` failed for lack of space, inodes or quota."""
     if isinstance(error, StoreUnavailableError | FilesNotStoredError):
         return False
     if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
         return True
-    if str(error) == _FULL:
+    if isinstance(error, InsufficientSpaceError) or str(error) == _FULL:
         return True
-    there = next(path for path in (folder, *folder.absolute().parents) if path.exists())
+    there = _nearest_existing(folder)
     if sys.platform != "win32":
         disk = os.statvfs(there)
         if disk.f_flag & os.ST_RDONLY:
@@ -67,9 +88,9 @@ def is_full(folder: Path, error: BaseException) -> bool:
 
 def describe_disk_error(folder: Path, error: BaseException) -> str:
     """Return a message that names the unwritable folder, the cause and the fix."""
-    if isinstance(error, StoreUnavailableError | FilesNotStoredError):
+    if isinstance(error, StoreUnavailableError | FilesNotStoredError | InsufficientSpaceError):
         return str(error)
-    existing = next(path for path in (folder, *folder.absolute().parents) if path.exists())
+    existing = _nearest_existing(folder)
     if sys.platform == "win32":
         free = shutil.disk_usage(existing).free // 1_000_000
         return f"cannot write to {folder} ({error}; {free} MB are free): free up disk space"
@@ -91,6 +112,7 @@ class DiskHealth:
     Attributes:
         problem: A description of the current error, or None if the folder is writable.
         is_full: Whether that problem is a lack of space, inodes or quota.
+        on_local_fault: Called with the description of each fault of this machine's own disk.
     """
 
     def __init__(self, folder: Path, tell: Callable[[str], None] = lambda _text: None) -> None:
@@ -103,16 +125,17 @@ class DiskHealth:
         self._folder, self._tell = folder, tell
         self.problem: str | None = None
         self.is_full = False
+        self.on_local_fault: Callable[[str], None] = lambda _problem: None
 
     def failed(self, error: BaseException) -> None:
         """Record a failed write. Only the first failure in a row is logged."""
-        if self.problem is None:
+        if (problem := self.problem) is None:  # Another thread may clear the attribute.
             self.is_full = is_full(self._folder, error)
-            self.problem = describe_disk_error(self._folder, error)
-            get_logger().error(
-                "state.unwritable", why=self.problem, cause=LogCause.UNWRITABLE.value
-            )
-        self._tell(self.problem)
+            self.problem = problem = describe_disk_error(self._folder, error)
+            get_logger().error("state.unwritable", why=problem, cause=LogCause.UNWRITABLE.value)
+        self._tell(problem)
+        if not isinstance(error, StoreUnavailableError | FilesNotStoredError):
+            self.on_local_fault(problem)
 
     def recovered(self) -> None:
         """Record a successful write."""

@@ -57,6 +57,9 @@ class Lease:
         """Return whether this process is still the leader. Cheap and thread-safe."""
         return True
 
+    def yield_to_standby(self, folder: Path, problem: str) -> None:
+        """Give up the lease after a failed write to `folder`, if a standby has a better disk."""
+
 
 class CrashCounts(Protocol):
     """Counts of how often a process died during a piece of work. Use inside store transactions.

@@ -6,7 +6,7 @@ import shutil
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -40,6 +40,8 @@ class PartialFiles:
             max_age_s: How long a file is kept after its last write.
         """
         self._folder, self._max_bytes, self._max_age_s = folder, max_bytes, max_age_s
+        self.on_error: Callable[[Exception], None] = lambda _error: None
+        """Called when a download cannot be written, before the error reaches the caller."""
 
     @contextmanager
     def open(self, manifest: Manifest, into: Path) -> Iterator[BinaryIO]:
@@ -48,6 +50,15 @@ class PartialFiles:
         Raises:
             InsufficientSpaceError: If the disk cannot hold the rest of the blob.
         """
+        try:
+            with self._open(manifest, into) as file:
+                yield file
+        except (InsufficientSpaceError, OSError) as error:
+            self.on_error(error)
+            raise
+
+    @contextmanager
+    def _open(self, manifest: Manifest, into: Path) -> Iterator[BinaryIO]:
         claimed = self._claim(manifest)
         path, file = claimed or _temporary_file(into.parent)
         try:

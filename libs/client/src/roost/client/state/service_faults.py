@@ -13,8 +13,13 @@ FAULT_TOPICS: Final = TROUBLE.filter
 """The topic filter for fault reports."""
 TASK_SERVICES: Final = WORKLOADS_STATE.writers
 """The services that every task depends on."""
-ROUND_SERVICES: Final = (*COORDINATOR_STATE.writers, *TASK_SERVICES, *MODEL_INDEX.writers)
-"""The services that every round depends on."""
+ROUND_SERVICES: Final = (
+    *COORDINATOR_STATE.writers,
+    *TASK_SERVICES,
+    *MODEL_INDEX.writers,
+    "sum-server",
+)
+"""The services that rounds depend on."""
 
 Notify = Callable[[str], None]
 """A callback that receives a line of text for the user."""

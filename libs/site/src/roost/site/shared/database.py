@@ -59,6 +59,7 @@ class Machine:
         place: Its host name and state folder.
         is_current: Whether it has applied every change to the site's settings.
         silent_s: The seconds since its last heartbeat, by the database's clock.
+        is_writable: Whether it can write to its state folder.
     """
 
     machine_id: str
@@ -66,6 +67,7 @@ class Machine:
     place: str
     is_current: bool
     silent_s: float
+    is_writable: bool = True
 
     @property
     def is_online(self) -> bool:
@@ -181,11 +183,18 @@ class SiteDatabase:
             version=version,
         )
 
+    def report_disk(self, *, is_writable: bool) -> None:
+        """Report whether this machine can write to its disk, while this connection stays open."""
+        name = "roost" if is_writable else f"roost unwritable {self.member.machine_id}"
+        self._run("SELECT set_config('application_name', :name, false)", name=name)
+
     def machines(self) -> list[Machine]:
         """Return the site's machines, servers first, except those that were replaced."""
         rows = self._run(
             "SELECT m.id, role, place, m.version = site.version, "
-            "extract(epoch FROM now() - seen)::float8 FROM machines m, site ORDER BY 2 DESC, 3"
+            "extract(epoch FROM now() - seen)::float8, NOT EXISTS (SELECT FROM pg_stat_activity "
+            "WHERE application_name = 'roost unwritable ' || m.id) "
+            "FROM machines m, site ORDER BY 2 DESC, 3"
         )
         machines = [Machine(*row) for row in rows]
         running = {(machine.role, machine.place) for machine in machines if machine.is_online}

@@ -6,6 +6,7 @@ from contextlib import closing
 from typing import Final
 
 from roost.chassis.logs import get_logger
+from roost.chassis.storage.disk_faults import writable_bytes
 from roost.client.errors import RoostError
 from roost.site.broker_folder import BrokerFolder
 from roost.site.device_admin import apply_user_changes
@@ -43,6 +44,7 @@ class SettingsFollower:
                 self._users = self._folder.users()
             self._copied = version, files
         if is_changed or self._polls % _POLLS_PER_HEARTBEAT == 0:
+            database.report_disk(is_writable=writable_bytes(root) != 0)
             database.heartbeat(version)
         self._polls += 1
 

@@ -1,5 +1,6 @@
 """Starting a service on PostgreSQL: waiting for the lease, and checking where the state is."""
 
+import itertools
 import json
 import os
 import socket
@@ -7,13 +8,14 @@ import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from roost.chassis.core import Migration
 from roost.chassis.errors import InvalidSettingError, StateElsewhereError, StoreUnavailableError
 from roost.chassis.files import write_atomic
 from roost.chassis.logs import get_logger
 from roost.chassis.settings import StatefulServiceSettings
+from roost.chassis.storage.disk_faults import writable_bytes
 from roost.chassis.storage.port import Lease, StateReader, StateStore
 from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.lease import POLL_S, PostgresLease, Standby, has_leader
@@ -22,6 +24,8 @@ from roost.chassis.storage.postgres.store import PostgresReader, PostgresStore
 from roost.chassis.storage.postgres.url import StoreUrl, parse_store_url
 from roost.chassis.storage.state_lock import STORE_MARKER, lock_state
 from roost.chassis.storage.store import STORE_NAME
+
+_POLLS_PER_DISK_PROBE: Final = 8
 
 
 def describe_folder(folder: Path) -> str:
@@ -137,15 +141,22 @@ def wait_for_state(
         raise InvalidSettingError(f"ROOST_STORE_URL: {error}") from None
     _require_no_local_state(settings.state_dir)
     log, reported = get_logger(schema=url.schema(service)), None
+    can_get_files = bool(settings.blob_url) or not settings.durable_files
+    polls, free = itertools.count(), None
     with closing(Standby(url, service, settings.lease_s)) as standby:
         while not stopping.is_set():
+            if next(polls) % _POLLS_PER_DISK_PROBE == 0 or free == 0:
+                free = writable_bytes(settings.state_dir)
+            problem = ""
             try:
-                if (lease := standby.poll()) is not None:
+                if free == 0:
+                    standby.close()
+                    problem = f"the disk of {settings.state_dir}, which is full or read-only"
+                elif (lease := standby.poll((free or 0) if can_get_files else 0)) is not None:
                     backend = _take_over(lease, settings.state_dir, on_lost)
                     on_status("starting")
                     log.info("lease.acquired", term=lease.term)
                     return backend
-                problem = ""
             except StoreUnavailableError as error:
                 problem = str(error)
             if problem != reported:

@@ -8,17 +8,23 @@ Heartbeats use a second connection, so that a slow commit does not delay them. E
 connection's application name, which writes nothing to disk. A standby acts after the name has been
 unchanged for the duration of the lease, and the leader gives up earlier. Each measures the time on
 its own monotonic clock, so the machines' clocks need not agree.
+
+A standby advertises its free disk space in its application name, so that a leader whose disk fails
+can tell whether yielding would help.
 """
 
 import hashlib
 import itertools
 import threading
 from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 from roost.chassis.clock import boot_time
 from roost.chassis.errors import LeaseLostError, StoreError, StoreUnavailableError
 from roost.chassis.logs import get_logger
+from roost.chassis.storage.disk_faults import writable_bytes
 from roost.chassis.storage.port import Lease
 from roost.chassis.storage.postgres.database import Database
 from roost.chassis.storage.postgres.url import StoreUrl
@@ -44,6 +50,13 @@ SELECT pg_terminate_backend(pid) FROM ({_OBSERVE}) AS observed (pid, heartbeat)
 WHERE pid = :pid AND heartbeat IS NOT DISTINCT FROM :heartbeat
 """  # noqa: S608
 _HEARTBEAT: Final = f"SELECT ({_HOLDER}), set_config('application_name', :heartbeat, false)"
+_ADVERTISE: Final = "SELECT set_config('application_name', :name, false)"
+_STANDBY_SPACE: Final = """
+SELECT coalesce(max(split_part(application_name, ' ', 4)::bigint), 0) FROM pg_stat_activity
+WHERE application_name ~ :pattern AND datname = current_database() AND pid <> pg_backend_pid()
+    AND state_change > clock_timestamp() - :silent_s::float8 * interval '1 second'
+"""
+_YIELD_MARGIN_BYTES: Final = 16_000_000
 
 
 def _lock_key(schema: str) -> int:
@@ -125,6 +138,19 @@ class PostgresLease(Lease):
                 self._ended.set()
                 self.on_lost(why)
 
+    def yield_to_standby(self, folder: Path, problem: str) -> None:
+        """Give up the lease after a failed write to `folder`, if a standby has a better disk.
+
+        The standby needs over twice the free space, so that two full servers do not take turns.
+        """
+        pattern = f"^roost standby {_lock_key(self.schema)} [0-9]+$"
+        with suppress(StoreError):  # The next failed write tries again.
+            ((free,),) = self.database.run(
+                _STANDBY_SPACE, pattern=pattern, silent_s=self._duration_s
+            )
+            if free > 2 * (writable_bytes(folder) or 0) + _YIELD_MARGIN_BYTES:
+                self.lose(f"yielding to a standby with {free // 1_000_000} MB free: {problem}")
+
     def release(self) -> None:
         """Release the lock, so that a standby takes over immediately."""
         self._ended.set()
@@ -187,8 +213,11 @@ class Standby:
         self._observed: tuple[int, str | None] | None = None
         self._observed_at = 0.0
 
-    def poll(self) -> PostgresLease | None:
+    def poll(self, free_bytes: int = 0) -> PostgresLease | None:
         """Take the lease, or return None if it has a holder. A silent holder is terminated.
+
+        Args:
+            free_bytes: The disk space to advertise to the holder.
 
         Raises:
             StoreUnavailableError: If PostgreSQL is unreachable. The next call reconnects.
@@ -198,6 +227,8 @@ class Standby:
             database = self._database = self._database or Database(self._url)
             with database.timeout(max(self._duration_s, DEFAULT_LEASE_S)):
                 if not try_lock_schema(database, self._schema):
+                    name = f"roost standby {_lock_key(self._schema)} {free_bytes}"
+                    database.run(_ADVERTISE, name=name)
                     self._terminate_if_silent(database)
                     return None
             lease = PostgresLease(database, self._schema, self._duration_s, self._clock)
