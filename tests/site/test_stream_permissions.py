@@ -98,3 +98,24 @@ stream = { topics = ["sensors/+/temperature", "doors/front"], to = "alarms/heat"
 
 def test_the_stream_sources_of_a_launch_binding_count_as_inputs():
     assert topics_of(bindings_of(STREAM_BINDING)).inputs == ("sensors/+/temperature", "doors/front")
+
+
+@pytest.mark.parametrize(
+    ("topic", "proplet", "warns"),
+    [
+        ("alarms/cold", None, True),
+        ("outputs/attic/heat", "cellar", True),
+        ("outputs/attic/heat", "attic", False),
+        ("outputs/{proplet}/heat", None, False),
+        ("alarms/heat", None, False),
+    ],
+)
+def test_stream_output_that_the_acl_denies_gets_a_warning(tmp_path, topic, proplet, warns):
+    (workloads := tmp_path / "workloads").mkdir()
+    (workloads / "hot.toml").write_text(TASK)
+    state = StateDir.at(tmp_path)
+    BrokerFolder(state.broker).setup(make_site(tmp_path, workloads=str(workloads)), NOW)
+    stream = TaskStream(topics=("sensors/+/temperature",), to=topic)
+    request = TaskRequest(task_id="t", image="program:hot", stream=stream, proplet=proplet)
+    note = unreadable_topics_warning(request, state)
+    assert f"may not publish on {topic}" in note if warns else note is None

@@ -281,7 +281,7 @@ def test_a_silent_broker_delays(outputs: OutputPublisher, transport: MemoryTrans
         (PacketTooLargeError("to: 9 bytes, the broker allows 5"), "output_too_large", "allows 5"),
         (
             BrokerRejectedError("the broker refused it: Not authorized"),
-            "internal",
+            "output_refused",
             "under outputs/",
         ),
     ],

@@ -325,14 +325,19 @@ def test_who_wrote_nothing_down_is_taken_at_their_word(
 
 @pytest.mark.parametrize(
     "problem",
-    [PacketTooLargeError("out/1/p1: 4711 bytes"), BrokerRejectedError("4711: not authorized")],
+    [
+        PacketTooLargeError("out/1/p1: 4711 bytes"),
+        BrokerRejectedError("4711: Not authorized"),
+        BrokerRejectedError("4711: Quota exceeded"),
+    ],
 )
 def test_a_size_is_not_told(send: Callable[..., Any], tmp_path: Path, problem: Exception) -> None:
     """The guest chose it (GUEST-048)."""
     assert "4711" in send(problem=problem)[0].refused.message
     allow(tmp_path / "data", ("attic", [f"sha256:{A}"], ["#"]))
     refused = send(problem=problem)[0].refused
-    assert refused.reason in (FailureReason.OUTPUT_TOO_LARGE, FailureReason.INTERNAL)
+    reasons = {"bytes": "output_too_large", "authorized": "output_refused", "exceeded": "internal"}
+    assert refused.reason == reasons[str(problem).split()[-1]]
     assert "4711" not in refused.message
 
 

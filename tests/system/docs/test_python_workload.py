@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.enrolled_devices import up
 from tests.support.ports import free_port
-from tests.support.workload_tutorial import COMMANDS, OUTPUTS, build, run_script
+from tests.support.workload_tutorial import COMMANDS, FILES, OUTPUTS, build, run_script
 
 pytestmark = [
     pytest.mark.extra,
@@ -50,8 +50,12 @@ def test_python_workload(shell: Shell, tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.skipif(shutil.which("npm") is None, reason="SKIPPED LOUDLY: npm is missing")
-def test_javascript_workload(shell: Shell, tmp_path: Path) -> None:
+@pytest.mark.parametrize("main", ["function main() {", "async function main() { await null;"])
+def test_javascript_workload(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, main: str
+) -> None:
     """`make test-javascript` runs this test, which downloads jco (GUEST-005, GUEST-008)."""
+    monkeypatch.setitem(FILES, "app.js", FILES["app.js"].replace("function main() {", main))
     build("javascript", tmp_path)
     result = shell(COMMANDS["launch javascript"] + COMMANDS["failure"])
     printed = result.stdout + result.stderr

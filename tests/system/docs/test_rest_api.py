@@ -56,8 +56,7 @@ def test_each_script_is_one_line(roost: Roost, state: StateDir) -> None:
     assert [each["ignored"] for each in said if "ignored" in each] == []
     assert role["role"] == "operator"
     assert digits["state"] == "completed"
-    # The seeds follow from a generated ID. Accuracy is typically 0.94, with a long lower tail.
-    assert digits["best_accuracy"] > 0.7
+    assert digits["accuracy"] > 0.85  # The experiment's ID determines the seeds.
     assert load_file("best.safetensors")["layers.0.weight"].shape == (32, 64)
     assert Path("digits.onnx").read_bytes() == Path("global_model_v5.onnx").read_bytes()
     assert (look["label"], [each["rows"] for each in given["proplets"]]) == ("kind", [200, 200])

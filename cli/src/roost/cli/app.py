@@ -11,6 +11,8 @@ import sys
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import pairwise
+from pathlib import Path
 from typing import Any
 
 import click
@@ -158,6 +160,23 @@ def main(argv: Sequence[str] | None = None, **extra: Any) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
         # Windows encodes pipes and files in its code page, which lacks most characters.
         sys.stdout.reconfigure(errors="backslashreplace")
+    code = _run(args, extra)
+    if code not in (OK, INTERRUPTED) or args[:2] == ["data", "allow"]:  # A rule names a guest.
+        _note_outdated_command(args)
+    return code
+
+
+def _note_outdated_command(args: list[str]) -> None:
+    from roost.cli.device.outdated_command import outdated_command_note  # noqa: PLC0415 - slow
+    from roost.client.mqtt.broker_discovery import DEFAULT_STATE  # noqa: PLC0415
+    from roost.site.state_dir import StateDir  # noqa: PLC0415
+
+    folder = dict(pairwise(args)).get("--state", os.environ.get("ROOST_STATE", DEFAULT_STATE))
+    if note := outdated_command_note(StateDir(Path(folder)), roost_version()):
+        CommandOutput(as_json="--json" in args).note(note)
+
+
+def _run(args: list[str], extra: dict[str, Any]) -> int:
     try:
         with _unwind_on_sigterm():
             code = cli.main(args=args, prog_name="roost", standalone_mode=False, **extra)

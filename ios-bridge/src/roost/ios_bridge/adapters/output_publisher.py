@@ -6,6 +6,7 @@ from typing import Any
 
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import OutputsDelayed, OutputsSent
+from roost.agent.reports import rejected_output_reason
 from roost.chassis.errors import BrokerRejectedError, ChassisError, PacketTooLargeError
 from roost.chassis.logs import get_logger
 from roost.chassis.transfer.file_publisher import FilePublisher
@@ -52,7 +53,8 @@ class OutputPublisher:
             failure = AttemptOutcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
         except BrokerRejectedError as error:
             failure = AttemptOutcome(
-                FailureReason.INTERNAL, f"{error}; check that the bridge may publish to that topic"
+                rejected_output_reason(error),
+                f"{error}; check that the bridge may publish to that topic",
             )
         except ChassisError as error:
             get_logger().warning("outputs.delayed", task=effect.task_id, why=str(error))

@@ -75,3 +75,12 @@ def task_ended_log_event(held: HeldTask, outcome: AttemptOutcome) -> Note:
 def _publish(held: HeldTask, me: AgentIdentity, message: Report) -> Publish:
     topic = topics.REPORT.format(proplet_id=me.proplet_id, task_id=held.task_id)
     return Publish(topic, message.encode(), durable=False)
+
+
+def rejected_output_reason(error: Exception) -> FailureReason:
+    """Return the failure reason for an output that the broker rejected.
+
+    "Not authorized" is MQTT's name for an ACL denial. Other rejections may pass on a retry.
+    """
+    is_denied = "Not authorized" in str(error)
+    return FailureReason.OUTPUT_REFUSED if is_denied else FailureReason.INTERNAL

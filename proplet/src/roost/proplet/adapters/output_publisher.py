@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from roost.agent.effects import Discard, SendOutputs
 from roost.agent.events import OutputsDelayed, OutputsSent, ResendRequested
+from roost.agent.reports import rejected_output_reason
 from roost.agent.task import DataAccess
 from roost.chassis.errors import BrokerRejectedError, ChassisError, PacketTooLargeError
 from roost.chassis.files import open_atomic
@@ -97,7 +98,8 @@ class OutputPublisher:
             refused = AttemptOutcome(FailureReason.OUTPUT_TOO_LARGE, str(error))
         except BrokerRejectedError as error:
             hint = f"publish under outputs/{self.proplet_id}/, or to a topic that a workload names"
-            refused = AttemptOutcome(FailureReason.INTERNAL, f"{error}: {hint}")
+            refused = AttemptOutcome(rejected_output_reason(error), f"{error}: {hint}")
+            refused = guard.redact(refused)  # The error may contain the output's size.
         except FileNotFoundError as error:
             refused = AttemptOutcome(
                 FailureReason.INTERNAL, f"{error.filename} no longer exists on this device"

@@ -51,7 +51,7 @@ from roost.protocol.round.topics import MODEL, quantized_topic, unquantized_topi
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.topics import PRESENCE
 from roost.wire.message import Message
-from roost.wire.refusal import RejectedError
+from roost.wire.refusal import TOO_LARGE, RejectedError
 
 AnyRequest = TypeVar("AnyRequest", bound=Message)
 RequestFields = dict[str, Any]
@@ -411,6 +411,12 @@ def build_request(kind: type[AnyRequest], fields: RequestFields) -> AnyRequest:
     try:
         request = kind.decode(json.dumps(fields, default=_to_builtin).encode())
     except RejectedError as error:
+        if error.refusal is TOO_LARGE and fields.get("inputs"):
+            raise UsageError(
+                f"the task's inputs are too large ({error.detail}): a request holds about "
+                f"{kind.MAX_BYTES * 3 // 4_000_000} MB of files. Split the input across tasks, or "
+                "put it in a data folder on the device and pass that with --mount"
+            ) from error
         raise UsageError(error.detail) from error
     if problem := find_nesting_error(getattr(request, "hyperparams", {})):
         raise UsageError(problem)

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -16,7 +17,7 @@ from roost.client.scratch import scratch_directory
 from roost.client.state.participant_failures import describe_hang, describe_task_failure
 from roost.client.state.queries import can_run_image, model_index, online_proplets
 from roost.client.state.service_faults import Notify, noop_notify
-from roost.protocol.round.messages import ModelVersion
+from roost.protocol.round.messages import MODEL_NAME_PATTERN, ModelVersion
 from roost.protocol.round.model import Model, parse_model
 from roost.protocol.round.privacy import DP_SGD
 from roost.protocol.round.topics import MODEL
@@ -65,6 +66,11 @@ def ensure_program_model(wire: BrokerConnection, given: Mapping[str, Any]) -> No
     )
     if program is None:
         return
+    if isinstance(name, str) and "/" not in name and not re.fullmatch(MODEL_NAME_PATTERN, name):
+        raise UsageError(
+            f"{name!r} is not a valid name for the model of {program}: choose one of up to 32 "
+            "letters, digits and dashes with --model (in Python, `model`)"
+        )
     capable = _capable_proplets(wire, program)
     proplets = given.get("participants") or online_proplets(wire, draining=False, image=image)
     if not proplets:
