@@ -137,10 +137,59 @@ def test_devices_receive_rounded_values_and_return_only_flags(fleet):
     assert fleet.totals[-1].split()[6:] == ["2", "1"]
 
 
-def test_a_filter_that_excludes_few_people_applies_to_every_sum(fleet):
-    result = fleet.histogram(DATA, "mass", where="days > 4")
-    assert 270 - 5 < result.cohort.people < 270
+def published_sizes(fleet, op):
+    """Return the rows in the first cell of each total of an operation, except for flags."""
+    sums = zip(fleet.queries, fleet.totals, strict=True)
+    return {total.split()[7] for q, total in sums if q["op"] == op and "compare" not in q}
+
+
+@pytest.fixture(scope="module")
+def incomplete(tmp_path_factory):
+    """Three sites in which one person lacks `change`, and the first ten have one `mass`."""
+    sites = [site(n, differs=n == 2) | {"early": np.zeros(90, int)} for n in range(3)]
+    sites[0]["change"][0] = sites[0]["mass"][1:10] = np.nan
+    sites[0]["early"][:10] = 1
+    return LocalFleet(tmp_path_factory.mktemp("incomplete"), sites)
+
+
+@pytest.mark.parametrize("selection", [{"where": "early == 0"}, {"by": "early"}])
+def test_no_total_adds_the_one_value_that_a_result_omits(incomplete, selection):
+    result = incomplete.describe(DATA, ["mass"], quantiles=(), **selection)
+    assert published_sizes(incomplete, "moments") == {"260"}
+    assert "the magnitude of 'mass'" in str(result.notes)
+
+
+def test_no_total_adds_the_one_row_that_a_model_drops(incomplete):
+    result = incomplete.glm(DATA, "creatinine ~ change + I(outcome == 'dead') + grade")
+    assert published_sizes(incomplete, "moments") == {"269"}
+    assert not published_sizes(incomplete, "counts")
+    for expected in ("magnitude of 'creatinine'", "may code 'outcome'", "skipped for 'grade'"):
+        assert expected in " ".join(result.notes)
+
+
+def test_categories_that_a_model_counts_anyway_are_compared_in_full(incomplete):
+    assert "may code 'grade'" in incomplete.glm(DATA, "change ~ C(grade)").notes[0]
+
+
+def test_a_filter_on_an_analysed_column_applies_to_every_sum_and_is_noted(fleet):
+    result = fleet.histogram(DATA, "mass", where="mass < 90")
     assert all("where" in query for query in fleet.queries[1:])
+    assert "could hide a device that has another unit for 'mass'" in result.notes[-1]
+
+
+def test_categories_that_are_too_rare_to_name_are_not_taken_for_other_codes(tmp_path):
+    names = ["adeno", "large", "smallcell", "squamous"]
+    sizes = [(8, 3, 9, 4), (3, 8, 4, 9), (4, 4, 9, 9)]
+    sites = [{"cell": np.repeat(names, size), "x": np.arange(sum(size)) / 3} for size in sizes]
+    fleet = LocalFleet(tmp_path, sites)
+    assert "Warning" not in str(fleet.describe(DATA, ["cell"]))
+    fleet.import_table("site-3", sites[2] | {"cell": ["SCLC", "SCC"] * 13})
+    assert "may code 'cell'" in fleet.describe(DATA, ["cell"]).notes[0]
+
+
+def test_a_site_with_only_t_among_boolean_sites_is_reported(tmp_path):
+    sites = [{"flag": [*letters] * 10, "x": np.arange(20) / 3} for letters in ("tf", "tf", "tt")]
+    assert "may code 'flag'" in LocalFleet(tmp_path, sites).describe(DATA, ["flag"]).notes[0]
 
 
 MEANS = moments("died", compare=[[270, 0.4, 0.5]])

@@ -57,12 +57,10 @@ def describe(study: Study, names: Sequence[str], quantiles: Sequence[float]) -> 
     optional = [column.name for column in columns if column.absent]
     keys = {"optional": optional} if optional else {}
     summaries = _summarize(study, numeric, keys)
-    if not (study.options.filters or study.options.by or study.options.per_device):
-        study.table_moments = {
-            summary.column.name: (moments.rows, moments.mean, moments.spread)
-            for summary in summaries
-            for moments in summary.published.values()
-        }
+    for summary in summaries:
+        pooled = Moments.combine(list(summary.published.values()))
+        mean = pooled.mean if pooled.rows else 0
+        study.known_moments[summary.column.name] = (pooled.rows, mean, pooled.spread)
     if summaries and quantiles and (refusing := study.policies.refusing_quantiles()):
         study.note(
             f"Quantiles are omitted: they need fine bins, which the policy of {refusing} does not "

@@ -2,9 +2,11 @@
 
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
-from roost.client.stats.columns import NUMBER, Column
+from roost.client.errors import UsageError
+from roost.client.stats.columns import NUMBER, Column, has_abbreviation
 from roost.client.stats.errors import AnalysisRefusedError
 from roost.client.stats.policies import Policies, list_devices
 from roost.client.stats.totals import Cell, Copy, Section, single_cell
@@ -15,11 +17,14 @@ from roost.wire.name_lists import abbreviate_names
 Pooled: TypeAlias = Mapping[str, Sequence[float]]
 """The values with which devices compare themselves, by column (STAT-039)."""
 TableSummer: TypeAlias = Callable[[Mapping[str, Any], Sequence[Section]], Copy]
+"""A function that runs a query and returns its total, which may have several groups."""
 
 _BATCH: Final = 100
 _NAMES_SHOWN: Final = 30
 _MIN_NAMED: Final = 5
 """A device names a category only if this many of its people have it."""
+_EVERYONE: Final = 1e9
+"""A pooled count that exceeds the size of any table."""
 _ALLOWING_MEANS: Final = ("describe", "quantiles", "corr", "glm", "cox")
 _ALLOWING_ONE_MEAN: Final = (*_ALLOWING_MEANS, "histogram", "km")
 _ALLOWING_COUNTS: Final = ("describe", "histogram", "crosstab", "glm", "cox")
@@ -64,20 +69,48 @@ class SiteComparison:
             except _SkippedError as reason:
                 yield _skipped_note("magnitudes", batch, reason)
 
-    def check_codes(self, columns: Sequence[Column]) -> Iterator[str]:
-        """Yield notes on columns with categories that may be synonyms."""
+    def check_codes(self, columns: Sequence[Column], people: int | None = None) -> Iterator[str]:
+        """Yield notes on columns with categories that may be synonyms.
+
+        Args:
+            columns: The columns to check.
+            people: The size of all tables, for a weaker check that publishes no category counts.
+        """
         suspects = [c for c in columns if c.possible_synonyms and not c.mixed_codings]
         for start in range(0, len(suspects), _BATCH):
-            batch = suspects[start : start + _BATCH]
+            unsettled = batch = suspects[start : start + _BATCH]
+            reason = "pooled category counts could be subtracted from this result's"
             try:
                 self._require_consent(_ALLOWING_COUNTS, "category counts")
-                yield from self._compare_codes(batch)
-            except _SkippedError as reason:
-                names = "; ".join(f"{c.name}: {_list_categories(c)}" for c in batch)
+                differing = self._differing_codes(batch, self._pooled_codes(batch, people))
+                yield from map(_coding_warning, differing)
+                unsettled = [] if people is None else [c for c in batch if c not in differing]
+            except _SkippedError as error:
+                reason = str(error)
+            if unsettled:
+                names = "; ".join(f"{c.name}: {_list_categories(c)}" for c in unsettled)
                 yield (
-                    f"{_skipped_note('codes', batch, reason)} Look for synonyms among these "
+                    f"{_skipped_note('codes', unsettled, reason)} Look for synonyms among these "
                     f"categories, shown with the number of devices that named each: {names}."
                 )
+
+    def refuted_warnings(self, columns: Sequence[Column]) -> list[str]:
+        """Return the schema warnings about categories that were merely too rare to be named."""
+        devices = len(self._policies.devices)
+        suspects = [
+            c
+            for c in columns
+            if c.mixed_codings and c.possible_synonyms
+            if not has_abbreviation(dict(c.named), devices - c.absent - c.empty)
+        ][:_BATCH]
+        if suspects:
+            with suppress(_SkippedError):
+                self._require_consent(_ALLOWING_COUNTS, "category counts")
+                # With these counts, a device reports any category that it lacks entirely.
+                pooled = [[_EVERYONE] * (len(c.named) + 1) for c in suspects]
+                differing = self._differing_codes(suspects, pooled)
+                return [_coding_warning(c) for c in suspects if c not in differing]
+        return []
 
     def _require_consent(self, analyses: Sequence[str], what: str) -> None:
         policies = self._policies
@@ -92,14 +125,17 @@ class SiteComparison:
     def _sum(
         self, query: Mapping[str, Any], columns: Sequence[Column], sections: Sequence[Section]
     ) -> list[list[Cell]]:
+        """Return the cells of each section, those of all groups in one list."""
         optional = [column.name for column in columns if column.absent]
         try:
             copy = self._add({**query, "optional": optional} if optional else query, sections)
         except AnalysisRefusedError as error:
             raise _SkippedError("an owner's policy refused it") from error
+        except UsageError as error:
+            raise _SkippedError("it does not fit into one sum") from error
         if copy.header["overflow"]:
             raise _SkippedError("some values are too large to add up")
-        return copy.groups[0]
+        return [[c for group in copy.groups for c in group[at]] for at in range(len(sections))]
 
     def _compare_magnitudes(self, columns: Sequence[Column], known: Pooled) -> Iterator[str]:
         query = {"op": "moments", "terms": [{"column": column.name} for column in columns]}
@@ -107,7 +143,7 @@ class SiteComparison:
             pooled = [known[column.name] for column in columns]
         else:
             sections = [single_cell(2 + 2 * WIDE_DIGITS)] * len(columns)
-            pooled = [_decode_moments(cell) for (cell,) in self._sum(query, columns, sections)]
+            pooled = [_decode_moments(cells) for cells in self._sum(query, columns, sections)]
         comparison = {**query, "compare": _round(pooled)}
         (cells,) = self._sum(comparison, columns, [Section(len(columns), 2)])
         for column, cell in zip(columns, cells, strict=True):
@@ -120,17 +156,28 @@ class SiteComparison:
                     "much, the owners must import it with the same unit and missing-value codes."
                 )
 
-    def _compare_codes(self, columns: Sequence[Column]) -> Iterator[str]:
-        query = {"op": "counts", "grids": [{"axes": [column.axis()]} for column in columns]}
+    def _pooled_codes(self, columns: Sequence[Column], people: int | None) -> list[Sequence[float]]:
+        if people is not None:
+            return [
+                [people, *(_MIN_NAMED * n * (level in c.possible_synonyms) for level, n in c.named)]
+                for c in columns
+            ]
         sections = []
         for column in columns:
             sections += [Section(len(column.named) + 1, 2, CellRule.WITHHOLD), Section(1, 2)]
-        grids = self._sum(query, columns, sections)[::2]
-        comparison = {**query, "compare": _round(list(map(_decode_people, columns, grids)))}
+        grids = self._sum(_counts_query(columns), columns, sections)[::2]
+        return list(map(_decode_people, columns, grids))
+
+    def _differing_codes(
+        self, columns: Sequence[Column], pooled: Sequence[Sequence[float]]
+    ) -> list[Column]:
+        comparison = {**_counts_query(columns), "compare": _round(pooled)}
         (cells,) = self._sum(comparison, columns, [Section(len(columns), 1)])
-        for column, cell in zip(columns, cells, strict=True):
-            if any(cell.values or ()):
-                yield _coding_warning(column)
+        return [c for c, cell in zip(columns, cells, strict=True) if any(cell.values or ())]
+
+
+def _counts_query(columns: Sequence[Column]) -> dict[str, Any]:
+    return {"op": "counts", "grids": [{"axes": [column.axis()]} for column in columns]}
 
 
 def _round(pooled: Sequence[Sequence[float]]) -> list[list[float]]:
@@ -138,12 +185,14 @@ def _round(pooled: Sequence[Sequence[float]]) -> list[list[float]]:
     return [[float(f"{value:.2g}") for value in values] for values in pooled]
 
 
-def _decode_moments(cell: Cell) -> Sequence[float]:
-    """Return the rows, mean and standard deviation; zeros if the cell is empty or withheld."""
-    if cell.values is None or not (rows := cell.values[1]):
+def _decode_moments(cells: Sequence[Cell]) -> Sequence[float]:
+    """Return the rows, mean and standard deviation of the published cells; zeros without rows."""
+    published = [cell.values for cell in cells if cell.values is not None]
+    if not (rows := sum(values[1] for values in published)):
         return 0, 0, 0
-    mean = decode_number(cell.values[2 : 2 + WIDE_DIGITS]) / rows
-    variance = decode_number(cell.values[2 + WIDE_DIGITS :]) / rows - mean**2
+    mean = sum(decode_number(values[2 : 2 + WIDE_DIGITS]) for values in published) / rows
+    squares = sum(decode_number(values[2 + WIDE_DIGITS :]) for values in published)
+    variance = squares / rows - mean**2
     return rows, float(mean), math.sqrt(max(0, variance))
 
 
@@ -157,7 +206,7 @@ def _decode_people(column: Column, cells: Sequence[Cell]) -> Sequence[float]:
     return [total, *(count * (name in column.possible_synonyms) for name, count in people.items())]
 
 
-def _skipped_note(what: str, columns: Sequence[Column], reason: Exception) -> str:
+def _skipped_note(what: str, columns: Sequence[Column], reason: Exception | str) -> str:
     names = abbreviate_names([repr(column.name) for column in columns], _NAMES_SHOWN)
     return f"The check that the devices' {what} agree was skipped for {names}: {reason}."
 

@@ -5,7 +5,15 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Protocol, TypeVar
 
 from roost.client.errors import RoostError, UsageError
-from roost.client.stats.columns import OTHER, UNKNOWN, WORDS, Column, merge_columns, other_spellings
+from roost.client.stats.columns import (
+    NUMBER,
+    OTHER,
+    UNKNOWN,
+    WORDS,
+    Column,
+    merge_columns,
+    other_spellings,
+)
 from roost.client.stats.errors import CohortChangedError
 from roost.client.stats.filters import MAX_CONDITIONS, Condition, parse_filter
 from roost.client.stats.options import Options
@@ -15,7 +23,7 @@ from roost.client.stats.site_comparison import SiteComparison, schema_warnings
 from roost.client.stats.totals import Cell, Copy, Layout, Section
 from roost.client_wasm.reference import fnv1a
 from roost.client_wasm.stats_vectors import MAX_NUMBERS, NAME_CELL_SIZE, decode_names
-from roost.protocol.task.sum_thresholds import BELOW_THRESHOLD, MAX_RANGES, SumThresholds
+from roost.protocol.task.sum_thresholds import BELOW_THRESHOLD, MAX_RANGES, WITHHELD, SumThresholds
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
@@ -80,8 +88,8 @@ class Study:
         columns: The columns that the analysis reads, by name. `open` fills it.
         by_axis: The guest's axis for the groups; None without `by`. `open` sets it.
         notes: The caveats collected for the result.
-        table_moments: The rows, mean and standard deviation of columns over the whole tables, if
-            the analysis computed them. They save the comparison of the devices one sum.
+        known_moments: The rows, mean and standard deviation of columns, if the analysis computed
+            them. The comparison of the devices then publishes no moments of its own.
     """
 
     def __init__(self, analysis: str, options: Options, policies: Policies, summer: Summer) -> None:
@@ -89,10 +97,14 @@ class Study:
         self.columns: dict[str, Column] = {}
         self.by_axis: dict[str, Any] | None = None
         self.notes: list[str] = []
-        self.table_moments: dict[str, Sequence[float]] = {}
+        self.known_moments: dict[str, Sequence[float]] = {}
         self._compared: dict[str, Column] = {}
         self._all_names: list[str] | None = None
         self._table_people = 0
+        self._filter_only: set[str] = set()
+        self._model_terms: list[Mapping[str, Any]] = []
+        self._has_withheld = False
+        self._counted: set[str] = set()
         self._summer = summer
         self._clauses = [clause for text in options.filters for clause in parse_filter(text)]
         if sum(map(len, self._clauses)) > MAX_CONDITIONS:
@@ -142,6 +154,8 @@ class Study:
         """
         by = self.options.by
         selecting = [c.column for clause in self._clauses for c in clause]
+        names = list(names)
+        self._filter_only = set() if everything else {n for n in selecting if n not in (*names, by)}
         selecting += [] if by is None else [by]
         needed = list(dict.fromkeys([*names, *selecting]))
         self._check_spelling(needed)
@@ -223,6 +237,11 @@ class Study:
         names = self.group_names if grouped else []
         layout = Layout(sections, len(names) or 1, self._selections, not self.is_noisy)
         copies = self._sum_selection(query, layout, model, grouped=bool(names))
+        if query.get("complete"):
+            self._model_terms = list(query["terms"])
+        for grid in query.get("grids", ()) if self.block_count == 1 else ():
+            if len(grid["axes"]) == 1 and "levels" in grid["axes"][0]:
+                self._counted.add(grid["axes"][0]["column"])
         blocks = []
         for position, copy in enumerate(copies):
             for group, cells in enumerate(copy.groups):
@@ -266,10 +285,11 @@ class Study:
             noisy_rows: The number of selected rows under differential privacy.
             details: The analysis's own arguments.
         """
-        self._compare_sites()
         options, used = self.options, list(used_rows)
         people, rows = self._size or (None, None if noisy_rows is None else round(noisy_rows))
         is_known = self._size is not None and None not in used
+        dropped = (rows or 0) - sum(filter(None, used)) if is_known else None
+        self._compare_sites(uses_all_rows=dropped == 0)
         cohort = Cohort(
             data=options.data,
             devices=self.policies.devices,
@@ -278,7 +298,7 @@ class Study:
             by=options.by,
             people=people,
             rows=rows,
-            dropped=(rows or 0) - sum(filter(None, used)) if is_known else None,
+            dropped=dropped,
             min_count=None if self.is_noisy else options.min_count,
             sums=self._sums,
         )
@@ -340,25 +360,56 @@ class Study:
             for warning in schema_warnings(column, len(self.policies.devices)):
                 self.note(warning)
 
-    def _compare_sites(self) -> None:
+    def _compare_sites(self, *, uses_all_rows: bool) -> None:
+        """Compare the devices, without a total from which the analysis's could be subtracted."""
         if self.is_noisy:
             self.note(
                 "The check that the devices' codes, units and magnitudes agree was skipped: it "
                 "needs exact values, which differential privacy and privacy budgets rule out."
             )
             return
-        comparison = SiteComparison(self.policies, self._sum_tables)
-        columns = list(self._compared.values())
-        for text in comparison.check_codes(columns):
+        tables = SiteComparison(self.policies, self._sum_tables)
+        selection = SiteComparison(self.policies, self._sum_analysed_rows)
+        filtered = {condition.column for clause in self._clauses for condition in clause}
+        filter_only = [c for c in self._compared.values() if c.name in self._filter_only]
+        analysed = [c for c in self._compared.values() if c.name not in self._filter_only]
+        repeats_counts = self.analysis in ("describe", "histogram") and self.block_count == 1
+        may_count = repeats_counts or (uses_all_rows and not self._has_withheld)
+        countable = (set(self._compared) if may_count else self._counted) - filtered
+        counted = [c for c in analysed if c.name in countable]
+        refuted = tables.refuted_warnings([*analysed, *filter_only])
+        self.notes = [text for text in self.notes if text not in refuted]
+        for text in (
+            *selection.check_codes(counted),
+            *tables.check_codes([c for c in analysed if c not in counted], self._table_people),
+            *tables.check_codes(filter_only),
+            *selection.check_magnitudes(analysed, self.known_moments),
+            *tables.check_magnitudes(filter_only, {}),
+        ):
             self.note(text)
-        for text in comparison.check_magnitudes(columns, self.table_moments):
-            self.note(text)
+        for column in analysed:
+            if column.name in filtered and column.kind == NUMBER and not column.levels:
+                self.note(
+                    f"--where could hide a device that has another unit for {column.name!r}. To "
+                    "check, describe that column without the filter."
+                )
 
     def _sum_tables(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
         """Run a query without the filter, which could hide a device that has other units."""
-        if self._size and self._table_people - self._size[0] < self.options.min_count:
-            query = {**query, **self._shared}  # The difference would describe a few people.
         return self._run(query, Layout(sections, selections=["the data"]), None)[0]
+
+    def _sum_analysed_rows(self, query: Mapping[str, Any], sections: Sequence[Section]) -> Copy:
+        """Run a comparison's query on the selection. Moments cover a model's rows and groups."""
+        terms = self._model_terms if query["op"] == "moments" else []
+        query = {**query, "complete": True} if terms else query
+        if query["op"] == "counts" or "compare" in query:
+            return self._sum_tables({**query, **self._shared}, sections)
+        groups = len(self.group_names) if terms else 0
+        layout = Layout([*sections, *[sections[0]] * len(terms)], groups or 1, self._selections)
+        query = {**query, "terms": [*query["terms"], *terms]}
+        copies = self._sum_selection(query, layout, None, grouped=bool(groups))
+        header = {"overflow": _header_sum(copies, "overflow")}
+        return Copy(header, [group for copy in copies for group in copy.groups])
 
     def _require_column(self, name: str, *, on_every_device: bool) -> Column:
         if name not in self.columns:
@@ -448,6 +499,7 @@ class Study:
                 raise RoostError(" ".join([f"{error}.", *self.notes]), **error.details) from error
             raise
         copies = layout.decode(total)
+        self._has_withheld |= WITHHELD in total.split()
         if layout.has_header:
             self._check_snapshot(copies)
         return copies
