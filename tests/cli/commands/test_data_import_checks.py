@@ -250,3 +250,11 @@ def test_schemas_of_earlier_releases_read_their_files(tmp_path):
         file.write_text(f"{column.name},b\n{cell},2\n")
         _, blocks = encode_table(file, Schema((column,), OutputColumn("y")), ReadOptions())
         assert next(blocks)[1] == [[1]]
+
+
+@pytest.mark.parametrize("other", ["eval_results", "val_old/cat"])
+def test_a_split_with_an_exact_name_wins_over_a_similar_name(run, tmp_path, other):
+    write_images(tmp_path / "in", ["train/cat", "train/dog", "test/cat", "test/dog", other])
+    assert run("in").code == 0
+    description = json.loads((tmp_path / "train/dataset.json").read_bytes())
+    assert (description["classes"], description["samples"]) == (["cat", "dog"], 4)

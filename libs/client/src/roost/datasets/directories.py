@@ -224,12 +224,20 @@ class DirectoryLayout:
         """Return the training split and any held-out one; empty if the directory has no splits."""
         children = {path: _parse_split_name(path) for path in self._subdirectories(root)}
         plain_first = sorted(children, key=lambda path: len(path.name))
-        training, held_out = (
-            next(
-                (path for word in words for path in plain_first if children[path][0] == word), None
+        exact = [path for path in children if path.name.lower() == children[path][0]]
+
+        def find(words: Collection[str]) -> Path | None:
+            """Return a split, preferring `test` to a name such as `eval_results`."""
+            matches = (
+                path
+                for paths in (exact, plain_first)
+                for word in words
+                for path in paths
+                if children[path][0] == word
             )
-            for words in (_TRAINING, _HELD_OUT)
-        )
+            return next(matches, None)
+
+        training, held_out = find(_TRAINING), find(_HELD_OUT)
         if training is None or held_out is None:
             return []
         splits = [self._unwrap_split(training), self._unwrap_split(held_out)]

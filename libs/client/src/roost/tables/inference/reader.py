@@ -289,7 +289,8 @@ def _layout(
         raise TableError(f"{source.path.name}: {error}") from error
     if not quoted:
         named = answers.words | answers.leave_out | answers.analysis_only
-        layout = strip_comment_mark(layout, rows, {answers.label, *named, *known})
+        named |= {text.rpartition("=")[0] for text in answers.missing | answers.not_missing}
+        layout = strip_comment_mark(layout, rows, {answers.label, answers.id, *named, *known})
     return replace(layout, fixed=fixed, literal_quotes=literal_quotes)
 
 

@@ -236,22 +236,45 @@ def _difference(
         more = ", …" if len(others) > _MAX_NAMES_SHOWN else ""
         return (
             f"has no column {', '.join(lacking)}; it has "
-            f"{', '.join(others[:_MAX_NAMES_SHOWN])}{more}"
+            f"{', '.join(others[:_MAX_NAMES_SHOWN])}{more}{_comment_mark_fix(lacking, others)}"
         )
     for name, family in columns.items():
         if name not in families:
             continue
         if families[name] != family:
-            return f"has {families[name]} in column {name}, others have {family}"
+            fix = _type_fix(named[name], family)
+            return f"has {families[name]} in column {name}, others have {family}{fix}"
         unit = named[name].get("unit", "")
         if units.get(name, unit) != unit:
             return f"has column {name} in {unit or 'no unit'}, others in {units[name] or 'no unit'}"
     return _output_difference(table["output"], *output)
 
 
+def _comment_mark_fix(expected: Sequence[str], actual: Sequence[str]) -> str:
+    """Return the fix for names that differ by the # that earlier releases kept, or ""."""
+    for name in actual:
+        if f"# {name}" in expected:
+            return f': write "# {name}" with these quotes in the header, and import it again'
+        if name.removeprefix("# ") in expected:
+            return ": remove the # from the header, and import it again"
+    return ""
+
+
+def _type_fix(column: Mapping[str, Any], expected: str) -> str:
+    """Return the fix for a column that is categorical on only one side, or ""."""
+    if expected == "words":
+        return f": import it again with --words {column['name']!r}"
+    if column["kind"] != "words":
+        return ""
+    if {word.lower() for word in column["words"]} in ({"f"}, {"t"}):
+        return ": write true or false if it is boolean, and import it again"
+    return ": import it again with the latest Roost, and without --words"
+
+
 def _output_difference(actual: Mapping[str, Any], name: str, kind: str, unit: str) -> str:
     if actual["name"] != name:
-        return f"predicts {actual['name']}, others predict {name}"
+        fix = _comment_mark_fix([name], [actual["name"]])
+        return f"predicts {actual['name']}, others predict {name}{fix}"
     if actual["kind"] != kind:
         return f"predicts {name} as {actual['kind']}, others as {kind}"
     if (own := actual.get("unit", "")) != unit:
