@@ -53,6 +53,16 @@ def test_predictions(harness: DashboardHarness) -> None:
     assert predict(harness, "series", numbers=[2, 2, 2, 2]).json()["value"] == 4
 
 
+@pytest.mark.parametrize(("mode", "status"), [("L", 422), ("I;16", 200)])
+def test_a_pixel_range_needs_the_original_image(mode: str, status: int) -> None:
+    """A browser reduces a 12-bit image to an almost black one (DATASET-015)."""
+    scans = harness_with({"scan": linear([1, 2, 2], [2], kind="image", pixel_range=[0, 4095])})
+    file = io.BytesIO()
+    Image.new(mode, (2, 2)).save(file, "PNG")
+    response = predict(scans, "scan", image=base64.b64encode(file.getvalue()).decode())
+    assert response.status_code == status, response.text
+
+
 @pytest.mark.parametrize(
     ("name", "body", "detail"),
     [

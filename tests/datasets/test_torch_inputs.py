@@ -89,7 +89,11 @@ def test_devices_use_the_pixel_range_of_the_model(tmp_path):
     Image.fromarray(np.array([[290, 300], [310, 320]], "f4")).save(tmp_path / "a.tif")
     with pytest.raises(UsageError, match="--pixel-range"):
         model_from_torch(dense(4, 4), tmp_path, "mse")
-    model = model_from_torch(dense(4, 4), tmp_path, "mse", pixel_range=(290, 320))
+    notes = []
+    model = model_from_torch(
+        dense(4, 4), tmp_path, "mse", pixel_range=(290, 320), notify=notes.append
+    )
+    assert any("earlier releases ignore it" in note for note in notes)
     import_images(tmp_path, tmp_path / "out", spec(model))
     assert load(tmp_path / "out")[0].ravel().tolist() == [0, 85, 170, 255]
     assert run_on(model, tmp_path / "out").code == 0

@@ -7,9 +7,10 @@ model that it was imported for, and the release's evaluation of all samples and 
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 from roost.cli.commands.data_media import describe_dataset
-from roost.datasets import ModelInput
+from roost.datasets import ModelInput, prepare_image
 
 from tests.datasets.graphs import evaluate
 
@@ -25,3 +26,11 @@ def test_a_recorded_dataset_evaluates_alike(folder):
     description = json.loads((folder / "data/dataset.json").read_bytes())
     assert ModelInput.from_file(model).kind == description["kind"] == folder.name
     assert describe_dataset(description)
+
+
+def test_a_recorded_pixel_range_converts_an_image_alike():
+    """DATASET-015."""
+    folder = Path(__file__).parent / "datasets/2/image"
+    spec = ModelInput.from_file(folder / "model.safetensors")
+    pixels = prepare_image(folder / "12-bit.png", spec.shape, spec.pixel_range)
+    assert list(pixels) == np.load(folder / "data/x.npy").ravel().tolist() == [0, 85, 170, 255]

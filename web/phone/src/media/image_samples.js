@@ -85,6 +85,7 @@ export async function photoFolder(model, photos, decode) {
   const { kind, shape, classes, classCount, isAutoencoder } = model;
   const layout = imageLayout(shape);
   if (layout === null || (kind ?? "image") !== "image") throw new UnsuitableDataError("this phone offers photos, but the model does not take images");
+  if (model.hasPixelRange) throw new UnsuitableDataError("this phone stores 8-bit photos, and cannot apply the model's pixel range; use `roost data import` on another device");
   if (classCount === 0 && !isAutoencoder) throw new UnsuitableDataError("this phone's photos can train only a classifier or an autoencoder");
   const size = sizeOf(shape);
   const limit = maxSamples(size);

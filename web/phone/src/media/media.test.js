@@ -9,7 +9,7 @@ import { privacyText } from "../ui/history_text.js";
 import { imageLayout, imageSample, photoFolder } from "./image_samples.js";
 import { MAX_PHOTOS, MAX_TEXT_CHARS, MediaLibrary } from "./library.js";
 import { UnsuitableDataError, readModelInput } from "./model_input.js";
-import { describePrediction, predictReadings, predictText } from "./prediction.js";
+import { describePrediction, predictPhoto, predictReadings, predictText } from "./prediction.js";
 import { readPrepared, readSeries } from "./series_import.js";
 import { seriesFolder } from "./series_samples.js";
 import { sortRows } from "./series_times.js";
@@ -75,6 +75,12 @@ test("photos get the model's class by name, and an error never quotes their labe
   assert.deepEqual([y, dataset.classes], [[2, 1], pets.classes]);
   await assert.rejects(prepare(pets, "Grandma"), (error) => error instanceof UnsuitableDataError && /cat, dog, fox$/.test(error.message) && !/Grandma/.test(error.message));
   assert.deepEqual(contents(await prepare({ ...pets, classes: null }, "2", "3", "cat")).y, [2]);
+});
+
+test("a model with a pixel range is refused for training and prediction (DATASET-015)", async () => {
+  const scans = model([1, 1, 1], [2], { kind: "image", pixel_range: [0, 4095] });
+  await assert.rejects(photoFolder(scans, [{ label: "0" }], async () => image(1, [RED])), /pixel range/);
+  await assert.rejects(predictPhoto(scans, image(1, [RED]), async () => [{}]), /pixel range/);
 });
 
 test("each token but a text's first is a target once (DATASET-025, DATASET-026)", () => {

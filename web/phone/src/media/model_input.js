@@ -23,6 +23,7 @@ const BINARY_LOSSES = ["bce", "bce_with_logits"];
  * @property {string[] | null} targets
  * @property {number[] | null} mean
  * @property {number[] | null} scale
+ * @property {boolean} [hasPixelRange] whether it scales images of more than 8 bits, which a browser cannot decode
  */
 
 /** The data does not fit the model. The message is sent to Roost, so it must not quote the phone's data. */
@@ -61,7 +62,7 @@ function describe(metadata) {
   if ((graph.input === "token") !== (tokenizer !== null)) return null;
   const { classes = null, columns = null, units = null, targets = null, mean = null, scale = null } = input;
   const kind = tokenizer === null ? (input.kind ?? null) : "text";
-  const declared = { kind, shape, outputShape, classes, tokenizer, columns, units, targets, mean, scale };
+  const declared = { kind, shape, outputShape, classes, tokenizer, columns, units, targets, mean, scale, hasPixelRange: "pixel_range" in input };
   return { ...declared, ...describeOutput(declared, graph.loss, rows) };
 }
 

@@ -56,6 +56,7 @@ export function describePrediction(model, { top, probabilities = [], classes = [
 
 /** @param {ModelInput} model @param {Pixels} image @param {Predict} predict */
 export async function predictPhoto(model, image, predict) {
+  if (model.hasPixelRange) throw new InvalidFieldError("This page cannot apply the model’s pixel range. Use “roost model predict” instead.");
   const [result] = await predict({ values: imageSample(image, /** @type {ImageLayout} */ (imageLayout(model.shape))), shape: model.shape });
   return describePrediction(model, result);
 }

@@ -20,6 +20,7 @@ from roost.dashboard.core.prediction_models import (
     PredictionInput,
 )
 from roost.datasets import ModelInput, SeriesOptions
+from roost.datasets.images import has_high_bit_depth
 from roost.datasets.series_table import NO_TIME
 from roost.protocol.round.model import Model
 from roost.tables import ReadOptions
@@ -102,6 +103,11 @@ def _run(model: Model, body: PredictionInput) -> dict[str, Any]:
             image = io.BytesIO(base64.b64decode(body.image, validate=True))
         except (binascii.Error, ValueError) as error:
             raise UsageError("`image` must be an image file in base64") from error
+        if spec.pixel_range and not has_high_bit_depth(io.BytesIO(image.getvalue())):
+            raise UsageError(
+                "cannot apply the model's pixel range to an 8-bit image, which is all that the "
+                "page can send; pass the original file to `roost model predict` or the API"
+            )
         return graph_inference.predict_images(model, [image])[0]
     if body.readings is not None and spec.columns:
         rows = math.prod(spec.shape) // len(spec.columns)

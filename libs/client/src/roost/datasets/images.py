@@ -149,6 +149,12 @@ def image_shape(path: Path) -> Shape:
         return (1 if is_gray else 3, image.height, image.width)
 
 
+def has_high_bit_depth(source: Path | BinaryIO) -> bool:
+    """Return whether a file is a grayscale image of more than 8 bits."""
+    with _open_image(source) as image:
+        return image.mode == "F" or image.mode.startswith("I")
+
+
 def prepare_image(
     source: Path | BinaryIO, shape: Shape, pixel_range: Sequence[float] = ()
 ) -> bytes:

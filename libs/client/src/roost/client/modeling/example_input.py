@@ -233,6 +233,10 @@ def declare_input(
         declared = replace(declared, kind=_choose_kind(declared, example))
         if declared.pixel_range:
             declared.require_kind("image")
+            notify(
+                "devices need Roost 0.3.0 or later to import images with this pixel range; earlier "
+                "releases ignore it, and the phone page refuses the model"
+            )
         if declared.columns:
             forecast_layout(declared, WindowLayout.of(declared.shape, declared.columns))
         if declared.targets and (declared.class_count or not declared.columns):
