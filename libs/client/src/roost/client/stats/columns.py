@@ -192,9 +192,6 @@ def _suggests_mixed_codings(levels: Counter[str], devices: int) -> bool:
 
 def has_abbreviation(levels: Mapping[str, int], devices: int) -> bool:
     """Return whether a category seems to be short for one that only the other devices have."""
-    names = {name.lower() for name in levels}
-    if names & {"f", "t"} and names & {"no", "yes"}:  # Only both letters are imported as yes/no.
-        return True
     return any(
         short.isalpha()
         and long.lower().startswith(short.lower())
