@@ -99,10 +99,13 @@ def test_no_device_is_called_new_if_it_measured_the_baseline() -> None:
 
 
 def test_an_earlier_outcome_beyond_the_limits_for_input_is_still_read() -> None:
-    """An outcome nests its request one level deeper than the request itself may be."""
+    """Release 0.2.0 stored outcomes that quoted hyperparameters of any accepted depth."""
     world = lively()
-    levels = MAX_DEPTH - 2
-    run(world, "r1", GOOD, hyperparams={"nested": json.loads("[" * levels + "]" * levels)})
+    run(world, "r1", GOOD)
+    stored = world.states.get("outcome", "r1")
+    nested = json.loads("[" * MAX_DEPTH + "]" * MAX_DEPTH)
+    payload = json.dumps({**json.loads(stored.payload), "order": {"hyperparams": nested}})
+    world.states.put(("outcome", "r1"), replace(stored, payload=payload))
     run(world, "r2", BAD, who="b")
     assert "earlier results do not include b," in (world.outcome("r2").message or "")
 

@@ -6,8 +6,8 @@ import sys
 import pytest
 from roost.cli.device.allowed_programs import read_programs
 from roost.proplet.guest import Stopper
-from roost.proplet.runtimes.program import gpu
-from structlog.testing import capture_logs
+from roost.proplet.runtimes.program import gpu, runtime
+from structlog.testing import CapturingLogger
 
 from tests.proplet.programs import PYTHON, find, order, sandboxed
 from tests.support.cli import roost
@@ -41,9 +41,10 @@ def test_a_gpu_program_inherits_the_owners_selection(
 def test_a_missing_cuda_module_is_logged_with_its_fix(tmp_path, monkeypatch, present, is_reported):
     for name in ("_NVIDIA_DRIVER", "_NVIDIA_UVM", "_JETSON"):
         monkeypatch.setattr(gpu, name, tmp_path if name in present else tmp_path / "absent")
-    with capture_logs() as logs:
-        find(tmp_path, [*PYTHON, "pass"], devices=["gpu"]).run(order(tmp_path), Stopper(), None)
-    assert ("nvidia-modprobe -u -c=0" in str(logs)) == is_reported
+    logs = CapturingLogger()
+    monkeypatch.setattr(runtime, "get_logger", lambda: logs)
+    find(tmp_path, [*PYTHON, "pass"], devices=["gpu"]).run(order(tmp_path), Stopper(), None)
+    assert ("nvidia-modprobe -u -c=0" in str(logs.calls)) == is_reported
 
 
 def test_roost_work_passes_env_to_its_command(roost, tmp_path, monkeypatch):
