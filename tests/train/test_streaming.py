@@ -85,6 +85,7 @@ def test_updates_and_residuals_have_the_released_bytes(tmp_path: Path, kind: str
             )
             stored |= {f"after.{name}": array for name, array in residuals.items()}
             origin = {"round_id": f"r-{number}", "publish_id": ""}  # released readers ignore these
+            origin |= {"round_number": str(number), "root": "r-1" if number == 1 else ""}
             state = released.serialize(stored, {"uri": f"fl/models/m_v{number - 1}", **origin})
             assert digest((tmp_path / "device-1/m.rest").read_bytes()) == digest(state)
         file = released.serialize(sent, {**metadata, "non_trainable": json.dumps(fixed)})
