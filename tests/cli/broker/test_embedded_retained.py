@@ -29,7 +29,7 @@ Inbox = queue.SimpleQueue[tuple[ReceivedMessage, AckToken]]
 @pytest.fixture
 def client(broker: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
     """Connect to a broker that retains all of `STATES`."""
-    with BrokerConnection.connect(broker.service_url) as connection:
+    with BrokerConnection.connect(broker.url) as connection:
         states = (Publish(topic, b"1", retain=True) for topic in STATES)
         publish_all(connection.session, states, TIMEOUT_S)
         yield connection

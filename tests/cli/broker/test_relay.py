@@ -3,13 +3,16 @@
 import queue
 import socket
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from typing import Any
 
 import paho.mqtt.client as paho
 import pytest
+from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
+from roost.chassis.mqtt.packets import PackedProperties
 from roost.chassis.transfer.fetcher import publish_all
 from roost.cli.broker import BrokerLaunchPlan, plan_broker
 from roost.cli.broker.embedded import MAX_PACKET_BYTES
@@ -27,7 +30,7 @@ ACCEPTED = b"\x20\2\0\0"
 
 @pytest.fixture(scope="module")
 def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerLaunchPlan]:
-    """Run one embedded broker for all tests, and check that it logs no traceback."""
+    """Run one embedded broker for all tests, and check that it logs no traceback or disconnect."""
     plan = plan_broker("embedded", free_port(), StateDir.at(tmp_path_factory.mktemp("relay")))
     with subprocess.Popen(plan.argv, stderr=subprocess.PIPE, text=True) as process:
         try:
@@ -35,13 +38,15 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerLaunchPlan]
             yield plan
         finally:
             process.terminate()
-        assert "Traceback" not in process.communicate()[1]
+        log = process.communicate()[1]
+        assert "Traceback" not in log
+        assert "router-drop" not in log
 
 
 @pytest.fixture
 def service(plan: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
-    """Connect with MQTT 5 to the port that services use."""
-    with BrokerConnection.connect(plan.service_url) as connection:
+    """Connect with MQTT 5, as services do."""
+    with BrokerConnection.connect(plan.url) as connection:
         yield connection
 
 
@@ -124,7 +129,7 @@ def test_wildcard_at_qos_1_receives_all_retained_messages(
     topics = {f"many/{number}" for number in range(250)}
     publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), TIMEOUT_S)
     client = connect(protocol=protocol)
-    assert client.listen("many/#", 1) == 0
+    assert client.listen("many/#", 1) == 1
     assert {client.receive().topic for _ in topics} == topics
 
 
@@ -160,7 +165,7 @@ def test_message_of_a_client_that_leaves_immediately_arrives(
 
 
 def test_service_rejects_a_topic_that_would_crash_the_broker(service: BrokerConnection) -> None:
-    """Services bypass the relay, and publish to topics that users choose."""
+    """Services publish to topics that users choose."""
     with pytest.raises(RoostError, match=r"été: .* ASCII first character"):
         service.publish("été", b"1")
 
@@ -200,3 +205,89 @@ def test_invalid_packet_closes_the_connection(
     with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
         raw.sendall(sent)
         assert b"".join(iter(lambda: raw.recv(100), b"")) == response
+
+
+def test_subscriptions_do_not_shorten_the_expiry(service: BrokerConnection) -> None:
+    """The broker alone would subtract the message's whole age at every subscription."""
+    started = time.monotonic()
+    service.publish("expiry/long", b"1", retain=True, expiry_s=600)
+    service.publish("expiry/short", b"1", retain=True, expiry_s=1)
+    while service.collect("expiry/short"):
+        assert time.monotonic() < started + TIMEOUT_S
+    for _ in range(20):
+        (message,) = service.collect("expiry/+")
+    assert 599 - (time.monotonic() - started) <= message.expiry_s < 600
+
+
+def test_only_a_retained_empty_message_deletes(service: BrokerConnection) -> None:
+    """The broker alone would ignore the retain flag of an empty message."""
+    service.publish("empty", b"1", retain=True)
+    service.publish("empty", b"")
+    assert [message.payload for message in service.collect("empty")] == [b"1"]
+    service.publish("empty", b"", retain=True)
+    assert not service.collect("empty")
+
+
+@pytest.mark.parametrize("clean", [True, False])
+def test_will_is_published_after_a_takeover(connect: Connect, clean: bool) -> None:
+    """The previous connection's will is published only if its session ends."""
+    name, reader = f"takeover-{clean}", connect()
+    reader.listen(f"{name}/+", 0)
+    connect(will=f"{name}/old", client_id=name, clean_session=clean)
+    successor = connect(will=f"{name}/new", client_id=name, clean_session=clean)
+    if clean:
+        assert reader.receive().topic == f"{name}/old"
+    successor.socket().shutdown(socket.SHUT_RDWR)
+    assert reader.receive().topic == f"{name}/new"
+    reader.listen(f"{name}/new", 0)
+    assert reader.receive().retain
+
+
+def test_delayed_will_is_cancelled_by_a_reconnect(plan: BrokerLaunchPlan, connect: Connect) -> None:
+    """Phones delay their will, so that a short interruption goes unnoticed."""
+    reader = connect()
+    reader.listen("d", 0)
+    for delay_s, payload in ((600, b"a"), (1, b"b")):
+        body = b"\0\4MQTT\5\4\0\x3c\5\x11\0\1\0\0\0\1d"
+        body += b"\5\x18" + delay_s.to_bytes(4) + b"\0\1d\0\1" + payload
+        with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
+            raw.sendall(b"\x10" + varint(len(body)) + body)
+            raw.shutdown(socket.SHUT_WR)
+            assert b"".join(iter(lambda: raw.recv(100), b""))
+    assert reader.receive().payload == b"b"
+
+
+def test_unsubscribe_in_a_resumed_session_stops_delivery(connect: Connect) -> None:
+    """The broker alone would ignore it."""
+    options = {"client_id": "resumed", "clean_session": False}
+    client = connect(**options)
+    client.listen("resumed/old", 1)
+    client.close()
+    client = connect(**options)
+    client.unsubscribe("resumed/old")
+    assert client.listen("resumed/new", 1) == 1
+    for topic in ("resumed/old", "resumed/new"):
+        client.publish(topic, b"1", 1).wait_for_publish(TIMEOUT_S)
+    assert client.receive().topic == "resumed/new"
+
+
+@pytest.mark.parametrize(("handling", "copies"), [(0, 2), (1, 1), (2, 0)])
+def test_retain_handling_is_respected(connect: Connect, handling: int, copies: int) -> None:
+    """Retained messages are sent always, only for a new subscription, or never."""
+    client = connect(protocol=paho.MQTTv5)
+    client.publish("handling", b"retained", 1, retain=True).wait_for_publish(TIMEOUT_S)
+    for _ in range(2):
+        client.subscribe("handling", options=SubscribeOptions(retainHandling=handling))
+    client.publish("handling", b"live")
+    assert list(iter(lambda: client.receive().payload, b"live")) == [b"retained"] * copies
+
+
+def test_retained_message_resolves_alias_and_gains_subscription_id(connect: Connect) -> None:
+    """Both properties belong to one connection, so neither is stored."""
+    client = connect(protocol=paho.MQTTv5)
+    alias = PackedProperties(b"\3\x23\0\1")
+    client.publish("aliased", b"1", 1, properties=alias)
+    client.publish("", b"2", 1, retain=True, properties=alias).wait_for_publish(TIMEOUT_S)
+    client.subscribe("aliased", properties=PackedProperties(b"\2\x0b\7"))
+    message = client.receive()
+    assert (message.payload, message.properties.json()) == (b"2", {"SubscriptionIdentifier": [7]})

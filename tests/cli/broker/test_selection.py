@@ -29,7 +29,7 @@ def test_auto_takes_mosquitto_where_it_is(state: StateDir) -> None:
     """Its own program is run with the configuration below the state folder."""
     port = free_port()
     plan = plan_broker("auto", port, state, find=lambda: "/usr/sbin/mosquitto")
-    assert (plan.kind, plan.port, plan.service_url) == ("mosquitto", port, plan.url)
+    assert (plan.kind, plan.port) == ("mosquitto", port)
     assert plan.argv == ("/usr/sbin/mosquitto", "-c", str(state.broker / "mosquitto.conf"))
     assert f"listener {port} 127.0.0.1" in (state.broker / "mosquitto.conf").read_text()
 

@@ -96,13 +96,6 @@ def test_the_demo_prints_one_line_about_the_broker(site: Site) -> None:
     assert "embedded broker on port" in line
 
 
-def test_services_bypass_the_relay(site: Site) -> None:
-    """They connect to the listener in the broker's own configuration."""
-    (address,) = re.findall(r'listen = "(.+)"', (site.state.broker / "embedded.toml").read_text())
-    for word in ("roost.coordinator", "ROOST_PROPLET_ID=proplet-1"):
-        assert f"ROOST_BROKER=mqtt://{address}" in _words(site.pid(word))
-
-
 def test_a_device_runs_a_program(site: Site, roost: Roost) -> None:
     """One that its owner allowed; what it prints is shown."""
     allowed = roost("program", "allow", "greet", *site.allowing, "--", "echo", "good morning")

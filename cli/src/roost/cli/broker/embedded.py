@@ -1,8 +1,8 @@
 """The embedded broker: rumqttd from the `iotcore` wheel, run as a separate process.
 
 Only the MQTT 5 listener is used, because the 3.1.1 listener disconnects a subscriber at the first
-message with MQTT 5 properties. Services connect to it directly, on an internal port. Other clients
-connect through `roost.cli.broker.relay`. The process is `roost.cli.broker.serve`.
+message with MQTT 5 properties. It is on an internal port, and all clients connect through
+`roost.cli.broker.relay`. The process is `roost.cli.broker.serve`.
 """
 
 from importlib.metadata import PackageNotFoundError, version
@@ -12,7 +12,6 @@ MAX_PACKET_BYTES = 4 * 1024 * 1024
 
 # A log segment must hold the largest burst, or messages are dropped silently. Measured: 100 MB by
 # 10 is safe, 10 MB by 3 is not. Segments take memory only as they fill.
-# `max_outgoing_packet_count` caps the retained messages of a QoS 0 subscription (WIRE-035).
 _TEMPLATE = """\
 # Written by `roost up`; changes are overwritten.
 id = 0

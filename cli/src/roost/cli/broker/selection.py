@@ -7,7 +7,7 @@ import re
 import sys
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from roost.chassis.settings import split_broker_url
 from roost.cli.broker.embedded import embedded_config, embedded_version
@@ -41,7 +41,6 @@ class BrokerLaunchPlan:
         port: The broker's port.
         argv: The command that starts the broker; empty for an external one.
         description: A description for the user.
-        direct_url: The URL that bypasses the embedded broker's relay; None for other brokers.
     """
 
     kind: str
@@ -50,12 +49,6 @@ class BrokerLaunchPlan:
     port: int
     argv: tuple[str, ...]
     description: str
-    direct_url: str | None = field(default=None, compare=False)
-
-    @property
-    def service_url(self) -> str:
-        """The URL that supervised services connect to."""
-        return self.direct_url or self.url
 
 
 def parse_broker_url(text: str) -> tuple[str, str, int]:
@@ -140,14 +133,13 @@ def _plan_embedded(port: int, state: StateDir, *, fallback: bool) -> BrokerLaunc
             f"(`{install_command()}`), or use another broker with --broker URL"
         )
     config = state.broker / "embedded.toml"
-    while (direct_port := free_port()) == port:
+    while (internal_port := free_port()) == port:
         pass
-    config.write_text(embedded_config(direct_port))
+    config.write_text(embedded_config(internal_port))
     reason = ", because mosquitto is not installed" if fallback else ""
     about = f"broker: embedded (iotcore {version}) on 127.0.0.1:{port}{reason}"
     argv = (sys.executable, "-m", "roost.cli.broker.serve", str(port), str(config))
-    url, direct_url = (f"mqtt://127.0.0.1:{number}" for number in (port, direct_port))
-    return BrokerLaunchPlan("embedded", url, "127.0.0.1", port, argv, about, direct_url)
+    return BrokerLaunchPlan("embedded", f"mqtt://127.0.0.1:{port}", "127.0.0.1", port, argv, about)
 
 
 def _require_free_port(port: int, own: StateDir) -> None:

@@ -9,13 +9,22 @@ import re
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from roost.cli.broker.packet_fields import (
+    SESSION_EXPIRY,
+    WILL_DELAY,
+    Message,
+    integer_property,
+    read_properties,
+    read_string,
+)
 from roost.wire.mqtt_properties import read_varint, varint
 
 _MQTT5: Final = b"\0\4MQTT\5"
 _MQTT3: Final = (b"\0\4MQTT\4", b"\0\6MQIsdp\3")
 _NO_PROPERTIES: Final = b"\0"
 _CLEAN_FLAG, _WILL_FLAG = 0x02, 0x04
-_PUBLISH_QOS, _SUBSCRIBE_QOS = 0x06, 0x03
+_WILL_QOS, _WILL_RETAIN = 0x18, 0x20
+PUBLISH_QOS: Final = 0x06
 _MAX_KEEPALIVE_S: Final = 0xFFFF
 _FAILURE: Final = 0x80
 _CONNACK_CODES: Final = {0: 0, 0x85: 2}
@@ -55,11 +64,21 @@ class Packet(NamedTuple):
 UNSUPPORTED_VERSION: Final = Packet(PacketType.CONNACK << 4, b"\0\1")
 
 
+class Will(NamedTuple):
+    """A last will, which is published `delay_s` seconds after its connection is lost."""
+
+    message: Message
+    retain: bool
+    delay_s: int
+
+
 class Handshake(NamedTuple):
-    """A client's connection options, and the CONNECT packet to send to the broker."""
+    """A client's connection options, and the CONNECT packet for the broker, without the will."""
 
     is_mqtt3: bool
     is_clean: bool
+    client_id: bytes
+    will: Will | None
     connect: Packet
 
 
@@ -72,22 +91,35 @@ def translate_connect(packet: Packet) -> Handshake | None:
     if is_mqtt3:
         body = _add_properties(body, 3)
     flags, id_start = body[0], _properties_end(body, 3)
-    id_end = _string_end(body, id_start)
+    id_end = read_string(body, id_start)[1]
     if is_mqtt3 and flags & _WILL_FLAG:
         body = _add_properties(body, id_end)
-    if flags & _WILL_FLAG:
-        check_topic(body, _properties_end(body, id_end))
+    will, will_end = _read_will(body, id_end) if flags & _WILL_FLAG else (None, id_end)
+    flags &= ~(_WILL_FLAG | _WILL_QOS | _WILL_RETAIN)
     # rumqttd rejects a keep-alive of 0, and client IDs that contain any of "+$#/".
     keepalive_s = int.from_bytes(body[1:3]) or _MAX_KEEPALIVE_S
     client_id = re.sub(rb"[+$#/%]", lambda m: b"%%%X" % ord(m[0]), body[id_start + 2 : id_end])
-    header = _MQTT5 + body[:1] + keepalive_s.to_bytes(2) + body[3:id_start]
-    body = header + len(client_id).to_bytes(2) + client_id + body[id_end:]
-    return Handshake(is_mqtt3, bool(flags & _CLEAN_FLAG), Packet(packet.header, body))
+    header = _MQTT5 + bytes([flags]) + keepalive_s.to_bytes(2) + body[3:id_start]
+    body = header + len(client_id).to_bytes(2) + client_id + body[will_end:]
+    return Handshake(
+        is_mqtt3, bool(flags & _CLEAN_FLAG), client_id, will, Packet(packet.header, body)
+    )
 
 
-def check_topic(body: bytes, start: int = 0) -> None:
-    """Reject the topic at an offset if it starts with a non-ASCII character: rumqttd would hang."""
-    topic = body[start + 2 : _string_end(body, start)]
+def _read_will(body: bytes, start: int) -> tuple[Will, int]:
+    """Return the will in a CONNECT body that starts at its flags, and the offset after the will."""
+    properties, offset = read_properties(body, start)
+    topic, offset = read_string(body, offset)
+    payload, offset = read_string(body, offset)
+    check_topic(topic)
+    session_s = integer_property(read_properties(body, 3)[0], SESSION_EXPIRY) or 0
+    delay_s = min(session_s, integer_property(properties, WILL_DELAY) or 0)
+    message = Message.from_fields(topic, payload, properties)
+    return Will(message, bool(body[0] & _WILL_RETAIN), delay_s), offset
+
+
+def check_topic(topic: bytes) -> None:
+    """Reject a topic that starts with a non-ASCII character: rumqttd would hang."""
     if not topic[:1].isascii():
         name = topic.decode(errors="replace")
         raise ValueError(f"the topic {name!r} must start with an ASCII character, or use Mosquitto")
@@ -116,38 +148,15 @@ def to_mqtt3(packet: Packet) -> Packet:
     return Packet(packet.header, body)
 
 
-def downgrade_wildcards(subscribe: Packet) -> Packet:
-    """Request QoS 0 for the wildcard filters of an MQTT 5 SUBSCRIBE packet.
-
-    At a higher QoS, rumqttd delivers at most 100 retained messages. A clean session loses nothing
-    by the downgrade, because its messages are never redelivered.
-    """
-    body = bytearray(subscribe.body)
-    start = _properties_end(subscribe.body, 2)
-    while start < len(body):
-        end = _string_end(subscribe.body, start)
-        if re.search(rb"[+#]", body[start + 2 : end]):
-            body[end] &= ~_SUBSCRIBE_QOS
-        start = end + 1
-    return Packet(subscribe.header, bytes(body))
-
-
 def _properties_start(packet: Packet) -> int:
     if packet.type != PacketType.PUBLISH:
         return 2
-    return _string_end(packet.body, 0) + (2 if packet.header & _PUBLISH_QOS else 0)
+    return read_string(packet.body, 0)[1] + (2 if packet.header & PUBLISH_QOS else 0)
 
 
 def _properties_end(body: bytes, start: int) -> int:
     length, offset = read_varint(body, start)
     return offset + length
-
-
-def _string_end(body: bytes, start: int) -> int:
-    end = start + 2 + int.from_bytes(body[start : start + 2])
-    if end > len(body):
-        raise IndexError("a string is longer than its packet")
-    return end
 
 
 def _add_properties(body: bytes, offset: int) -> bytes:

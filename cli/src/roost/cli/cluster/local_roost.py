@@ -385,8 +385,6 @@ def build_process_specs(
         proplet = factory.service(name, "roost.proplet", state.proplet(name) / "state", env)
         result.append(replace(proplet, withheld=_storage_secrets()))
     if bridge is not None:
-        if plan.direct_url is not None:  # It forwards phones' connections, which may be MQTT 3.1.1.
-            bridge = {"ROOST_BROKER": plan.url, **bridge}
         result.append(factory.service(BRIDGE, "roost.ios_bridge", state.service(BRIDGE), bridge))
     awaited = _readiness_settings(state, proplets, phones=bridge is not None)
     argv = (sys.executable, "-m", "roost.cli.readiness")
@@ -399,7 +397,7 @@ def _common_settings(
 ) -> dict[str, str]:
     """Return the settings shared by all services."""
     common = {
-        "ROOST_BROKER": plan.service_url,
+        "ROOST_BROKER": plan.url,
         "ROOST_WORKLOADS": str(workloads.folder),
         # The same folder twice means no built-in bindings, whatever the environment has.
         "ROOST_BUILTIN_WORKLOADS": str(workloads.builtin or workloads.folder),

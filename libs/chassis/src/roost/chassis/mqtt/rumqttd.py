@@ -4,6 +4,8 @@ Its retained messages deviate from MQTT in two ways. It sends none for a filter 
 already holds, so a service must unsubscribe first. At QoS 1 it also drops the retained messages
 that exceed its fixed window of 100, whereas its limit at QoS 0 is configurable. It loses no QoS 0
 message within a connection, and the next connection receives the retained state again.
+
+The embedded broker's relay serves retained messages itself, at QoS 0 and without these limits.
 """
 
 from typing import Final
