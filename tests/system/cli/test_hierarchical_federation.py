@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -190,9 +191,16 @@ def test_who_left_for_good_is_forgotten(running: RunningRoost, roost: Run) -> No
         wire.publish(PRESENCE.format(proplet_id="gone"), gone, retain=True, expiry_s=None)
     started = roost("round", "start", "--time", 60, *running.at)
     assert "not invited because offline: gone." in started.err, started
-    revoked = roost("proplet", "revoke", "gone", *running.at)
+    manager = running.ready["pids"]["manager"]
+    os.kill(manager, signal.SIGSTOP)  # The list must not depend on how fast the manager reacts.
+    try:
+        revoked = roost("proplet", "revoke", "gone", *running.at)
+        listed = roost("proplet", "list", *running.at)
+    finally:
+        os.kill(manager, signal.SIGCONT)
     assert (revoked.code, "gone: cleared its retained" in revoked.out) == (0, True), revoked
-    assert "gone" not in roost("proplet", "list", *running.at).out
+    assert "proplet-1" in listed.out
+    assert "gone" not in listed.out
     again = roost("proplet", "revoke", "gone", *running.at)
     assert (again.code, "unknown proplet gone" in again.err) == (2, True), again
     there = roost("proplet", "revoke", "proplet-1", *running.at)

@@ -5,6 +5,7 @@ import platform
 import shlex
 import sys
 import time
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -27,12 +28,13 @@ from roost.cli.table_rows import (
     format_pause_reason,
     proplet_rows,
 )
+from roost.client.errors import RoostError
 from roost.client.ids import require_id
 from roost.client.state.entities import device_budgets
 from roost.client.state.queries import load_snapshot
 from roost.client.state.read_model import EntityKind
 from roost.protocol.task.presence import ImageSource
-from roost.protocol.task.topics import KEYS, PRESENCE, TELEMETRY
+from roost.protocol.task.topics import KEYS, PRESENCE, PROPLET_STATE, TELEMETRY
 from roost.site.systemd_unit import UNIT, install_unit_command
 
 _UNSUPPORTED_ARCHS = ("armv6l", "armv7l", "armv8l", "i386", "i686")
@@ -311,6 +313,9 @@ def _clear_retained(call: CommandContext, name: str) -> None:
         clear_retained(
             connection, [topic.format(proplet_id=name) for topic in (PRESENCE, TELEMETRY, KEYS)]
         )
+        # The manager also clears its record, but perhaps only after the next command has read it.
+        with suppress(RoostError):  # An external broker's ACL may reserve the topic for it.
+            clear_retained(connection, [PROPLET_STATE.format(proplet_id=name)])
     call.out.result(
         {"proplet": name, "outcome": "forgotten"}, f"{name}: cleared its retained messages"
     )
