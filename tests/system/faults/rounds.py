@@ -47,7 +47,8 @@ def start(
         timeout_s=timeout_s or TIMEOUTS_S[size],
         strategy="fedavgm" if size == "small" else None,
     )
-    fleet.operator.send(Publish(topics.ROUND_START.format(), order.encode()))
+    # The broker may be killed before it acknowledges the request; the session then resends it.
+    fleet.operator.session.publish(Publish(topics.ROUND_START.format(), order.encode()))
 
 
 def await_outcome(fleet: Fleet, round_id: str, deadline_s: float = DEADLINE_S) -> RoundComplete:

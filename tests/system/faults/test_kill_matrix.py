@@ -65,6 +65,8 @@ class Scene:
         fleet = self.fleet
         self.at_rest = False
         publish_base(fleet, name, size)
+        # The index lists version 0 before its last acknowledgement, which could trigger the kill.
+        fleet.until(lambda: not unfinished(fleet.state("model-server")), "version 0 is delivered")
         if fleet.broker.persistence:
             fleet.broker.save()  # all that comes now is lost with the broker
         for at, order in orders.items():
