@@ -20,6 +20,16 @@ with fl.round(model, samples=1):
 """
 
 
+def data_frame(rows: Any) -> Any:
+    """Return a table whose index does not reveal a shuffle, as after `reset_index`."""
+    return pytest.importorskip("pandas").DataFrame({"x": rows, "name": "a"})
+
+
+def sparse_matrix(rows: Any, kind: str = "csr_matrix") -> Any:
+    """Return one-hot rows in a SciPy format."""
+    return getattr(pytest.importorskip("scipy.sparse"), kind)(np.eye(60)[rows])
+
+
 def run_devices(folder: Path, split: str) -> list[Any]:
     """Return the rows that each of two devices trains and tests on."""
     (folder / "train.py").write_text(SCRIPT)
@@ -53,7 +63,19 @@ def test_a_script_without_sharding_draws_its_own_data_on_each_device(tmp_path: P
 
 
 @pytest.mark.parametrize(
-    "wrap", [np.array, list, lambda rows: (rows, rows), lambda rows: Subset(range(60), rows)]
+    "wrap",
+    [
+        np.array,
+        list,
+        lambda rows: (rows, rows),
+        lambda rows: Subset(range(60), rows),
+        lambda rows: [(np.zeros(2), row) for row in rows],
+        lambda rows: [{"text": str(row), "image": object()} for row in rows],
+        lambda rows: [Path(f"{row}.png") for row in rows],
+        lambda rows: rows.astype(str).astype(object),
+        pytest.param(data_frame, marks=pytest.mark.extra),
+        pytest.param(sparse_matrix, marks=pytest.mark.extra),
+    ],
 )
 @pytest.mark.parametrize("seeds", [(0, 0), (0, 1)])
 def test_devices_that_shard_different_data_are_reported(
@@ -77,6 +99,40 @@ def test_a_person_stays_on_one_device_in_every_call(later: Any) -> None:
         fl = Trainer({"ROOST_SHARD": f"{number}/6"})
         held += {*fl.shard(first, people=first), *fl.shard(later, people=later)}
     assert sorted(held) == sorted({*first, *later})
+
+
+def test_ids_stored_as_bytes_are_the_same_people() -> None:
+    """HDF5 files return text as bytes."""
+    rows, fl = np.arange(60), Trainer({"ROOST_SHARD": "1/3"})
+    train = fl.shard(rows, people=rows.astype(str))
+    assert {*fl.shard(rows[1:], people=rows[1:].astype(bytes))} == {*train} - {0}
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("kind", ["csr_matrix", "csc_array", "coo_matrix"])
+def test_sparse_features_stay_aligned_with_their_labels(kind: str) -> None:
+    """Text vectorizers and one-hot encoders return sparse matrices."""
+    rows = np.arange(60)
+    x, y = Trainer({"ROOST_SHARD": "1/3"}).shard((sparse_matrix(rows, kind), rows))
+    assert x.shape == (20, 60)
+    assert x.toarray().argmax(axis=1).tolist() == y.tolist()
+
+
+@pytest.mark.parametrize(
+    ("data", "is_reported"),
+    [
+        (("good film", "bad film", "fine", "awful"), True),
+        ({"x": (np.ones((8, 8)),) * 40}, True),
+        (("training text", "validation text", "test text"), False),
+        ((np.ones(8),) * 6, False),
+    ],
+)
+def test_a_tuple_of_samples_is_reported(
+    capsys: pytest.CaptureFixture[str], data: Any, is_reported: bool
+) -> None:
+    """`zip(*pairs)` returns tuples, whose items would each be cut into pieces."""
+    Trainer({"ROOST_SHARD": "1/2"}).shard(data)
+    assert ("pass a list" in "".join(capsys.readouterr())) == is_reported
 
 
 def test_a_test_set_without_one_class_has_the_training_proportions() -> None:

@@ -13,6 +13,8 @@ Data = TypeVar("Data")
 _SEED = 20170328
 # The minimum number of samples per device, if there are enough for all.
 _MIN_SAMPLES = 10
+# A longer tuple probably holds samples, not datasets such as a training, validation and test text.
+_MAX_TEXTS, _MAX_DATASETS = 3, 32
 
 
 def parse_shard(text: str, device: str = "") -> tuple[int, int]:
@@ -205,12 +207,13 @@ def _check_enough(length: int, total: int) -> None:
 def _map_datasets(data: Any, take: Callable[[Any, int], Any]) -> Any:
     """Apply ``take`` to a dataset, or to each dataset in a tuple or dictionary."""
     if isinstance(data, tuple):
+        _warn_if_samples(data)
         parts = [_map_datasets(item, take) for item in data]
         return type(data)(*parts) if hasattr(data, "_fields") else type(data)(parts)
     if isinstance(data, Mapping):
         return {name: _map_datasets(item, take) for name, item in data.items()}
     try:
-        length = len(data)
+        length = data.shape[0] if hasattr(data, "tocsr") else len(data)
     except TypeError:
         raise UsageError(
             f"cannot partition a {type(data).__name__}, which has no length; pass the dataset, not "
@@ -219,12 +222,24 @@ def _map_datasets(data: Any, take: Callable[[Any, int], Any]) -> Any:
     return take(data, length)
 
 
+def _warn_if_samples(items: tuple[Any, ...]) -> None:
+    """Warn if a tuple seems to hold samples, as those from ``zip(*pairs)`` do."""
+    is_text = all(isinstance(item, str | bytes) for item in items)
+    if len(items) > (_MAX_TEXTS if is_text else _MAX_DATASETS):
+        warn(
+            f"fl.shard cuts each of the {len(items)} items of a tuple into pieces. If they are "
+            "samples, pass a list instead; if they are datasets, a dictionary avoids this warning"
+        )
+
+
 def _select(data: Any, rows: Rows) -> Any:
     """Return the samples at these indices, in the same container type where possible."""
     if hasattr(data, "iloc"):  # pandas
         return data.iloc[rows]
     if hasattr(data, "select") and hasattr(data, "features"):  # Hugging Face's data sets
         return data.select(rows)
+    if hasattr(data, "tocsr"):  # SciPy cannot index all of its sparse formats
+        return data.tocsr()[rows].asformat(data.format)
     if hasattr(data, "shape"):
         return data[rows]
     if isinstance(data, list):

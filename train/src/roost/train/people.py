@@ -49,10 +49,13 @@ class People:
         return len(self._sizes)
 
     def names(self) -> list[str]:
-        """Return each person's id as text, which is the same for 7, 7.0 and "7"."""
+        """Return each person's id as text, which is the same for 7, 7.0, "7" and b"7"."""
+        ids = self._ids
+        if ids.dtype.kind == "S":
+            ids = np.char.decode(ids, "utf-8", "surrogateescape")
         return [
             str(int(id_) if isinstance(id_, float) and id_.is_integer() else id_)
-            for id_ in self._ids.tolist()
+            for id_ in ids.tolist()
         ]
 
     def draw_samples(self, people: Iterable[int]) -> list[int]:

@@ -1,8 +1,9 @@
 """Detection of simulated devices that pass different data to `fl.shard`."""
 
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sized
 from contextlib import suppress
+from numbers import Number
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import numpy as np
 from roost.train.progress_output import warn
 
 _SAMPLED_ROWS = 16
+_SAMPLED_CHARS = 256
 _MESSAGE = (
     "simulated devices pass different data to fl.shard, so their partitions may overlap each other "
     "and the test set. Seed whatever splits or shuffles it, as in `np.random.default_rng(0)`"
@@ -30,16 +32,33 @@ def warn_if_devices_disagree(data: object, file: Path, round_id: str) -> None:
 
 def _checksum(data: Any) -> int:
     """Return a checksum of a few rows. Datasets are not read, since they may augment randomly."""
+    if isinstance(data, Path):
+        return _checksum(data.name)  # each device may have its own temporary folder
+    if isinstance(data, str | bytes):
+        return zlib.crc32(repr(data[-_SAMPLED_CHARS:]).encode(), len(data))
+    if isinstance(data, Number):
+        return zlib.crc32(repr(data).encode())
+    if hasattr(data, "dtype") and not hasattr(data, "iloc") and not hasattr(data, "tocsr"):
+        rows = np.asarray(data[_sampled(len(data))] if data.ndim else data)
+        values = _checksum(rows.tolist()) if rows.dtype.hasobject else zlib.crc32(rows.tobytes())
+        return _checksum((*data.shape, values))
+    return zlib.crc32(repr([*map(_checksum, _parts(data))]).encode())
+
+
+def _parts(data: Any) -> Iterable[Any]:
+    """Return the values that identify a container's samples and their order."""
     if isinstance(data, tuple | Mapping):
-        parts = data.values() if isinstance(data, Mapping) else data
-        return zlib.crc32(repr([*map(_checksum, parts)]).encode())
+        return data.values() if isinstance(data, Mapping) else data
+    if isinstance(data, list):
+        return len(data), *data[_sampled(len(data))]
     if hasattr(data, "iloc"):
-        data = data.index
-    elif hasattr(data, "dataset") and hasattr(data, "indices"):
-        data = data.indices
-    elif hasattr(data, "tensors"):
-        return _checksum(data.tensors)
-    if not isinstance(data, list) and not hasattr(data, "dtype"):
-        return len(data)
-    rows = np.asarray(data[:: max(1, len(data) // _SAMPLED_ROWS)])
-    return zlib.crc32(b"" if rows.dtype.hasobject else rows.tobytes(), len(data))
+        return data.index, data.iloc[_sampled(len(data))].to_numpy()
+    if hasattr(data, "tocsr"):
+        return data.tocsr().indices, data.tocsr().data
+    if hasattr(data, "dataset") and hasattr(data, "indices"):
+        return (data.indices,)
+    return getattr(data, "tensors", ()), len(data) if isinstance(data, Sized) else 0
+
+
+def _sampled(length: int) -> slice:
+    return slice(None, None, max(1, length // _SAMPLED_ROWS))
