@@ -190,6 +190,7 @@ def test_an_adapter_with_integer_tensors_is_reported_as_incomplete(bench: Workbe
     module, warnings = bench.adapted("SHIRA", QUERY), list[str]()
     bench.train_and_pull(module, warn=warnings.append)
     assert "shira_indices" in warnings[0]
+    bench.assert_pulled_equals(module)  # PEFT derives the default mask from the configuration
     with pytest.raises(UsageError, match="integer tensor"):
         bench.push(module)
 
