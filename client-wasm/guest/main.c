@@ -6,6 +6,7 @@
 #include "dp_sgd.h"
 #include "hyperparams.h"
 #include "model_data.h"
+#include "model_identity.h"
 #include "model_reader.h"
 #include "people.h"
 #include "predict.h"
@@ -37,20 +38,31 @@ static const char *required_env(const char *name) {
 
 /* DP requests use a different input name, so that a guest without DP support cannot train on
  * them. */
-static model *load_base_model(const hyperparams *h) {
-    if (!h->is_private) return read_model(IN_DIR "/model");
+static const char *base_model_path(const hyperparams *h) {
+    if (!h->is_private) return IN_DIR "/model";
     if (is_file(IN_DIR "/model")) {
         fail(EXIT_BAD_INPUT, "dp_sgd requires the input private_model, not model. If the manager's "
                              "federated-learning.toml is from an earlier release, replace it with "
                              "the current one and run `roost workload reload`");
     }
-    return read_model(IN_DIR "/private_model");
+    return IN_DIR "/private_model";
 }
 
 /* Returns whether the output goes into a secure sum (secure aggregation). */
 static bool uses_secure_sum(void) {
     const char *type = getenv("UPDATE_TYPE");
     return type != NULL && strcmp(type, "sum") == 0;
+}
+
+/* The coordinator cannot check the base of a masked input, so the device must. */
+static model *load_base_model(const hyperparams *h, model_identity *identity) {
+    const char *path = base_model_path(h);
+    file_bytes file = read_model_file(path);
+    model *m = parse_model(file, path);
+    *identity = identify_model(file, m->format, path);
+    free((void *)file.bytes);
+    if (uses_secure_sum()) verify_base(identity, getenv("MODEL_URI"));
+    return m;
 }
 
 static dataset load_samples(const model *m, const hyperparams *h, const npy *labels) {
@@ -110,7 +122,9 @@ static void run_training(void) {
     update_header header = {.round_id = round_id, .base_model_uri = required_env("MODEL_URI")};
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
     parse_steps(&h, getenv("STEPS"), getenv("UPDATE_SCALE"));
-    model *m = load_base_model(&h);
+    model_identity base;
+    model *m = load_base_model(&h, &base);
+    header.base_digest = base.digest;
     m->uri = header.base_model_uri;
     if (h.is_private) check_dp_training(m, &h);
     dataset data = load_model_data(m, &h);
@@ -137,7 +151,9 @@ static bool only_held_out(const char *subset) {
 static void run_evaluation(const char *subset) {
     bool held_out = only_held_out(subset);
     hyperparams h = parse_hyperparams(getenv("HYPERPARAMS"));
-    model *m = load_base_model(&h);
+    model_identity base;
+    model *m = load_base_model(&h, &base);
+    if (base.has_version) verify_base(&base, getenv("MODEL_URI")); /* Metrics carry no digest. */
     dataset data = load_model_data(m, &h);
     metrics result = h.is_private ? evaluate_with_dp(m, &data, &h, held_out)
                      : held_out   ? evaluate_held_out(m, &data, &h)
@@ -171,7 +187,8 @@ static void validate_private_request(hyperparams *h, bool is_training, const cha
         only_held_out(subset);
     }
     if (!is_file(IN_DIR "/model") && !is_file(IN_DIR "/private_model")) return;
-    const model *m = load_base_model(h);
+    model_identity base;
+    const model *m = load_base_model(h, &base);
     if (is_training) check_dp_training(m, h);
 }
 

@@ -21,9 +21,12 @@ static bool is_safetensors(file_bytes file) {
     return file.size >= 10 && file.bytes[7] == '\0' && file.bytes[8] == '{';
 }
 
-model *read_model(const char *path) {
+file_bytes read_model_file(const char *path) {
+    return read_file(path, "the task needs an input named model");
+}
+
+model *parse_model(file_bytes file, const char *path) {
     model *m = allocate(1, sizeof *m, "the model");
-    file_bytes file = read_file(path, "the task needs an input named model");
     if (file.size == 0) fail(EXIT_BAD_INPUT, "%s is empty; send the model again", path);
     if (is_safetensors(file)) read_safetensors_model(m, file, path);
     else if (is_json(file)) read_json_model(m, file, path);
@@ -33,7 +36,6 @@ model *read_model(const char *path) {
              "file; publish the model in one of these forms",
              path);
     }
-    free((void *)file.bytes);
     if (m->graph == NULL) list_layer_tensors(m);
     if (!all_finite(m)) {
         fail(EXIT_BAD_INPUT,
@@ -41,5 +43,12 @@ model *read_model(const char *path) {
              "model version",
              path);
     }
+    return m;
+}
+
+model *read_model(const char *path) {
+    file_bytes file = read_model_file(path);
+    model *m = parse_model(file, path);
+    free((void *)file.bytes);
     return m;
 }

@@ -56,11 +56,15 @@ static void put_map(FILE *out, size_t entries) {
 static void write_msgpack(FILE *out, const update_header *u, const model *m) {
     metrics last = u->trained.last, base = u->trained.base;
     bool is_private = u->trained.is_private;
-    fputc(0x85 + (u->columns != NULL) + is_private, out); /* a map of 5 or more */
+    put_map(out, 5 + (u->base_digest != NULL) + (u->columns != NULL) + is_private);
     put_text(out, "round_id");
     put_text(out, u->round_id);
     put_text(out, "base_model_uri");
     put_text(out, u->base_model_uri);
+    if (u->base_digest != NULL) {
+        put_text(out, "base_digest");
+        put_text(out, u->base_digest);
+    }
     if (u->columns != NULL) {
         put_text(out, "columns");
         put_text(out, u->columns);
@@ -96,6 +100,7 @@ static void write_json(FILE *out, const update_header *u, const model *m) {
     put_json_string(out, u->round_id);
     fputs(",\"base_model_uri\":", out);
     put_json_string(out, u->base_model_uri);
+    if (u->base_digest != NULL) fprintf(out, ",\"base_digest\":\"%s\"", u->base_digest);
     if (u->columns != NULL) {
         fputs(",\"columns\":", out);
         put_json_string(out, u->columns);

@@ -8,6 +8,7 @@
 
 typedef struct {
     const char *round_id, *base_model_uri; /* valid UTF-8, at most 1,024 bytes */
+    const char *base_digest; /* of the loaded model, or NULL if it is unknown */
     const char *columns; /* the feature names in order, or NULL */
     training_result trained;
 } update_header;

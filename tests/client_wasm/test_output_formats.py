@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 X = np.random.default_rng(0).standard_normal((12, 3)).astype("f4")
 Y = np.arange(12) % 2
+FIELDS = ["round_id", "base_model_uri", "base_digest", "num_samples", "metrics", "update"]
 
 
 def test_the_plainest_round_works() -> None:
@@ -26,7 +27,7 @@ def test_the_plainest_round_works() -> None:
     model = b'{"w":[0.12,-0.05,1.01],"b":0.33,"version":7}'
     outcome = run(Job(model, mount(X, Y), '{"epochs":1,"lr":0.01,"batch_size":16}'))
     update = outcome.update
-    assert list(update) == ["round_id", "base_model_uri", "num_samples", "metrics", "update"]
+    assert list(update) == FIELDS
     assert update["round_id"] == IDS["ROUND_ID"]
     assert update["base_model_uri"] == IDS["MODEL_URI"]
     assert update["num_samples"] == len(X)
@@ -40,7 +41,7 @@ def test_a_safetensors_model_gives_a_messagepack_update() -> None:
     """The same fields, with a safetensors file of the same tensors as the update."""
     layers = random_layers((3, 5, 2), 1)
     update = run(Job(safetensors_model(layers), mount(X, Y))).update
-    assert list(update) == ["round_id", "base_model_uri", "num_samples", "metrics", "update"]
+    assert list(update) == FIELDS
     tensors = safetensors.numpy.load(update["update"])
     assert {name: (str(t.dtype), t.shape) for name, t in tensors.items()} == {
         "layers.0.weight": ("float32", (5, 3)),
@@ -183,6 +184,7 @@ def test_a_short_copy_is_trained_as_the_model_that_it_says() -> None:
     whole = safetensors.numpy.save(tensors_of(short), metadata={"architecture": "mlp"})
     env = {**IDS, "UPDATE_TYPE": "I8"}
     found = [run(Job(bytes(each), mount(X, Y), env=env)).update for each in (short, whole)]
+    del found[1]["base_digest"]
     assert found[0] == found[1]
     without = bytes(short).replace(b"scale.layers.1.bias", b"other.layers.1.bias")
     refused = run(Job(without, mount(X, Y), env=env))

@@ -62,6 +62,7 @@ def test_a_quantized_copy_reports_the_digest_in_its_label(tmp_path: Path, label:
 @pytest.mark.parametrize(
     ("label", "message"),
     [
+        ({}, "needs fl/models/m_v2, but its file is m_v0"),
         ({"version": 0}, "needs fl/models/m_v2, but its file is m_v0"),
         ({"version": 2, "digest": digest(BASE)}, "is damaged"),
     ],

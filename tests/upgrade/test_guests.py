@@ -13,7 +13,7 @@ from roost.client.requests.guest_compatibility import (
 from roost.client_wasm import guest_digest, released_guests
 from roost.protocol.task.presence import Presence, PresenceStatus, image_reader_id
 
-*_, SECOND, FIRST = EARLIER = list(earlier_guest_images())
+*_, FOURTH, THIRD, SECOND, FIRST = EARLIER = list(earlier_guest_images())
 REQUEST = {
     "task_wasm_image": default_image(),
     "model_uri": "fl/models/m_v0",
@@ -104,9 +104,12 @@ def test_a_device_that_the_quorum_can_spare_is_only_a_warning():
     assert warnings[0].startswith("warning: b lets only an earlier training guest")
 
 
-def test_a_graph_model_needs_the_current_guest():
+def test_a_graph_model_lists_only_guests_that_support_graphs():
     """GUEST-080."""
     offline = [card("a"), card("b", status=PresenceStatus.OFFLINE)]
-    assert add_fallback_guest_images(REQUEST, offline, is_graph=True) == REQUEST
+    request = {**REQUEST, "hyperparams": {"optimizer": "adamw", "max_grad_norm": 1}}
+    for cards in (offline, [card("a"), card("b", FOURTH)]):
+        completed = add_fallback_guest_images(request, cards, is_graph=True)
+        assert completed["task_wasm_image"] == f"{default_image()} {FOURTH}"
     with pytest.raises(UsageError, match=r"b lets only .* models converted from PyTorch"):
-        add_fallback_guest_images(REQUEST, [card("a"), card("b", EARLIER[0])], is_graph=True)
+        add_fallback_guest_images(REQUEST, [card("a"), card("b", THIRD)], is_graph=True)

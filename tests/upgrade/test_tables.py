@@ -50,7 +50,7 @@ def test_only_guests_that_know_people_train_on_a_table_with_ids(
     model = (Path(__file__).parent / "tables/4/model.safetensors").read_bytes()
     dp_sgd = {"noise": 1, "rate": 1, "steps": 1, "clip": 1, "count_noise": 0.01}
     done = run(Job(model, files, {"dp_sgd": dp_sgd, "holdout": 0}, input="private_model"))
-    if guest == guest_path():
+    if b"subjects.npy" in guest.read_bytes():
         assert done.update["num_samples"] == 6
         return
     plain = runner.safetensors_model(runner.random_layers([2, 2], 0))

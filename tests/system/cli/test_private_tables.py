@@ -38,6 +38,11 @@ def table(*extra, rows=40):
     return "\n".join([HEADER, *ordinary_rows(np.random.default_rng(rows), rows), *extra, ""])
 
 
+def released_guest(prefix):
+    [image] = [image for image in earlier_guest_images() if f"/{prefix}" in image]
+    return f"sha256:{image.rpartition('/')[2]}"
+
+
 def train(fleet, roost, mount, *options):
     return roost("experiment", "start", "--data", mount, "--rounds", 1, *options, *fleet.at)
 
@@ -169,9 +174,20 @@ def test_a_test_device_keeps_its_statistics_and_rare_classes(fleet, roost):
     assert b'"sum"' not in reply
 
 
-def test_an_owner_who_allows_only_a_released_guest_gets_no_private_query(fleet, roost):
+def test_an_owner_who_allows_the_previous_guest_still_joins_private_requests(fleet, roost):
+    """It reports its columns, adds its statistics and trains beside the current guest."""
+    give(fleet, "previous", *[table()] * 3)
+    rule = ["--mount", "previous", "--image", released_guest("194a8a96c5a1")]
+    topics = ["--topic", "fl/#", "--topic", "outputs/#"]
+    assert roost("data", "allow", "--proplet", "proplet-1", *rule, *topics, *fleet.at).code == 0
+    answer = train(fleet, roost, "previous", *SUM)
+    assert answer.code == 0, answer.err
+    assert "from 3 updates" in answer.out
+
+
+def test_an_owner_who_allows_only_an_early_guest_gets_no_private_query(fleet, roost):
     give(fleet, "pinned", table("120,80,kuru,ill"))
-    image = f"sha256:{next(iter(earlier_guest_images())).rpartition('/')[2]}"
+    image = released_guest("701c8990fe10")
     where = ["--proplet", "proplet-1", "--mount", "pinned", "--image", image]
     assert roost("data", "allow", *where, "--topic", "fl/#", *fleet.at).code == 0
     with recording(fleet) as traffic:

@@ -31,7 +31,7 @@ class GuestDamagedError(Exception):
 
 
 def guest_path() -> Path:
-    """Return the path of the guest, a `wasm32-wasi` module of under 300 KB."""
+    """Return the path of the guest, a `wasm32-wasi` module of about 300 KB."""
     return Path(__file__).with_name("fl-client.wasm")
 
 

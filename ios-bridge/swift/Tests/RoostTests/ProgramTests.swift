@@ -88,7 +88,7 @@ final class ProgramTests: XCTestCase {
         _ = try await fixture.runner.upload(task)
         XCTAssertEqual(
             Crypto.sha256(try XCTUnwrap(fixture.uploaded.value["update"])).hex,
-            "029188eec10d5a975da4f72326836d83fe2bbf1ac47a300596768d2cb716842b")
+            "15d42eade62b9f98bd68d9bc5a6613b4c772e47d9f5627987a95620f38d5c20a")
     }
 
     func testItsExitEndsTheRunAndNotTheApp() async throws {

@@ -169,6 +169,8 @@ class Participation:
         own = self._script_tensors()
         sent = shared_tensors(own, self._local_tensors)
         metadata = read_metadata(file)
+        if self._uses_secure_aggregation and self._task.version:
+            metadata.setdefault("version", "0")  # only a first version is published without one
         self._base_digest = verify_base(self._base.stored, metadata, self._uri)
         made_with = metadata.get(_FROZEN, "")
         if ADAPTER_CONFIG in metadata and not made_with:

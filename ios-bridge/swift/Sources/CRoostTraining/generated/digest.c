@@ -2,5 +2,5 @@
 #include "../include/CRoostTraining.h"
 
 const char *roost_training_digest(void) {
-    return "194a8a96c5a1b1a6590436e59239325e00b3818e18f3329fe0c0007725ed954c";
+    return "c7608c12062a84ecd71910d714b7bd68dc645a32102dac29d36031ec0b59b0e4";
 }

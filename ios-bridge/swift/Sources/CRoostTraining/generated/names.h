@@ -104,6 +104,7 @@
 #define graph_walk_start roost_training_graph_walk_start
 #define has_batch_norm roost_training_has_batch_norm
 #define has_persistent_storage roost_training_has_persistent_storage
+#define identify_model roost_training_identify_model
 #define is_autoencoder roost_training_is_autoencoder
 #define is_directory roost_training_is_directory
 #define is_file roost_training_is_file
@@ -140,6 +141,7 @@
 #define open_runner roost_training_open_runner
 #define padded roost_training_padded
 #define parse_hyperparams roost_training_parse_hyperparams
+#define parse_model roost_training_parse_model
 #define parse_schema roost_training_parse_schema
 #define parse_steps roost_training_parse_steps
 #define parse_tensor_file roost_training_parse_tensor_file
@@ -156,6 +158,7 @@
 #define read_label_column roost_training_read_label_column
 #define read_labels roost_training_read_labels
 #define read_model roost_training_read_model
+#define read_model_file roost_training_read_model_file
 #define read_people roost_training_read_people
 #define read_row roost_training_read_row
 #define read_safetensors_model roost_training_read_safetensors_model
@@ -178,6 +181,9 @@
 #define save_checkpoint_if_due roost_training_save_checkpoint_if_due
 #define save_scaffold_state roost_training_save_scaffold_state
 #define score_batch roost_training_score_batch
+#define sha256_add roost_training_sha256_add
+#define sha256_finish roost_training_sha256_finish
+#define sha256_start roost_training_sha256_start
 #define shuffle roost_training_shuffle
 #define squared_norm roost_training_squared_norm
 #define state_close roost_training_state_close
@@ -195,6 +201,7 @@
 #define train_batch roost_training_train_batch
 #define train_with_dp roost_training_train_with_dp
 #define unlabeled_dataset roost_training_unlabeled_dataset
+#define verify_base roost_training_verify_base
 #define weight_index roost_training_weight_index
 #define with_noise roost_training_with_noise
 #define write_evaluation roost_training_write_evaluation

@@ -33,6 +33,7 @@ class GuestFeature(StrEnum):
     DIFFERENTIAL_PRIVACY = "differential privacy"
     STEPS = "--work"
     GRAPHS = "models converted from PyTorch"
+    PRIVATE_QUERIES = "private table summaries"
 
 
 @dataclass(frozen=True)
@@ -61,7 +62,11 @@ _THIRD: Final = _SECOND.extended(
     (GuestFeature.SECURE_AGGREGATION, GuestFeature.DIFFERENTIAL_PRIVACY, GuestFeature.STEPS),
     ("checkpoint_s", DP_SGD),
 )
+_FOURTH: Final = _THIRD.extended(
+    (GuestFeature.GRAPHS, GuestFeature.PRIVATE_QUERIES), ("max_grad_norm", "optimizer")
+)
 GUEST_CAPABILITIES: Final = {
+    "194a8a96c5a1": _FOURTH,
     "701c8990fe10": _THIRD,
     "db9afb645da0": _SECOND,
     "980de94c756b": _FIRST,
@@ -81,13 +86,9 @@ def earlier_guest_images() -> Mapping[str, GuestCapabilities]:
     }
 
 
-def table_query_images() -> str:
-    """Return the training guest images to use for a task that describes a device's table."""
-    earlier = (
-        image
-        for image, can in earlier_guest_images().items()
-        if GuestFeature.TABLES in can.features
-    )
+def table_query_images(feature: GuestFeature = GuestFeature.TABLES) -> str:
+    """Return the training guest images that support a kind of table query, newest first."""
+    earlier = (image for image, can in earlier_guest_images().items() if feature in can.features)
     return _join_images([image_reference(guest_digest()), *earlier])
 
 

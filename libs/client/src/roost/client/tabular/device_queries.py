@@ -10,8 +10,12 @@ from typing import Any, Final
 from roost.client.errors import RoostError
 from roost.client.ids import SITE_PROGRAM, generate_id
 from roost.client.mqtt.connection import BrokerConnection, decode_received, list_retained
-from roost.client.requests.defaults import SITE_IMAGE, default_image
-from roost.client.requests.guest_compatibility import explain_guest_not_allowed, table_query_images
+from roost.client.requests.defaults import SITE_IMAGE
+from roost.client.requests.guest_compatibility import (
+    GuestFeature,
+    explain_guest_not_allowed,
+    table_query_images,
+)
 from roost.protocol.round.topics import TABLE
 from roost.protocol.task.presence import Presence
 from roost.protocol.task.refusals import DATA_REFUSED
@@ -37,7 +41,7 @@ _ANNOUNCE_S: Final = 2.0
 class TableQuery(StrEnum):
     """The kinds of query about a table, each an argument of the training guest.
 
-    Released guests know only `describe`, which sends every statistic. They reject the others.
+    Early guests know only `describe`, which sends every statistic. They reject the others.
     """
 
     DESCRIBE = "describe"
@@ -123,8 +127,12 @@ def query_devices(
     _collect(wire, replies, topics, tasks, sites, timeout_s)
     wire.unsubscribe(*subscriptions)
     for card in cards:
-        if query.is_private and card.proplet_id in replies.refused:
-            explanation = explain_guest_not_allowed(card, mount, "private table summaries")
+        if (
+            query.is_private
+            and card.proplet_id in replies.refused
+            and _forbids_queries(card, mount)
+        ):
+            explanation = explain_guest_not_allowed(card, mount, GuestFeature.PRIVATE_QUERIES)
             replies.problems[card.proplet_id] = explanation or _REFUSED
     return replies
 
@@ -156,12 +164,16 @@ def _collect(
 
 
 def _images(query: TableQuery) -> str:
-    """Return the guest images that may answer a table query; older releases only for `DESCRIBE`."""
-    if query.is_private:
-        return default_image()
-    return (
-        f"{SITE_IMAGE} {table_query_images() if query is TableQuery.DESCRIBE else default_image()}"
-    )
+    """Return the guest images that may answer a table query."""
+    feature = GuestFeature.TABLES if query is TableQuery.DESCRIBE else GuestFeature.PRIVATE_QUERIES
+    guests = table_query_images(feature)
+    return guests if query.is_private else f"{SITE_IMAGE} {guests}"
+
+
+def _forbids_queries(card: Presence, mount: str) -> bool:
+    """Return whether a device allows no guest that knows other queries than `describe`."""
+    images = table_query_images(GuestFeature.PRIVATE_QUERIES).split(" ")
+    return all(card.may_read(mount, image) is False for image in images)
 
 
 def _environment(mount: str, timeout_s: float) -> dict[str, str]:
@@ -198,7 +210,7 @@ def find_incompatible_devices(
     forbidding = {
         card.proplet_id
         for card in list_retained(wire, PRESENCE, Presence)
-        if card.may_read(mount, default_image()) is False and SITE_PROGRAM not in card.programs
+        if _forbids_queries(card, mount) and SITE_PROGRAM not in card.programs
     }
     asked = [name for name in devices if name not in forbidding]
     replies = query_devices(wire, query, mount, asked, timeout_s, schema=schema)
@@ -255,7 +267,7 @@ def sum_column_statistics(
     request = TaskRequest(
         task_id=name,
         proplets=tuple(devices),
-        image=default_image(),
+        image=table_query_images(GuestFeature.PRIVATE_QUERIES),
         args=("moments",),
         env=_environment(mount, timeout_s),
         inputs=(TaskInput(name=SCHEMA_INPUT, text=schema),),
