@@ -23,7 +23,7 @@ from roost.client.checkpoints.writing import write_directory
 from roost.client.errors import RoostError, UsageError
 from roost.client.model_download import resumable_download, save_model
 from roost.client.scratch import scratch_directory
-from roost.protocol.round.model import Model, ModelFormat, digest, encode_model
+from roost.protocol.round.model import Model, ModelFormat, digest, encode_model, encode_safetensors
 from roost.train import load
 from safetensors.numpy import load_file, save_file
 
@@ -398,3 +398,16 @@ def test_a_file_that_would_shadow_a_pulled_model_is_renamed(
 def test_an_adapter_without_recorded_names_gets_those_of_peft(stored: str, expected: str) -> None:
     """MODEL-090: earlier releases stored such models."""
     assert plan_adapter_file([stored], {}) == {expected: stored}
+
+
+@pytest.mark.parametrize(
+    ("name", "is_reported"),
+    [("m.pt", True), ("m.NPZ", True), ("m.json", True), ("m.safetensors", False), ("m.v2", False)],
+)
+def test_a_suffix_of_another_format_is_reported(tmp_path, name, is_reported):
+    """`torch.load` and `np.load` cannot read such a file."""
+    file, warnings = tmp_path / "downloaded", []
+    file.write_bytes(encode_safetensors({"w": np.ones(2)}, {}))
+    save_model(Mock(), file, tmp_path / name, 1, warnings.append)
+    assert (tmp_path / name).read_bytes() == file.read_bytes()
+    assert ["is a safetensors file" in warning for warning in warnings] == [True] * is_reported

@@ -31,6 +31,10 @@ _MAX_VERIFIED_FOR_HEADER: Final = 8 * 2**20
 _USUAL_HEADER_BYTES: Final = 256 * 1024
 _LENGTH_BYTES: Final = 8
 _FILE_SUFFIXES: Final = (".safetensors", ".json", ".bin", ".pt", ".pth", ".st", ".model")
+_FORMAT_SUFFIXES: Final = frozenset(
+    {".ckpt", ".gguf", ".h5", ".joblib", ".json", ".keras", ".npy", ".npz", ".onnx", ".pkl", ".pt",
+     ".pth", ".safetensors", ".tflite"}
+)  # fmt: skip
 
 
 class ModelHeader(NamedTuple):
@@ -162,7 +166,7 @@ def save_model(
         target: A directory if it is one or ends with a slash, or if the model has attachments and
             the path is new and has no suffix such as `.safetensors`. Otherwise a file.
         timeout_s: How long a download may stall.
-        warn: Receives a message for each problem that `from_pretrained` would have.
+        warn: Receives a message for each problem that the usual reader would have.
 
     Returns:
         Whether a directory was written.
@@ -176,6 +180,11 @@ def save_model(
     is_file_name = path.exists() or path.suffix in _FILE_SUFFIXES
     if not names_directory(target) and (is_file_name or not has_attachments(model.metadata)):
         link_or_copy(file, path.resolve())  # Preserve symbolic links.
+        if path.suffix.lower() in _FORMAT_SUFFIXES - {f".{model.form}"}:
+            warn(
+                f"{path} is a {model.form} file, which readers of {path.suffix} files cannot load. "
+                "To convert it, load it with `fl.load`, and save it with the model's library"
+            )
         return False
     if model.form is ModelFormat.JSON:
         raise UsageError(f"cannot save a JSON model as the directory {path}; specify a file name")
