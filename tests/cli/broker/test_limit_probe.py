@@ -67,6 +67,27 @@ def test_a_cap_that_a_list_has_reached(tmp_path: Path, monkeypatch: pytest.Monke
     assert found[0].is_fatal
 
 
+@pytest.mark.parametrize("dropped", [range(1000, 1100), range(0, 1100, 4)], ids=["last", "spread"])
+def test_dropped_retained_messages_are_not_reported_as_a_wildcard_cap(
+    make_broker: MakeBroker, dropped: range
+) -> None:
+    """Like EMQX above its rate limit, this broker acknowledges what it does not store."""
+
+    def drop_some(first: int, body: bytearray) -> tuple[int, bytearray]:
+        last_level = body[2 : 2 + int.from_bytes(body[:2])].rpartition(b"/")[2]
+        is_dropped = last_level.isdigit() and int(last_level) in dropped
+        return limited_brokers.drop_retain_flags(first, body) if is_dropped else (first, body)
+
+    with (
+        limited_brokers.altered(make_broker().port, drop_some) as url,
+        BrokerConnection.connect(url) as connection,
+    ):
+        (finding,) = limit_probe.probe_wildcard_cap(connection)
+    assert f"stored only {1100 - len(dropped)} of 1100 retained messages" in finding.problem
+    assert "retainer.max_publish_rate" in finding.fix
+    assert not finding.is_fatal
+
+
 @pytest.mark.thorough
 def test_ejabberd_with_the_recommended_options(roost: Roost, tmp_path: Path) -> None:
     """It lacks nothing."""

@@ -41,6 +41,7 @@ WILDCARD_TOPICS: Final = 1100
 _WILDCARD_PUBLISH_S: Final = 10.0
 """The time after which the wildcard probe makes do with the messages published so far."""
 _WILDCARD_COUNTS: Final = 4
+_EXACT_TOPICS: Final = 8
 _ACK_TIMEOUT_S: Final = 20.0
 _POLL_S: Final = 0.1
 
@@ -171,7 +172,9 @@ def probe_wildcard_cap(connection: BrokerConnection) -> Iterator[MissingBrokerFe
     try:
         publish_all(connection.session, messages(), _ACK_TIMEOUT_S)
         wildcard = BLOB_CHUNK.template.format(owner=OPERATOR, sha256=digest, n="+")
-        cap = _find_cap(connection, wildcard, len(topics))
+        unlisted = _find_unlisted(connection, wildcard, topics)
+        # A capped wildcard omits messages that are still stored under their exact topics.
+        is_capped = bool(unlisted and retained_sizes(connection, unlisted[:_EXACT_TOPICS]))
     except BrokerRejectedError as error:
         raise RoostError(f"cannot retain {len(topics)} test messages: {error}") from error
     except ChassisError as error:
@@ -179,23 +182,26 @@ def probe_wildcard_cap(connection: BrokerConnection) -> Iterator[MissingBrokerFe
     finally:
         with suppress(RoostError):  # They expire anyway.
             clear_retained(connection, topics)
-    if cap:
+    count = len(topics) - len(unlisted)
+    if is_capped:
         filters = (row.filter for row in (PRESENCE, STATE, ROUND_STATE))
-        truncated = [name for name in filters if len(retained_sizes(connection, [name])) >= cap]
-        yield missing_features.capped_wildcards(cap, truncated)
+        truncated = [name for name in filters if len(retained_sizes(connection, [name])) >= count]
+        yield missing_features.capped_wildcards(count, truncated)
+    elif unlisted:
+        yield missing_features.dropped_retained(count, len(topics))
 
 
-def _find_cap(connection: BrokerConnection, wildcard: str, published: int) -> int | None:
-    """Return the number of messages that a wildcard repeatedly gets, or None if it gets all.
+def _find_unlisted(connection: BrokerConnection, wildcard: str, topics: list[str]) -> list[str]:
+    """Return the topics that a wildcard omits, if it repeatedly gets the same number of others.
 
     The count changes while the last messages are being stored, or another probe clears them.
     """
     previous = None
     for _ in range(_WILDCARD_COUNTS):
-        count = len(retained_sizes(connection, [wildcard]))
-        if count >= published:
+        listed = retained_sizes(connection, [wildcard])
+        if len(listed) >= len(topics):
             break
-        if count == previous:
-            return count
-        previous = count
-    return None
+        if listed and len(listed) == previous:
+            return [topic for topic in topics if topic not in listed]
+        previous = len(listed)
+    return []

@@ -140,3 +140,13 @@ def capped_wildcards(cap: int, truncated: list[str]) -> MissingBrokerFeature:
         "max_queued_messages 1000000)",
         is_fatal=bool(truncated),
     )
+
+
+def dropped_retained(stored: int, published: int) -> MissingBrokerFeature:
+    """Describe a limit on the rate or the total number of retained messages."""
+    return MissingBrokerFeature(
+        f"it stored only {stored} of {published} retained messages in a burst, so a large fleet "
+        "may silently lose states and model chunks",
+        "raise its limits on the rate and number of retained messages (EMQX: "
+        "retainer.max_publish_rate and retainer.backend.max_retained_messages)",
+    )
