@@ -24,9 +24,9 @@ ENV UV_PROJECT_ENVIRONMENT=/opt/roost \
 WORKDIR /src
 COPY . .
 ARG PACKAGE=roost-cli
-# Skip the embedded broker, because the deployment uses mosquitto. Proplets never use external storage.
+# Proplets never use external storage.
 RUN --mount=type=cache,target=/root/.cache/uv \
-    uv sync --frozen --no-default-groups --no-editable --no-install-package iotcore --package "$PACKAGE" \
+    uv sync --frozen --no-default-groups --no-editable --package "$PACKAGE" \
     $([ "$PACKAGE" = roost-proplet ] || echo --package roost-chassis --extra postgresql --extra s3)
 # Remove the libraries' tests, stubs, headers, static archives and debug symbols. The shared libraries
 # of NumPy and psycopg were patched after linking, and `strip` breaks them.

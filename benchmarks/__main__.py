@@ -40,6 +40,7 @@ TOPICS = (
     "failover",
     "averaging",
     "forwarding",
+    "embedded",
     "guest",
     "networks",
     "learning",

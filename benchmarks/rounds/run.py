@@ -124,12 +124,18 @@ def time_row(
 
 @contextmanager
 def site(
-    state: Path, names: list[str], model: Path, features: int, env: Mapping[str, str]
+    state: Path,
+    names: list[str],
+    model: Path,
+    features: int,
+    env: Mapping[str, str],
+    *,
+    broker: str = "",
 ) -> Iterator[tuple[int, RunRound]]:
     """Start Roost, and yield the broker's port and a function that runs a round."""
     for proplet in names:
         write_sample(state / "proplets" / proplet / "data" / "train", features)
-    with roost_up(state, len(names), env) as url:
+    with roost_up(state, len(names), env, broker=broker) as url:
         session = Session(BrokerSettings(broker=url), "bench", rng=random.Random(1), clean=True)
         session.start()
         image = prepare(session, state, names, model)
@@ -162,16 +168,16 @@ def write_model(path: Path, layers: tuple[int, ...]) -> Path:
 
 @contextmanager
 def roost_up(
-    state: Path, proplets: int, env: Mapping[str, str] = MappingProxyType({})
+    state: Path, proplets: int, env: Mapping[str, str] = MappingProxyType({}), *, broker: str = ""
 ) -> Iterator[str]:
-    """Run `roost up` on a free port and yield its broker's URL."""
+    """Run `roost up` on the given broker or a free port, and yield the broker's URL."""
     port = free_port()
     command = [str(BIN / "roost"), "up", "--state", str(state), "--proplets", str(proplets)]
     with (state / "up.log").open("wb") as log:
-        argv = [*command, "--port", str(port)]
+        argv = [*command, *(["--broker", broker] if broker else ["--port", str(port)])]
         process = subprocess.Popen(argv, stdout=log, stderr=log, env={**os.environ, **env})
     try:
-        yield f"mqtt://127.0.0.1:{port}"
+        yield broker or f"mqtt://127.0.0.1:{port}"
     finally:
         process.send_signal(signal.SIGINT)
         process.wait(30)

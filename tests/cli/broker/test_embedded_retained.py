@@ -1,4 +1,4 @@
-"""Retained state on the embedded broker: complete, and delivered after a restart (WIRE-035)."""
+"""Retained state on the embedded broker: complete, and delivered after a restart."""
 
 import asyncio
 import queue
@@ -37,9 +37,14 @@ def client(broker: BrokerLaunchPlan) -> Iterator[BrokerConnection]:
 
 @contextmanager
 def subscribed(session: SessionPort) -> Iterator[Inbox]:
-    """Run a session that subscribes as a service does, and acknowledges nothing."""
+    """Run a session that subscribes as a service does, and acknowledges no request."""
     inbox: Inbox = queue.SimpleQueue()
-    session.subscribe(FILTERS, lambda *delivery: inbox.put(delivery))
+
+    def take_state(message: ReceivedMessage, token: AckToken) -> None:
+        session.ack(token)
+        inbox.put((message, token))
+
+    session.subscribe(FILTERS, take_state)
     session.subscribe("requests/+", lambda *delivery: inbox.put(delivery), as_published=True)
     session.start()
     try:
@@ -67,8 +72,12 @@ def test_restarted_service_receives_all_state_and_open_requests(client: BrokerCo
         client.publish("requests/before", b"1")
         assert receive(inbox, 1) == {"requests/before"}
     client.publish("requests/during", b"1")
-    with subscribed(service(client)) as inbox:
-        assert receive(inbox, len(STATES) + 2) == {*STATES, "requests/before", "requests/during"}
+    with subscribed(session := service(client)) as inbox:
+        for topic in ("requests/before", "requests/during"):
+            message, token = inbox.get(timeout=TIMEOUT_S)
+            assert message.topic == topic
+            session.ack(token)
+        assert receive(inbox, len(STATES)) == STATES
 
 
 def test_repeated_subscription_delivers_the_retained_message(client: BrokerConnection) -> None:
@@ -87,12 +96,12 @@ def test_state_is_not_marked_as_droppable(client: BrokerConnection) -> None:
 
 
 def test_listing_of_more_than_100_topics_is_complete(client: BrokerConnection) -> None:
-    """At QoS 1, the broker would drop what exceeds its window of 100 messages."""
+    """The listing exceeds the window of unacknowledged messages."""
     assert {message.topic for message in client.collect(*FILTERS)} == STATES
 
 
 def test_asyncio_client_receives_more_than_100_topics(client: BrokerConnection) -> None:
-    """It detects the broker through another MQTT library."""
+    """It uses another MQTT library."""
 
     def collect(loop: asyncio.AbstractEventLoop) -> set[str]:
         with subscribed(AsyncioSession(BrokerSettings(broker=client.url), "aio", loop)) as inbox:

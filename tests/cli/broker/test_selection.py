@@ -13,7 +13,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from roost.cli.broker import BrokerLaunchPlan, parse_broker_url, plan_broker
-from roost.cli.broker.embedded import embedded_config
 from roost.cli.errors import NoBroker, UsageError
 from roost.cli.ports import PortOwner, find_port_owner, free_port
 from roost.client.mqtt.broker_discovery import is_port_open
@@ -48,21 +47,13 @@ def test_mosquitto_that_is_not_there_is_a_usage_problem_with_a_cure(state: State
         plan_broker("mosquitto", free_port(), state, find=lambda: None)
 
 
-def test_mac_without_a_broker_is_referred_to_homebrew(
+def test_mac_without_mosquitto_is_referred_to_homebrew(
     state: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The embedded broker is absent where it has no wheel, so pip would not help."""
-    monkeypatch.setattr("roost.cli.broker.selection.embedded_version", lambda: None)
+    """The installation command depends on the platform."""
     monkeypatch.setattr("roost.site.mosquitto.sys", SimpleNamespace(platform="darwin"))
-    with pytest.raises(NoBroker, match="brew install mosquitto"):
-        plan_broker("auto", free_port(), state, find=lambda: None)
-
-
-def test_no_broker_at_all(state: StateDir, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither program nor wheel."""
-    monkeypatch.setattr("roost.cli.broker.selection.embedded_version", lambda: None)
-    with pytest.raises(NoBroker, match="neither mosquitto nor the embedded broker"):
-        plan_broker("auto", free_port(), state, find=lambda: None)
+    with pytest.raises(UsageError, match="brew install mosquitto"):
+        plan_broker("mosquitto", free_port(), state, find=lambda: None)
 
 
 def test_a_taken_port_says_who_holds_it_and_the_ways_out(state: StateDir) -> None:
@@ -153,11 +144,9 @@ def test_an_external_broker_is_not_started(state: StateDir, broker: BrokerLaunch
     assert (plan.kind, plan.argv, plan.port) == ("external", (), broker.port)
 
 
-def test_brokers_of_our_own_listen_on_loopback_only() -> None:
+def test_mosquitto_listens_on_loopback_only() -> None:
     """Nobody outside this machine reaches a broker without passwords."""
-    assert 'listen = "127.0.0.1:1234"' in embedded_config(1234)
     assert "listener 1234 127.0.0.1\n" in mosquitto_config(Path("/state/broker"), 1234)
-    assert embedded_config(1234).count("listen =") == 1
 
 
 def test_mosquitto_keeps_what_it_has_acknowledged() -> None:

@@ -40,23 +40,6 @@ def allowed_by(package: str, version: str, target: str) -> set[bool]:
 
 
 @pytest.mark.parametrize(
-    ("target", "required"),
-    [
-        ("linux x86_64 3.15", True),
-        ("linux aarch64 3.14", True),
-        ("darwin arm64 3.14", True),
-        ("linux aarch64 3.15", False),
-        ("darwin arm64 3.15", False),
-        ("win32 AMD64 3.15", False),
-        ("win32 ARM64 3.12", False),
-    ],
-)
-def test_embedded_broker_is_required_only_where_it_has_wheels(target: str, required: bool) -> None:
-    """Building it needs a Rust toolchain."""
-    assert allowed_by("iotcore", "0.4.0", target) == ({True} if required else set())
-
-
-@pytest.mark.parametrize(
     ("target", "last_wheel", "source_only"),
     [("darwin x86_64 3.12", "48.0.1", "49.0.0"), ("win32 ARM64 3.12", "46.0.3", "46.0.4")],
 )

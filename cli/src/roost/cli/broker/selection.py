@@ -10,9 +10,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from roost.chassis.settings import split_broker_url
-from roost.cli.broker.embedded import embedded_config, embedded_version
 from roost.cli.errors import NoBroker, UsageError
-from roost.cli.ports import find_port_owner, free_port
+from roost.cli.ports import find_port_owner
 from roost.cli.supervision.process_info import has_exited
 from roost.client.mqtt.broker_discovery import is_port_open, make_no_broker_error
 from roost.site.mosquitto import (
@@ -86,8 +85,8 @@ def plan_broker(
 
     Raises:
         UsageError: If the choice is invalid, or is `mosquitto` and that is not installed.
-        NoBroker: If the port is in use, no broker is installed, or an external broker is
-            unreachable, used by another Roost or lacks a required feature.
+        NoBroker: If the port is in use, or an external broker is unreachable, used by another Roost
+            or lacks a required feature.
     """
     if choice not in ("auto", "embedded", "mosquitto"):
         return _plan_external(choice, state, proplets)
@@ -126,19 +125,11 @@ def _plan_mosquitto(program: str, port: int, state: StateDir) -> BrokerLaunchPla
 
 
 def _plan_embedded(port: int, state: StateDir, *, fallback: bool) -> BrokerLaunchPlan:
-    version = embedded_version()
-    if version is None:
-        raise NoBroker(
-            "neither mosquitto nor the embedded broker is installed: install mosquitto "
-            f"(`{install_command()}`), or use another broker with --broker URL"
-        )
     config = state.broker / "embedded.toml"
-    while (internal_port := free_port()) == port:
-        pass
-    config.write_text(embedded_config(internal_port))
+    config.write_text(f"# Written by `roost up`; changes are overwritten.\nport = {port}\n")
     reason = ", because mosquitto is not installed" if fallback else ""
-    about = f"broker: embedded (iotcore {version}) on 127.0.0.1:{port}{reason}"
-    argv = (sys.executable, "-m", "roost.cli.broker.serve", str(port), str(config))
+    about = f"broker: embedded on 127.0.0.1:{port}{reason}"
+    argv = (sys.executable, "-m", "roost.cli.broker.embedded", str(config))
     return BrokerLaunchPlan("embedded", f"mqtt://127.0.0.1:{port}", "127.0.0.1", port, argv, about)
 
 

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from roost.chassis.version import is_board_package
 from roost.cli import success_messages
-from roost.cli.broker.embedded import embedded_version
 from roost.cli.doctor.finding import PROBLEM, WARNING, Finding, fault_finding, passed_finding
 from roost.cli.options import CommandContext
 from roost.cli.supervision.open_file_limit import TARGET_OPEN_FILES
@@ -62,20 +61,14 @@ def check_installation() -> Iterator[Finding]:
 def check_mqtt_tools() -> Iterator[Finding]:
     """Report which MQTT brokers and clients are installed."""
     program = find_mosquitto()
-    embedded = embedded_version()
-    fallback = (
-        "`roost up` uses the embedded broker" if embedded else "`roost up` needs --broker URL"
-    )
     if program is not None:
         release = mosquitto_version(program)
         yield passed_finding(
             "mosquitto", success_messages.MOSQUITTO, version=release, program=program
         )
     else:
-        remedy = f"not installed (`apt-get install mosquitto`): {fallback}"
+        remedy = "not installed (`apt-get install mosquitto`): `roost up` uses the embedded broker"
         yield Finding("mosquitto", WARNING, remedy)
-    if embedded is not None:
-        yield passed_finding("embedded broker", success_messages.EMBEDDED_BROKER, version=embedded)
     client = shutil.which("mosquitto_pub")
     if client is not None:
         yield passed_finding("mosquitto_pub", success_messages.MOSQUITTO_PUB, program=client)

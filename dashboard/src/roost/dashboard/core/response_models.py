@@ -16,8 +16,7 @@ Timestamp = Annotated[
     float | None,
     Field(
         description="Unix seconds; null if it was before the dashboard started. Earlier end "
-        "times are estimated from the message's remaining expiry interval, which is "
-        "accurate with Mosquitto and too early with the embedded broker"
+        "times are estimated from the message's remaining expiry interval"
     ),
 ]
 Epsilon = Annotated[

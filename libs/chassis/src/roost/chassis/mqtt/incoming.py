@@ -98,7 +98,7 @@ class Subscriptions:
             self._awaiting_retained = {
                 name
                 for name, (_, options) in self._wanted.items()
-                if is_state_subscription(options)
+                if _is_state_subscription(options)
             }
             self._leave(list(self._gone))
             self._send(list(self._wanted))
@@ -187,8 +187,8 @@ class Subscriptions:
             return True
 
     def _find_wild(self, changed: Iterable[str]) -> None:
-        if any(map(has_wildcard, changed)):
-            self._wild = _WildcardMatcher(filter(has_wildcard, self._wanted))
+        if any(map(_has_wildcard, changed)):
+            self._wild = _WildcardMatcher(filter(_has_wildcard, self._wanted))
 
     def _send(self, names: Sequence[str]) -> None:
         for batch in _packets(names):
@@ -218,13 +218,13 @@ class _WildcardMatcher:
         return None if match is None or not match.lastindex else self._names[match.lastindex - 1]
 
 
-def is_state_subscription(options: SubscribeOptions) -> bool:
+def _is_state_subscription(options: SubscribeOptions) -> bool:
     """Return whether a subscription reads retained state, as opposed to requests or events."""
     wants_retained = options.retainHandling == options.RETAIN_SEND_ON_SUBSCRIBE
     return wants_retained and not options.retainAsPublished
 
 
-def has_wildcard(name: str) -> bool:
+def _has_wildcard(name: str) -> bool:
     """Return whether a filter has a wildcard or is shared, and so differs from its topics."""
     return "+" in name or "#" in name or name.startswith(_SHARED)
 

@@ -40,7 +40,6 @@ from roost.chassis.mqtt.macos_permission import probe_permission
 from roost.chassis.mqtt.outgoing import OutgoingMessages
 from roost.chassis.mqtt.packet_loss import TcpSegmentCounts, count_segments
 from roost.chassis.mqtt.packets import from_paho_message
-from roost.chassis.mqtt.rumqttd import is_rumqttd, unsupported_topic
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.tls import add_trusted_cas, diagnose_no_response, diagnose_tls_failure
 from roost.chassis.ports import SUBSCRIBE_TIMEOUT_S, AckToken, PublishCallback
@@ -50,7 +49,6 @@ SESSION_EXPIRY_S: Final = 86_400
 MIN_BACKOFF_S: Final = (0.1, 0.5)
 MAX_BACKOFF_S: Final = (15.0, 30.0)
 _NO_CONNECTION: Final = 0  # Generations start at 1.
-_NO_PACKET_ID: Final = 0
 
 
 class Session(SessionBase):
@@ -102,7 +100,6 @@ class Session(SessionBase):
             lambda: detect_mqtt3_broker(settings, client_id), self._on_no_response
         )
         self._initial_subscribes: set[int] = set()
-        self._is_resumed = False
         self._is_stopping = False
         self._distrust: str | None = None
         self._blocked: str | None = None
@@ -189,10 +186,6 @@ class Session(SessionBase):
         prefixed = [(self._prefix + name, options) for name, options in filters]
         return self._client.subscribe(prefixed)[1]
 
-    def _needs_renewal(self, name: str, /) -> bool:
-        # A resumed session may hold any filter, such as that of a download that was killed.
-        return not self._clean and (self._is_resumed or name in self._held)
-
     def _send_unsubscribe(self, filters: list[str]) -> int | None:
         return self._client.unsubscribe([self._prefix + name for name in filters])[1]
 
@@ -206,11 +199,6 @@ class Session(SessionBase):
             done: Called when the broker acknowledges or rejects the message, when it expires, or
                 if it exceeds the broker's size limit.
         """
-        if self._is_rumqttd and (problem := unsupported_topic(self._prefix + message.topic)):
-            self._log.error("publish.unsupported", why=problem)
-            if done is not None:
-                done(problem)
-            return
         self._outgoing.publish(message, done)
 
     def too_large(self, message: Publish) -> str | None:
@@ -235,7 +223,7 @@ class Session(SessionBase):
         self,
         _client: paho.Client,
         _userdata: Any,
-        flags: paho.ConnectFlags,
+        _flags: paho.ConnectFlags,
         reason: ReasonCode,
         properties: Properties | None,
     ) -> None:
@@ -259,8 +247,6 @@ class Session(SessionBase):
             self._outgoing.reset()
         self.generation += 1
         self._acks.restart(self.generation)
-        self._is_rumqttd = is_rumqttd(properties)
-        self._is_resumed = self._is_rumqttd and flags.session_present
         self._initial_subscribes = self._resubscribe()
         if self._initial_subscribes:  # A response to an earlier message could be lost (WIRE-029).
             self._client.hold_messages(SUBSCRIBE_TIMEOUT_S)
@@ -335,8 +321,6 @@ class Session(SessionBase):
             if message.dup and self._acks.is_pending(token.mid):
                 return  # Some brokers resend within a connection. One ack covers both copies.
             self._acks.record_arrival(token.mid)
-        elif self._is_rumqttd:  # State arrives at QoS 0, but a busy runner must not drop it.
-            token = AckToken(self.generation, _NO_PACKET_ID, 1)
         received = from_paho_message(message, self._prefix)
         handler = None if received is None else self._subscriptions.handler_for(received.topic)
         if received is not None and handler is not None:

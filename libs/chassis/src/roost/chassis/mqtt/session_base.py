@@ -5,14 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from paho.mqtt.subscribeoptions import SubscribeOptions
-from roost.chassis.mqtt.incoming import (
-    Subscribe,
-    Subscriptions,
-    Unsubscribe,
-    as_filter_list,
-    is_state_subscription,
-)
-from roost.chassis.mqtt.rumqttd import uncapped_options
+from roost.chassis.mqtt.incoming import Subscribe, Subscriptions, Unsubscribe, as_filter_list
 from roost.chassis.ports import Handler
 
 _NO_RETAINED: Final = SubscribeOptions(retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
@@ -32,7 +25,6 @@ class SessionBase:
         """Store the functions that send SUBSCRIBE and UNSUBSCRIBE packets."""
         self._subscribe_packet, self._unsubscribe_packet = subscribe, unsubscribe
         self._held: set[str] = set()
-        self._is_rumqttd = False
         self._subscriptions = Subscriptions(self._subscribe_tracked, self._unsubscribe_held)
         self._connected = threading.Event()
         self.generation = 0
@@ -96,20 +88,8 @@ class SessionBase:
         return self._subscriptions.opened()
 
     def _subscribe_tracked(self, filters: list[tuple[str, SubscribeOptions]]) -> int | None:
-        if self._is_rumqttd:
-            states = [name for name, options in filters if is_state_subscription(options)]
-            if renewed := [name for name in states if self._needs_renewal(name)]:
-                self._unsubscribe_held(renewed)
-            filters = [(name, uncapped_options(name, options)) for name, options in filters]
         self._held.update(name for name, _ in filters)
         return self._subscribe_packet(filters)
-
-    def _needs_renewal(self, _name: str, /) -> bool:
-        """Return whether to unsubscribe from a state filter before subscribing on rumqttd.
-
-        Clients never do: their filters also carry replies, which could be lost in between.
-        """
-        return False
 
     def _unsubscribe_held(self, names: list[str]) -> int | None:
         """Unsubscribe, first subscribing to any filter that the session may not hold (WIRE-027).

@@ -14,7 +14,6 @@ from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.client import SEND_MAXIMUM, apply_broker_limits
 from roost.chassis.mqtt.packets import check_packet_size, from_paho_message, publish_properties
-from roost.chassis.mqtt.rumqttd import is_rumqttd
 from roost.chassis.mqtt.session_base import SessionBase
 from roost.chassis.mqtt.tls import tls_context
 from roost.chassis.ports import AckToken, PublishCallback
@@ -36,7 +35,6 @@ class _Client(aiomqtt.Client):
     """An aiomqtt client that also applies the broker's limits and records rejected publishes."""
 
     max_packet_bytes: int | None = None
-    is_rumqttd = False
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -45,7 +43,6 @@ class _Client(aiomqtt.Client):
 
     def _on_connect(self, *told: Any) -> None:
         self.max_packet_bytes = apply_broker_limits(self._client, told[-1], self.max_packet_bytes)
-        self.is_rumqttd = is_rumqttd(told[-1])
         super()._on_connect(*told)
 
     def _on_publish(self, *told: Any) -> None:
@@ -203,7 +200,6 @@ class AsyncioSession(SessionBase):
         self._client, self.max_packet_bytes = client, client.max_packet_bytes
         client.timeout = float("inf")  # Each caller applies its own timeout.
         self.generation += 1
-        self._is_rumqttd = client.is_rumqttd
         try:
             self._resubscribe()
             for number in list(

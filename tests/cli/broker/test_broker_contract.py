@@ -1,4 +1,4 @@
-"""MQTT 3.1.1 and MQTT 5 clients share the embedded broker's port (WIRE-004)."""
+"""The embedded broker and Mosquitto serve MQTT 3.1.1 and MQTT 5 clients alike (WIRE-004)."""
 
 import queue
 import socket
@@ -9,15 +9,15 @@ from contextlib import ExitStack
 from typing import Any
 
 import paho.mqtt.client as paho
+import psutil
 import pytest
 from paho.mqtt.subscribeoptions import SubscribeOptions
 from roost.chassis.effects import Publish
 from roost.chassis.mqtt.packets import PackedProperties
 from roost.chassis.transfer.fetcher import publish_all
 from roost.cli.broker import BrokerLaunchPlan, plan_broker
-from roost.cli.broker.embedded import MAX_PACKET_BYTES
-from roost.client.errors import RoostError
 from roost.client.mqtt.connection import BrokerConnection
+from roost.site.mosquitto import find_mosquitto
 from roost.site.state_dir import StateDir
 from roost.wire.mqtt_properties import varint
 
@@ -28,10 +28,14 @@ CONNECT = b"\x10\x0c\0\4MQTT\4\2\0\x3c\0\0"
 ACCEPTED = b"\x20\2\0\0"
 
 
-@pytest.fixture(scope="module")
-def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerLaunchPlan]:
-    """Run one embedded broker for all tests, and check that it logs no traceback or disconnect."""
-    plan = plan_broker("embedded", free_port(), StateDir.at(tmp_path_factory.mktemp("relay")))
+@pytest.fixture(scope="module", params=["embedded", "mosquitto"])
+def plan(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[BrokerLaunchPlan]:
+    """Run one broker for all tests, and check that it logs no traceback."""
+    if request.param == "mosquitto" and find_mosquitto() is None:
+        pytest.skip("mosquitto is not installed: only the embedded broker is tested")
+    plan = plan_broker(request.param, free_port(), StateDir.at(tmp_path_factory.mktemp("broker")))
     with subprocess.Popen(plan.argv, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert wait_open(plan.host, plan.port, 60)
@@ -40,7 +44,6 @@ def plan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerLaunchPlan]
             process.terminate()
         log = process.communicate()[1]
         assert "Traceback" not in log
-        assert "router-drop" not in log
 
 
 @pytest.fixture
@@ -84,12 +87,12 @@ def connect(plan: BrokerLaunchPlan) -> Iterator[Connect]:
     """Return a factory of clients, which by default use MQTT 3.1.1 and an empty client ID."""
     with ExitStack() as stack:
 
-        def open_client(will: str | None = None, keepalive: int = 60, **options: Any) -> Client:
+        def open_client(will: str | None = None, **options: Any) -> Client:
             client = Client(**options)
             if will is not None:
                 client.will_set(will, b"gone", qos=1, retain=True)
                 client.username_pw_set("user", "password")
-            client.connect("localhost", plan.port, keepalive)
+            client.connect("localhost", plan.port)
             client.loop_start()
             stack.callback(client.close)
             assert not client.acks.get(timeout=TIMEOUT_S).is_failure
@@ -125,7 +128,7 @@ def test_retained_messages_cross_versions(connect: Connect, service: BrokerConne
 def test_wildcard_at_qos_1_receives_all_retained_messages(
     connect: Connect, service: BrokerConnection, protocol: int
 ) -> None:
-    """The broker alone would deliver 100."""
+    """They exceed the window of unacknowledged messages."""
     topics = {f"many/{number}" for number in range(250)}
     publish_all(service.session, (Publish(t, b"1", retain=True) for t in topics), TIMEOUT_S)
     client = connect(protocol=protocol)
@@ -144,8 +147,8 @@ def test_will_is_published_only_for_a_lost_connection(connect: Connect) -> None:
 
 
 def test_persistent_session_queues_messages(connect: Connect, service: BrokerConnection) -> None:
-    """The broker alone would reject both this client ID and this keep-alive."""
-    options = {"client_id": "mosq/a+b", "clean_session": False, "keepalive": 0}
+    """A client ID may contain any character."""
+    options = {"client_id": "mosq/a+b", "clean_session": False}
     client = connect(**options)
     assert client.listen("queued/+", 1) == 1
     client.close()
@@ -164,10 +167,10 @@ def test_message_of_a_client_that_leaves_immediately_arrives(
     assert reader.receive().payload == b"hi"
 
 
-def test_service_rejects_a_topic_that_would_crash_the_broker(service: BrokerConnection) -> None:
+def test_topic_may_start_with_any_letter(service: BrokerConnection) -> None:
     """Services publish to topics that users choose."""
-    with pytest.raises(RoostError, match=r"été: .* ASCII first character"):
-        service.publish("été", b"1")
+    service.publish("été", b"1", retain=True)
+    assert [message.topic for message in service.collect("été")] == ["été"]
 
 
 def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
@@ -185,30 +188,38 @@ def test_each_unsubscribe_is_acknowledged_once(plan: BrokerLaunchPlan) -> None:
             assert raw.recv(100) == response
 
 
-@pytest.mark.parametrize(
-    ("sent", "response"),
-    [
-        pytest.param(CONNECT.replace(b"T\4", b"T\6"), b"\x20\2\0\1", id="unknown-version"),
-        pytest.param(CONNECT.replace(b"\4\2", b"\4\0"), b"\x20\2\0\2", id="session-without-id"),
-        pytest.param(CONNECT + b"\x30\4\0\2\xc3\xa9", ACCEPTED, id="non-ascii-topic"),
-        pytest.param(b"\x10\x12\0\4MQTT\4\6\0\x3c\0\0\0\2\xc3\xa9\0\0", b"", id="non-ascii-will"),
-        pytest.param(b"\x10\7\0\4MQTT\4", b"", id="truncated-connect"),
-        pytest.param(b"\x10\xff\xff\xff\xff", b"", id="endless-length"),
-        pytest.param(CONNECT + b"\x30\3\0\2t", ACCEPTED, id="truncated-topic"),
-        pytest.param(CONNECT + b"\x30" + varint(MAX_PACKET_BYTES + 1), ACCEPTED, id="too-large"),
-    ],
-)
-def test_invalid_packet_closes_the_connection(
-    plan: BrokerLaunchPlan, sent: bytes, response: bytes
+def test_broker_listens_only_on_loopback(plan: BrokerLaunchPlan) -> None:
+    """It accepts clients without a password."""
+    listeners = [c.laddr for c in psutil.net_connections() if c.status == psutil.CONN_LISTEN]
+    assert [address.ip for address in listeners if address.port == plan.port] == ["127.0.0.1"]
+
+
+def test_shared_subscription_alternates_between_its_members(connect: Connect) -> None:
+    """Each message reaches one member."""
+    members = [connect(protocol=paho.MQTTv5) for _ in range(2)]
+    for member in members:
+        member.listen("$share/group/shared", 1)
+    for payload in "abcd":
+        members[0].publish("shared", payload, 1)
+    assert {m.receive().payload + m.receive().payload for m in members} == {b"ac", b"bd"}
+
+
+@pytest.mark.parametrize("as_published", [False, True])
+def test_no_local_and_retain_as_published_are_respected(
+    connect: Connect, as_published: bool
 ) -> None:
-    """The client gets a reason wherever MQTT 3.1.1 has one."""
-    with socket.create_connection((plan.host, plan.port), TIMEOUT_S) as raw:
-        raw.sendall(sent)
-        assert b"".join(iter(lambda: raw.recv(100), b"")) == response
+    """Services use the retain flag to reject retained requests."""
+    client = connect(protocol=paho.MQTTv5)
+    options = SubscribeOptions(noLocal=True, retainAsPublished=as_published, retainHandling=2)
+    client.subscribe("flags", options=options)
+    client.publish("flags", b"own", 1).wait_for_publish(TIMEOUT_S)
+    connect().publish("flags", b"other", 1, retain=True)
+    message = client.receive()
+    assert (message.payload, message.retain) == (b"other", as_published)
 
 
 def test_subscriptions_do_not_shorten_the_expiry(service: BrokerConnection) -> None:
-    """The broker alone would subtract the message's whole age at every subscription."""
+    """Only elapsed time counts."""
     started = time.monotonic()
     service.publish("expiry/long", b"1", retain=True, expiry_s=600)
     service.publish("expiry/short", b"1", retain=True, expiry_s=1)
@@ -220,7 +231,7 @@ def test_subscriptions_do_not_shorten_the_expiry(service: BrokerConnection) -> N
 
 
 def test_only_a_retained_empty_message_deletes(service: BrokerConnection) -> None:
-    """The broker alone would ignore the retain flag of an empty message."""
+    """Without the retain flag, an empty message is an ordinary message."""
     service.publish("empty", b"1", retain=True)
     service.publish("empty", b"")
     assert [message.payload for message in service.collect("empty")] == [b"1"]
@@ -258,7 +269,7 @@ def test_delayed_will_is_cancelled_by_a_reconnect(plan: BrokerLaunchPlan, connec
 
 
 def test_unsubscribe_in_a_resumed_session_stops_delivery(connect: Connect) -> None:
-    """The broker alone would ignore it."""
+    """The subscription belongs to the session, not to the connection."""
     options = {"client_id": "resumed", "clean_session": False}
     client = connect(**options)
     client.listen("resumed/old", 1)
