@@ -178,8 +178,9 @@ def test_a_check_of_a_wrong_binding_fails(
 
 
 @pytest.mark.parametrize("name", [LEARNING, "rounds.toml"])
+@pytest.mark.parametrize("newer", [r"\[\[launch.reject]]\nwhen.*\nreason.*\n", "confirm_charges.*"])
 def test_a_copy_of_an_earlier_round_binding_gets_a_warning(
-    folder: Path, name: str, monkeypatch: pytest.MonkeyPatch
+    folder: Path, name: str, newer: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Earlier releases required the copy, and after an upgrade it hides the built-in file."""
     text = (BUILT_IN / LEARNING).read_text()
@@ -187,7 +188,7 @@ def test_a_copy_of_an_earlier_round_binding_gets_a_warning(
     assert not any(
         "earlier" in warning for warning in startup_warnings(find_workload_folders(None))
     )
-    (folder / name).write_text(re.sub(r"\[\[launch.reject]]\nwhen.*\nreason.*\n", "", text))
+    (folder / name).write_text(re.sub(newer, "", text))
     [warning] = [
         line for line in startup_warnings(find_workload_folders(None)) if "earlier" in line
     ]

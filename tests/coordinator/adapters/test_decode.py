@@ -57,6 +57,7 @@ def test_it_subscribes_to_what_it_understands() -> None:
         "fl/models/adopt",
         "fl/experiments/start",
         "fl/experiments/+/stop",
+        "services/+/trouble",
     ]
 
 

@@ -114,17 +114,22 @@ def outdated_binding_warnings(layers: BindingLayers) -> list[str]:
     source = (_builtin_folder(None) or DEFAULT_FOLDER) / "federated-learning.toml"
     warnings = []
     for binding in bindings.files:
-        if any(
-            rule.topic == ROUND_START.template and not rule.rejections for rule in binding.launches
-        ):
-            file = layers.folder / binding.file
-            if layers.builtin is not None and not file.exists():
-                file = layers.builtin / binding.file
+        rules = [rule for rule in binding.launches if rule.topic == ROUND_START.template]
+        file = layers.folder / binding.file
+        if layers.builtin is not None and not file.exists():
+            file = layers.builtin / binding.file
+        if not all(rule.rejections for rule in rules):
             warnings.append(
                 f"{file} has no [[launch.reject]], like the bindings of earlier releases. With "
                 "those, secure aggregation is less precise, and a device can charge its privacy "
                 f"budget for an invalid round. Replace the file with {source}, reapply your "
                 "changes, and run `roost workload reload`"
+            )
+        elif not all(rule.confirm_charges for rule in rules):
+            warnings.append(
+                f"{file} has no `confirm_charges = true`, like the bindings of earlier releases, "
+                "so a device can charge its privacy budget for an invalid round. Add that line "
+                "below each [[launch]], and run `roost workload reload`"
             )
     return warnings
 

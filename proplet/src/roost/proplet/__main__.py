@@ -234,8 +234,8 @@ def build(
         running=lambda: executor.running,
         mounts=mounts,
         programs=programs.files,
-        trouble=context.trouble,
-        is_disk_full=context.is_disk_full,
+        trouble=lambda: context.trouble() or executor.disk.problem(),
+        is_disk_full=lambda: context.is_disk_full() or executor.disk.problem() is not None,
         clock=context.clock,
         post=will.post,
         is_paused=partial(is_paused_on_battery, settings),
@@ -243,6 +243,7 @@ def build(
         disk_free_mb=cache.reclaimable_disk_mb,
         transfers=meter,
     )
+    executor.disk.on_shortage = sampler.sample
 
     def review_transfers() -> None:
         outputs.review_served()

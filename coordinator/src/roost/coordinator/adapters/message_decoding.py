@@ -24,6 +24,7 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
     SecureTotalManifestArrived,
+    ServiceFaultReported,
     TaskStateChanged,
     TelemetryReceived,
     UpdateArrived,
@@ -58,6 +59,7 @@ from roost.protocol.round.topics import (
 )
 from roost.protocol.round.update import is_private, non_finite_metrics, parse_evaluation
 from roost.protocol.task.presence import Presence, PresenceStatus, Telemetry
+from roost.protocol.task.reason_codes import MessageCode, TroubleCode
 from roost.protocol.task.report import FailureReason
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -70,6 +72,7 @@ from roost.wire.blob import MANIFEST_CONTENT_TYPE, Manifest
 from roost.wire.ids import DERIVED_SEPARATOR, ID_PATTERN, MAX_DERIVED_LENGTH
 from roost.wire.json import read_object
 from roost.wire.refusal import MALFORMED, RETAINED_REQUEST, RejectedError
+from roost.wire.service_messages import TROUBLE
 from roost.wire.topic import matches
 from roost.wire.transfers import TransferProgress, largest_by_task
 
@@ -88,6 +91,7 @@ SUBSCRIPTIONS: Final = (
     MODEL_ADOPT,
     EXPERIMENT_START,
     EXPERIMENT_STOP,
+    TROUBLE,
 )
 SOURCE_TOPIC: Final = "source-topic"
 _STARTS: Final = (ROUND_START.template, ROUND_EVALUATE.template)
@@ -95,7 +99,7 @@ _DERIVED: Final = rf"{ID_PATTERN}(?:{DERIVED_SEPARATOR}{ID_PATTERN})*"
 _ID: Final = re.compile(_DERIVED)
 _ROUND_ID: Final = re.compile(rf'"round_id"\s*:\s*"({_DERIVED})"'.encode())
 _NOT_MAINS: Final = re.compile(
-    rb'"battery"\s*:\s*[0-9]|"on_power"\s*:\s*false|"(?:serious|critical|standby|paused)"'
+    rb'"battery"\s*:\s*[0-9]|"on_power"\s*:\s*false|"(?:serious|critical|standby|paused|disk_full)"'
 )
 _LOAD: Final = re.compile(rb'"load"\s*:\s*([0-9]+)')
 _DISK_FREE: Final = re.compile(rb'"disk_free_mb"\s*:\s*([0-9]{1,16})')
@@ -129,7 +133,7 @@ class MessageDecoder:
             EXPERIMENT_START.template: _request_decoder(_experiment_start),
         }
 
-    def __call__(self, received: ReceivedMessage, at: float) -> Any:
+    def __call__(self, received: ReceivedMessage, at: float) -> Any:  # noqa: PLR0911 - one per topic
         """Return the event for a message, or None if the message is irrelevant.
 
         Raises:
@@ -146,6 +150,8 @@ class MessageDecoder:
             return self._presence(received, at, ids["proplet_id"])
         if (ids := TELEMETRY.match(received.topic)) is not None:
             return self._telemetry(received, at, ids["proplet_id"])
+        if (ids := TROUBLE.match(received.topic)) is not None:
+            return ServiceFaultReported(at, ids["service"])
         return _request_decoder(_experiment_stop)(received, at)
 
     def _presence(
@@ -178,7 +184,10 @@ class MessageDecoder:
             is_low = telemetry.battery is not None and telemetry.battery < MIN_BATTERY_PERCENT
             power = PowerState(is_low, telemetry.on_power is True, telemetry.thermal in _HOT)
             power = replace(
-                power, unplugged=telemetry.on_power is False, paused=telemetry.is_paused
+                power,
+                unplugged=telemetry.on_power is False,
+                paused=telemetry.is_paused,
+                disk_full=telemetry.trouble_code == TroubleCode.DISK_FULL,
             )
         cpus = self._cpus.get(proplet_id)
         if load is not None and cpus is not None:
@@ -374,6 +383,8 @@ def _task_state(received: ReceivedMessage, at: float, task_id: str) -> TaskState
         state.reason,
         detail,
         run_time_s=_run_time_s(state),
+        awaits_confirmation=state.state is TaskStatus.QUEUED
+        and state.message_code == MessageCode.AWAITING_CONFIRMATION,
     )
     return TaskStateChanged(at, launch.key, participant, task)
 

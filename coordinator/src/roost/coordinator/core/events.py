@@ -185,6 +185,13 @@ class TelemetryReceived(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class ServiceFaultReported(Event):
+    """A service, possibly the coordinator itself, reported that it cannot write its state."""
+
+    service: str
+
+
+@dataclass(frozen=True, slots=True)
 class WallClockRead(Event):
     """The result of `ReadClock`: the wall-clock time in Unix seconds."""
 

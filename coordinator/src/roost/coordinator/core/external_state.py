@@ -86,6 +86,7 @@ class TaskInfo:
         detail: One short line that describes the failure or what the task is waiting for.
         at: When this state was received, in epoch seconds.
         run_time_s: Its run time in seconds by then, or None if it has not run or was interrupted.
+        awaits_confirmation: Whether the manager holds it back until the round is accepted.
     """
 
     task_id: str
@@ -95,6 +96,7 @@ class TaskInfo:
     detail: str | None = None
     at: float = 0.0
     run_time_s: float | None = None
+    awaits_confirmation: bool = False
 
     @property
     def name(self) -> str:

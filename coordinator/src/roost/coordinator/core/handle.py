@@ -38,6 +38,7 @@ from roost.coordinator.core.events import (
     SecureSumFinished,
     SecureTotalArrived,
     SecureTotalManifestArrived,
+    ServiceFaultReported,
     TaskStateChanged,
     TelemetryReceived,
     UpdateArrived,
@@ -46,7 +47,7 @@ from roost.coordinator.core.events import (
     UpdateUnreadable,
     WallClockRead,
 )
-from roost.coordinator.core.experiment import event_handlers, learning_curves
+from roost.coordinator.core.experiment import event_handlers, learning_curves, storage_faults
 from roost.coordinator.core.external_state import (
     BrokerConnectionState,
     PropletInfo,
@@ -66,6 +67,7 @@ from roost.coordinator.core.participants import (
     target_round_id,
 )
 from roost.coordinator.core.planning.client_sampling import MAINS
+from roost.coordinator.core.planning.device_readiness import UNWRITABLE_UNTIL
 from roost.coordinator.core.round import device_speeds, download_queue, transfers
 from roost.coordinator.core.round.task_tracking import build_cancel_request
 from roost.coordinator.core.secure_aggregation import SUMMED, SecureSum
@@ -136,6 +138,7 @@ class CoordinatorCore:
             "proplet",
             "power",
             "disk",
+            UNWRITABLE_UNTIL,
             "limits",
             transfers.KIND,
             "task",
@@ -231,6 +234,7 @@ def _telemetry_received(changes: StateChanges, event: TelemetryReceived) -> None
     """Record a device's power state (unless it is on mains power), free disk and transfers."""
     changes.put("power", event.proplet_id, None if event.power == MAINS else event.power)
     changes.put("disk", event.proplet_id, event.disk_free_mb)
+    storage_faults.record_device_disk(changes, event)
     for progress in event.transfers:
         round_dispatch.on_transfer_progress(changes, event.proplet_id, progress, event.at)
 
@@ -405,6 +409,7 @@ _HANDLERS: Final[Mapping[type[Any], Callable[[StateChanges, Any], None]]] = {
     PropletPresenceReceived: _proplet_seen,
     PropletPresenceCleared: _proplet_gone,
     TelemetryReceived: _telemetry_received,
+    ServiceFaultReported: storage_faults.record_service_fault,
     WallClockRead: event_handlers.on_wall_clock_read,
     RoundStartsRejected: _starts_rejected,
     TaskStateChanged: _task_changed,

@@ -367,7 +367,7 @@ class Experiment:
         experiment_id: The experiment's id.
         order_sha256: The digest of the accepted request's bytes.
         order: The request as JSON, from which each round's start request is built.
-        rounds: The requested number of rounds.
+        rounds: The requested number of rounds, plus those repeated after a storage fault.
         completed: The number of completed rounds.
         status: The current status.
         current_round: The id of the running or most recent round.
@@ -397,9 +397,10 @@ class Experiment:
         ready: With `at_least`, the participants that were ready when its last round started.
         quorum: With `at_least`, the number of updates that closes that round.
         timetable: With `cron`, the scheduling state.
-        failed: With `cron`, the number of failed rounds that it continued after.
+        failed: The number of failed rounds that it continued after.
         requester: The user who started it, or None if the request named nobody.
         sampling_seed: The seed of client sampling, or None if that follows from the round ids.
+        awaits_storage: The devices and services whose storage faults its next round waits out.
     """
 
     experiment_id: str
@@ -436,6 +437,7 @@ class Experiment:
     failed: int = 0
     requester: Requester | None = None
     sampling_seed: int | None = None
+    awaits_storage: tuple[str, ...] = ()
 
     @property
     def rounds_ended(self) -> int:

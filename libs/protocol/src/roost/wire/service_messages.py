@@ -88,7 +88,7 @@ TROUBLE: Final = Topic(
     "services/{service}/trouble",
     ServiceTrouble,
     (SERVICE,),
-    (OPERATOR,),
+    (OPERATOR, "launcher"),
     about="The error that prevents a service from writing its state.",
 )
 TOPICS: Final = (LOG_LEVEL, LOG_LEVEL_NOW, TROUBLE)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from math import inf
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from roost.agent.events import GuestEnded, GuestProgressed, GuestStarted
 from roost.agent.task import DataAccess
@@ -27,6 +27,7 @@ from roost.proplet.adapters.checkpoints import (
 from roost.proplet.adapters.data.budget_enforcement import PrivacyBudgetedProgram
 from roost.proplet.adapters.data.mounts import Mounts, select_mounts
 from roost.proplet.adapters.data.program_policy import compute_task_digest, raise_if_refused
+from roost.proplet.adapters.disk_space import DiskSpace
 from roost.proplet.adapters.energy import TaskEnergyMeter
 from roost.proplet.adapters.health import ServiceHealthMonitor, run_check_program
 from roost.proplet.adapters.input_fetching import InputFetcher, InputRequest
@@ -75,7 +76,23 @@ _POLL_S: Final = 0.2
 _UNHEALTHY: Final = FailureReason.UNHEALTHY
 
 Key = tuple[str, int]
-_Ended: TypeAlias = tuple[AttemptOutcome, DataAccess | None]
+
+
+@dataclass(frozen=True, slots=True)
+class _Ended:
+    """The result of one run.
+
+    Attributes:
+        outcome: The outcome to report.
+        access: The data that the run could read, or None if it did not start.
+        shortage: The free bytes, if the run lacked disk space.
+        is_charged: Whether it was charged to a privacy budget, which a repeat would be too.
+    """
+
+    outcome: AttemptOutcome
+    access: DataAccess | None
+    shortage: int | None
+    is_charged: bool = False
 
 
 @dataclass(frozen=True)
@@ -103,6 +120,7 @@ class Executor:
         check_sums: Rejects outputs for an already used secure sum; gets the attempt's directory.
         check_partners: Rejects outputs for a secure sum whose plan lacks one of the given partners.
         store_failure: Takes the inputs of a failed run, so that the owner can replay it.
+        disk: Detects a full disk, and waits for space.
     """
 
     folders: TaskFolders
@@ -125,6 +143,7 @@ class Executor:
     check_sums: Callable[[Iterable[TaskOutput], Path], None] = lambda _outputs, _folder: None
     check_partners: Callable[[Iterable[TaskOutput], Iterable[str]], None] = lambda *_: None
     store_failure: Callable[[RunnableImage, RunRequest, AttemptOutcome], None] = lambda *_: None
+    disk: DiskSpace = field(default_factory=DiskSpace)
     _warnings: WarningLogger = field(default_factory=WarningLogger)
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _running: dict[Key, Stopper] = field(default_factory=dict)
@@ -174,7 +193,7 @@ class Executor:
             if effect.spec.is_service:
                 self._services.add(key)
         try:
-            outcome = self._outcome(effect, stopper)
+            ended = self._outcome(effect, stopper)
         finally:
             with self._lock:
                 del self._running[key]
@@ -184,13 +203,14 @@ class Executor:
                 self._deferred.discard(key)
         if was_put_off:
             return (TaskPreparationDeferred(self.clock(), effect.task_id, effect.attempt),)
-        if outcome is None or (stopper.stopped and outcome[0].reason is not _UNHEALTHY):
+        if ended is None or (stopper.stopped and ended.outcome.reason is not _UNHEALTHY):
             return ()
-        return (GuestEnded(self.clock(), effect.task_id, effect.attempt, *outcome),)
+        return (GuestEnded(self.clock(), *key, ended.outcome, ended.access),)
 
     def _outcome(self, effect: Execute, stopper: Stopper) -> _Ended | None:
-        """Run an attempt, resuming it if it is killed after saving a checkpoint."""
+        """Run an attempt, resuming it after a full disk, or a kill that left a checkpoint."""
         killed_after: list[float] = []
+        has_waited = False
         while True:
             try:
                 ended = self._run(effect, stopper, killed_after)
@@ -198,10 +218,36 @@ class Executor:
                 get_logger().warning("task.resumed", task=effect.task_id, attempt=effect.attempt)
                 killed_after.append(killed.ran_s)
                 continue
+            if ended is not None and ended.shortage is not None:
+                root = self.folders.root
+                # The run's own files are deleted by now. Space freed meanwhile gets one try.
+                too_little = ended.shortage
+                if has_waited or ended.is_charged:
+                    too_little = self.disk.measure(root) or 0
+                has_waited = True
+                if self.disk.wait(
+                    root, too_little, partial(self._may_wait, effect, ended, stopper)
+                ):
+                    continue
             if ended is not None:
                 with suppress(OSError):  # otherwise they are removed with the task
                     remove_checkpoints(self.folders.attempt(effect.task_id, effect.attempt))
             return ended
+
+    def _may_wait(self, effect: Execute, ended: _Ended, stopper: Stopper) -> bool:
+        has_time = self.clock() + _REPORT_RESERVE_S < effect.until
+        return has_time and not (stopper.stopped or ended.is_charged)
+
+    def _shortage(
+        self, effect: Execute, outcome: AttemptOutcome | None, error: Exception | None
+    ) -> int | None:
+        """Return the free bytes if a run lacked the disk space to produce its outputs.
+
+        A task without outputs runs for its side effects, so it is not repeated.
+        """
+        if outcome is None or effect.spec.is_service or not effect.spec.outputs:
+            return None
+        return self.disk.find_shortage(self.folders.root, outcome, error)
 
     def _run(self, effect: Execute, stopper: Stopper, killed_after: list[float]) -> _Ended | None:
         try:
@@ -210,8 +256,10 @@ class Executor:
             self._end_preparation(effect, stopper)
         except Exception as error:  # noqa: BLE001 - fail the task, not the proplet
             failed = self._failed(effect, error)
-            return None if failed is None else (failed, None)
+            shortage = self._shortage(effect, failed, error)
+            return None if failed is None else _Ended(failed, None, shortage)
         redact = ready.guard.redact
+        cause: Exception | None = None
         try:
             with nullcontext() if effect.spec.is_service else self._slot(stopper):
                 outcome = self._compile_and_run(effect, ready, stopper)
@@ -219,9 +267,11 @@ class Executor:
             raise
         except DataRefusedError as error:  # its message does not depend on the data
             outcome = self._failed(effect, error, program=ready.runnable.identity)
-            redact = DataGuard().redact
+            redact, cause = DataGuard().redact, error
         except Exception as error:  # noqa: BLE001 - as above
             outcome = self._failed(effect, error, quiet=ready.guard.withholds_details)
+            cause = error
+        shortage = self._shortage(effect, outcome, cause)
         if not effect.spec.is_service:  # a service may start again without a network
             if outcome is not None and outcome.reason is not None:
                 with suppress(OSError, ValueError):  # A replay is optional; the report is not.
@@ -233,7 +283,8 @@ class Executor:
         # The task may have read private data by now, whatever its outcome.
         if outcome is None:
             return None
-        return self._record_tails(effect, ready, redact(outcome)), ready.access
+        outcome = self._record_tails(effect, ready, redact(outcome))
+        return _Ended(outcome, ready.access, shortage, is_charged=ready.charged.is_set())
 
     def _report_topic(self, effect: Execute) -> str:
         return REPORT.format(proplet_id=self.followers.proplet_id, task_id=effect.task_id)
@@ -437,7 +488,7 @@ class Executor:
             run, watch = self._watch_health(effect, run, stopper, stack)
             if budgets := ready.guard.budgets:
                 ended = PrivacyBudgetedProgram(ready.runnable, budgets, self.mounts.ledgers).run(
-                    run, stopper
+                    run, stopper, ready.charged.set
                 )
             else:
                 ended = self.meter.measure(partial(ready.runnable.run, run, stopper, on_progress))
@@ -516,6 +567,7 @@ class _Ready:
         folder: The attempt's directory.
         left_s: The seconds until the deadline.
         kills: The number of runs of this attempt that were killed.
+        charged: Set once the run has been charged to a privacy budget.
     """
 
     runnable: RunnableImage
@@ -525,6 +577,7 @@ class _Ready:
     folder: AttemptFolder
     left_s: float
     kills: int
+    charged: threading.Event = field(default_factory=threading.Event)
 
 
 @dataclass(slots=True)

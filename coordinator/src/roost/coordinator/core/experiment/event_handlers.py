@@ -9,7 +9,7 @@ from roost.coordinator.core.events import (
     ExperimentStopRequested,
     WallClockRead,
 )
-from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle
+from roost.coordinator.core.experiment import fedbuff, learning_curves, lifecycle, storage_faults
 from roost.coordinator.core.experiment.training_steps import assign_steps
 from roost.coordinator.core.planning import client_sampling, evaluation_rounds
 from roost.coordinator.core.planning.device_readiness import FleetSnapshot
@@ -156,11 +156,12 @@ def on_round_ended(changes: StateChanges, round_: Round, at: float) -> None:
         )
         experiment = replace(experiment, traffic=traffic, privacy=privacy)
         experiment, fleet = _with_stragglers(experiment, trained), FleetSnapshot.of(changes)
-        _apply_change(
-            changes,
-            lifecycle.advance_after_round(experiment, round_, at, measured, fleet, last),
-            at,
-        )
+        causes = storage_faults.find_causes(context)
+        if causes and lifecycle.can_repeat_round(experiment, round_):
+            change = lifecycle.repeat_round(experiment, round_, causes, at, fleet)
+        else:
+            change = lifecycle.advance_after_round(experiment, round_, at, measured, fleet, last)
+        _apply_change(changes, change, at)
 
 
 def archive_round_metrics(changes: StateChanges, round_id: str) -> None:

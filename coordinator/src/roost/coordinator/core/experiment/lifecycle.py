@@ -1,8 +1,8 @@
 """The experiment state machine: successive rounds, each training the previous round's version.
 
 An experiment requests its rounds on the same topic as any other client, so they follow the same
-code path as standalone rounds. A failed round ends the experiment, unless it runs on a schedule.
-A stop request ends it after the current round.
+code path as standalone rounds. A failed round ends the experiment, unless it runs on a schedule
+or the round was lost to a storage fault. A stop request ends it after the current round.
 """
 
 import hashlib
@@ -39,11 +39,13 @@ from roost.protocol.round.topics import (
     unquantized_topic,
 )
 from roost.wire.ids import DERIVED_SEPARATOR, derive_id
+from roost.wire.name_lists import abbreviate_names
 from roost.wire.requester import attributed_topic, name_of, sender_properties
 
 RETRY_START_S: Final = 5.0
 _START_EXPIRY_S: Final = 60.0
 _MIN_EVALUATION_TIMEOUT_S: Final = 30.0
+_MAX_NAMES_SHOWN: Final = 3
 _S: TypeAlias = ExperimentStatus
 ExperimentChange: TypeAlias = tuple[Experiment, tuple[Effect, ...]]
 
@@ -74,6 +76,7 @@ TRANSITIONS: Final[Mapping[ExperimentStatus, Mapping[str, ExperimentStatus]]] = 
         "last round completed, or stopping criterion met": _S.COMPLETED,
         "round failed": _S.FAILED,
         "scheduled round failed, more remain": _S.RUNNING,
+        "round lost to a storage fault": _S.RUNNING,
         "stop requested": _S.STOPPING,
     },
     _S.STOPPING: {"round ended": _S.STOPPED},
@@ -149,6 +152,10 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
         round_id_of(experiment, experiment.rounds_ended + 1),
     )
     after = replace(experiment, current_round=round_id, invited=())
+    if after.awaits_storage:
+        if reason := _storage_wait_reason(after, order, at, fleet):
+            return replace(after, message=reason), (_retry_timer(after, at),)
+        after = replace(after, awaits_storage=(), message=None, round_ended_at=at)
     if order.at_least is not None:
         return _request_when_ready(
             after, at, fleet, has_waited=experiment.current_round == round_id
@@ -180,6 +187,38 @@ def request_next_round(experiment: Experiment, at: float, fleet: FleetSnapshot) 
     return after, publish_round_start(after, at)
 
 
+def _storage_wait_reason(
+    experiment: Experiment, request: ExperimentStart, at: float, fleet: FleetSnapshot
+) -> str | None:
+    """Return why a round that was lost to a storage fault cannot be repeated yet, or None."""
+    if not fleet.is_complete:
+        return "waiting for the broker's list of devices"
+    names = [name for name in experiment.awaits_storage if fleet.is_unwritable(name, at)]
+    if request.at_least is not None:  # The readiness check decides which devices are needed.
+        names = [name for name in names if name not in fleet.proplets]
+    culprits = abbreviate_names(names, _MAX_NAMES_SHOWN)
+    return f"waiting for storage on {culprits}: free up disk space there" if names else None
+
+
+def can_repeat_round(experiment: Experiment, round_: Round) -> bool:
+    """Return whether an experiment could replace a failed round with another one now."""
+    is_spent = round_.policy.dp_sgd is not None and experiment.rounds_ended + 1 == experiment.rounds
+    is_running = experiment.status is _S.RUNNING and experiment.timetable is None
+    return is_running and not (round_.is_evaluation or is_spent)
+
+
+def repeat_round(
+    experiment: Experiment, round_: Round, causes: tuple[str, ...], at: float, fleet: FleetSnapshot
+) -> ExperimentChange:
+    """Replace a round lost to the storage faults of `causes`, once they have ended (EXP-017).
+
+    A private experiment gets no additional round, because its noise was calibrated for `rounds`.
+    """
+    rounds = experiment.rounds + (round_.policy.dp_sgd is None)
+    after = replace(experiment, rounds=rounds, failed=experiment.failed + 1, awaits_storage=causes)
+    return request_next_round(after, at, fleet)
+
+
 def _request_when_ready(
     experiment: Experiment, at: float, fleet: FleetSnapshot, *, has_waited: bool
 ) -> ExperimentChange:
@@ -202,11 +241,12 @@ def _request_when_ready(
 
 
 def is_waiting_for_next_round(experiment: Experiment) -> bool:
-    """Return whether the next round is waiting for its scheduled time or for participants."""
+    """Return whether the next round is waiting for its scheduled time, devices or storage."""
     if experiment.status.final or experiment.invited:
         return False
     order = decode_experiment_request(experiment)
-    return order.choose is Choose.FAIR or order.at_least is not None
+    has_conditions = order.choose is Choose.FAIR or order.at_least is not None
+    return has_conditions or bool(experiment.awaits_storage)
 
 
 def _retry_timer(experiment: Experiment, at: float) -> SetTimer:

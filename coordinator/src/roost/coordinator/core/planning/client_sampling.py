@@ -22,6 +22,7 @@ class PowerState:
         busy: Whether its CPUs are overloaded.
         unplugged: Whether it is running on battery.
         paused: Whether it is paused and starts no tasks, such as a phone that is not charging.
+        disk_full: Whether it reports a full disk.
     """
 
     low: bool = False
@@ -30,6 +31,7 @@ class PowerState:
     busy: bool = False
     unplugged: bool = False
     paused: bool = False
+    disk_full: bool = False
 
     @property
     def is_sufficient(self) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from math import isinf
 from typing import Final
 
 from roost.coordinator.core.external_state import (
@@ -28,6 +29,8 @@ from roost.protocol.task.runtimes import SUMS, can_run_image
 from roost.protocol.task.sums import MIN_SUM_DEVICES
 from roost.wire.name_lists import abbreviate_names
 
+UNWRITABLE_UNTIL: Final = "unwritable_until"
+"""The kind of state that holds when the last storage fault of a device or service ended."""
 _MAX_NAMES_SHOWN: Final = 3
 
 
@@ -42,6 +45,7 @@ class FleetSnapshot:
         wall: The wall-clock time, or None if it was not read.
         index: The model index, if it has arrived.
         task_limits: The size limits of a round's tasks, by start topic.
+        unwritable_until: The end of each device's or service's last storage fault.
     """
 
     proplets: Mapping[str, PropletInfo]
@@ -50,6 +54,7 @@ class FleetSnapshot:
     wall: float | None = None
     index: ModelIndex | None = None
     task_limits: Mapping[str, Limits] = field(default_factory=dict)
+    unwritable_until: Mapping[str, float] = field(default_factory=dict)
 
     @classmethod
     def of(cls, changes: StateChanges, wall: float | None = None) -> "FleetSnapshot":
@@ -61,7 +66,13 @@ class FleetSnapshot:
             wall,
             changes.get("index", ""),
             changes.get("limits", "") or {},
+            changes.all(UNWRITABLE_UNTIL),
         )
+
+    def is_unwritable(self, name: str, at: float) -> bool:
+        """Return whether a service or an online device has a storage fault at the given time."""
+        until, info = self.unwritable_until.get(name, at), self.proplets.get(name)
+        return info is not None and not info.offline if isinf(until) else until > at
 
     def latest_version(self, model_uri: str) -> ModelVersion | None:
         """Return the latest version of the model that a topic belongs to, if it is listed."""
@@ -137,6 +148,8 @@ def _unable_reason(request: ExperimentStart, fleet: FleetSnapshot, proplet_id: s
     )
     if absence is not None:
         return absence
+    if fleet.power.get(proplet_id, MAINS).disk_full:
+        return "disk full"
     capabilities = fleet.proplets[proplet_id].capabilities
     needs = ModelNeeds.of(request, fleet.latest_version(request.model_uri), fleet.task_limits)
     problem = find_model_fit_problem(request, needs, capabilities, None)

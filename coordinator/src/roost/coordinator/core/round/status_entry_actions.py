@@ -23,6 +23,7 @@ from roost.coordinator.core.round.context import RoundContext
 from roost.coordinator.core.round.task_tracking import (
     FIRST_CHECK_S,
     cancel_running_tasks,
+    confirm_held_tasks,
     discard_updates,
     missing_data_timer_key,
     schedule_missing_data_check,
@@ -53,6 +54,7 @@ def _open(context: RoundContext) -> None:
     context.update_round(base=base)
     transfers.scale_default_timeout(context)
     exclude_unfit_participants(context)
+    confirm_held_tasks(context)
     if (policy := context.round.policy).is_summed and policy.deadline_s is not None:
         # A sum closes at its tasks' deadline, which is later than the round's.
         context.emit(SetTimer(f"attend/{round_.round_id}", round_.started_at + policy.timeout_s))

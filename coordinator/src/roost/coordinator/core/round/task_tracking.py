@@ -65,6 +65,20 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
         MODEL_TOO_LARGE.name
     ):
         context.emit(build_cancel_request(task, "the model does not fit on the device"))
+    elif task.awaits_confirmation and round_.base is not None:
+        context.emit(_build_resend_request(task))
+
+
+def confirm_held_tasks(context: RoundContext) -> None:
+    """Let the manager start an open round's tasks on devices with a privacy budget (BIND-027)."""
+    for proplet_id, participant in context.participants_without_update():
+        task = context.task(proplet_id)
+        if task is not None and task.awaits_confirmation and participant.failed is None:
+            context.emit(_build_resend_request(task))
+
+
+def _build_resend_request(task: TaskInfo) -> Publish:
+    return Publish(RESEND.format(task_id=task.task_id), expiry_s=_CANCEL_EXPIRY_S, durable=False)
 
 
 def record_failure(context: RoundContext, proplet_id: str, why: str) -> None:
@@ -192,9 +206,9 @@ def request_missing_data(context: RoundContext) -> None:
         and (task := context.task(proplet_id))
     ]
     overdue = [task for task in owing if context.at >= task.at + UPDATE_TRANSIT_S]
-    for task in overdue:
-        topic = RESEND.format(task_id=task.task_id)
-        context.emit(Publish(topic, expiry_s=_CANCEL_EXPIRY_S, durable=False))
+    context.emit(*map(_build_resend_request, overdue))
+    if round_.base is not None:
+        confirm_held_tasks(context)
     if (total := context.secure_sum) is not None and total.is_lost:
         context.emit(build_secure_total_request(SUM_RESEND, round_.round_id))
     context.update_round(checks=round_.checks + 1)

@@ -17,6 +17,8 @@ class MessageCode(StrEnum):
     """The manager is resolving or inspecting the image, or copying it to the broker."""
     AWAITING_RETRY = "awaiting_retry"
     """An attempt failed or was lost, and another one follows."""
+    AWAITING_CONFIRMATION = "awaiting_confirmation"
+    """The task could spend a privacy budget, and its launcher has not confirmed it yet."""
     MANAGER_CONNECTING = "manager_connecting"
     """The manager has just connected and may not know all proplets yet."""
     UNKNOWN_PROPLET = "unknown_proplet"

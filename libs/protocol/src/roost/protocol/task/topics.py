@@ -54,7 +54,7 @@ RESEND: Final = Topic(
     None,
     (OPERATOR, LAUNCHER),
     (MANAGER,),
-    about="Resend the outputs of a succeeded task; relayed to its proplet.",
+    about="Resend the outputs of a succeeded task, or confirm a task that awaits confirmation.",
 )
 DISCARD: Final = Topic(
     "tasks/{task_id}/discard",

@@ -752,8 +752,8 @@ class ExperimentState(Message):
     rounds_completed: Count
     rounds_failed: Count | None = Field(
         default=None,
-        description="with cron: the number of failed rounds that it continued after; they count "
-        "toward `rounds`",
+        description="the number of failed rounds that it continued after, with cron or after a "
+        "storage fault; they count toward `rounds`",
     )
     current_round: str | None = None
     model_topic: str | None = Field(default=None, description="newest version that it produced")

@@ -160,6 +160,7 @@ class LaunchRule:
         task: The task request template.
         where: ``file:line`` of the rule.
         rejections: Conditions under which a message is rejected.
+        confirm_charges: Whether tasks for devices with a privacy budget await a confirmation.
     """
 
     topic: str
@@ -169,6 +170,7 @@ class LaunchRule:
     task: TemplateObject
     where: str
     rejections: tuple[LaunchRejectionRule, ...] = ()
+    confirm_charges: bool = False
 
 
 @dataclass(frozen=True, slots=True)

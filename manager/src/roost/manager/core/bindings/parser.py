@@ -37,7 +37,7 @@ from roost.wire.refusal import RejectedError
 
 _FILE_KEYS: Final = ("launch", "forward", "schedule", "service")
 _SCHEDULE_KEYS: Final = ("name", "cron", "zone", "missed", "task")
-_LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject")
+_LAUNCH_KEYS: Final = ("topic", "key", "for_each", "defaults", "task", "reject", "confirm_charges")
 _FORWARD_KEYS: Final = ("from", "to")
 _REPLACED: Final = ("task_id", "v")
 """Task request fields that are overridden by the rule's name and the manager's version."""
@@ -213,7 +213,16 @@ class _Reader:
             task=self._task(table.get("task"), (*path, "task")),
             where=self.where(path),
             rejections=tuple(self._rejections(table.get("reject", []), (*path, "reject"))),
+            confirm_charges=self._confirm_charges(table, (*path, "confirm_charges")),
         )
+
+    def _confirm_charges(self, table: Mapping[str, Any], path: Path) -> bool:
+        value, task = table.get("confirm_charges", False), table.get("task")
+        if not isinstance(value, bool):
+            self.add_problem(path, "'confirm_charges' must be true or false, without quotes")
+        elif value and not (isinstance(task, dict) and "proplet" in task):
+            self.add_problem(path, "'confirm_charges' needs a task that names its 'proplet'")
+        return value is True
 
     def _rejections(self, tables: Any, path: Path) -> Iterator[LaunchRejectionRule]:
         if not isinstance(tables, list) or not all(isinstance(item, dict) for item in tables):

@@ -71,7 +71,17 @@ _REASON_CACHE_S: Final = 10.0
 def add_task(changes: ManagerChanges, request: TaskRequest, launch: Launch, at: float) -> None:
     """Accept a task and dispatch it immediately if a proplet can take it."""
     image_inspection.forget_old_assumptions(changes, request.images, at)
-    _admit(changes, new_task(request, launch, at), at)
+    task, rule = new_task(request, launch, at), changes.bindings.find_launch_rule(launch.topic)
+    _admit(changes, replace(task, unconfirmed=True) if rule and rule.confirm_charges else task, at)
+
+
+def _awaits_confirmation(changes: ManagerChanges, task: Task) -> bool:
+    """Return whether a task must be confirmed before it is dispatched (BIND-027).
+
+    Any budget counts, because an owner can give a program other mounts than its task names.
+    """
+    proplet = changes.proplet(task.request.proplet or "") if task.unconfirmed else None
+    return bool(proplet and proplet.presence and proplet.presence.budgets)
 
 
 def _admit(changes: ManagerChanges, task: Task, at: float) -> None:
@@ -110,6 +120,8 @@ def try_dispatch(changes: ManagerChanges, task: Task, at: float) -> Task:
         return task
     if task.request.proplets is not None:
         return _expand_group(changes, task, at)
+    if _awaits_confirmation(changes, task):
+        return _wait(changes, task, at)
     target = _target(changes, task, at)
     if target is None or _awaits_presence(changes, target, at):
         return task
@@ -240,7 +252,10 @@ def _tried(task: Task) -> set[str | None]:
     return {task.proplet, *(failure.proplet for failure in task.failures)}
 
 
-def _why_waiting(changes: ManagerChanges, task: Task, at: float) -> tuple[MessageCode, str]:
+def _why_waiting(changes: ManagerChanges, task: Task, at: float) -> tuple[MessageCode, str]:  # noqa: PLR0911 - one per reason
+    if _awaits_confirmation(changes, task):
+        reason = "the device has a privacy budget, and the launch is not confirmed yet"
+        return MessageCode.AWAITING_CONFIRMATION, reason
     image_reason = image_wait_reason(changes, task)
     if image_reason is not None:
         return MessageCode.AWAITING_IMAGE, image_reason

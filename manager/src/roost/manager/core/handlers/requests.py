@@ -13,6 +13,7 @@ from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.control_topics import check_no_control_topics
 from roost.manager.core.dispatch import secure_sums
 from roost.manager.core.dispatch.dependencies import admit_tasks, check_dependencies
+from roost.manager.core.dispatch.dispatcher import dispatch_or_report_waiting
 from roost.manager.core.effects import ReadBindings
 from roost.manager.core.events import RequestReceived
 from roost.manager.core.handlers import rolling_updates, schedules
@@ -149,6 +150,8 @@ def _resend(changes: ManagerChanges, task: Task, at: float) -> None:
             changes.emit(
                 resend_request(part), note("task.resend_passed_on", "info", task_id=part.id)
             )
+    elif task.status is TaskStatus.QUEUED and task.unconfirmed:
+        dispatch_or_report_waiting(changes, replace(task, unconfirmed=False), at)
     else:
         changes.emit(note("resend.ignored", "info", task.status.value, task_id=task.id))
 

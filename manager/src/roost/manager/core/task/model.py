@@ -162,6 +162,7 @@ class Task:
         first_refusal: The message of the first such refusal.
         message_code: The `MessageCode` of `message`, if it has one; set the two together.
         first_refusal_code: The `MessageCode` of `first_refusal`, if it has one.
+        unconfirmed: Whether it needs a confirmation to run on a device with a privacy budget.
     """
 
     request: TaskRequest
@@ -199,6 +200,7 @@ class Task:
     first_refusal: str | None = None
     message_code: str | None = None
     first_refusal_code: str | None = None
+    unconfirmed: bool = False
 
     @property
     def number(self) -> int:

@@ -4,7 +4,7 @@ import os
 import shutil
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -48,7 +48,9 @@ class PrivacyBudgetedProgram:
     limits: Mapping[str, PrivacyBudgetLimit]
     ledgers: PrivacyLedgerStore | None
 
-    def run(self, run: RunRequest, stopper: Stopper) -> GuestOutcome:
+    def run(
+        self, run: RunRequest, stopper: Stopper, on_charged: Callable[[], None]
+    ) -> GuestOutcome:
         """Charge a task's maximum privacy cost to its data mounts' ledgers, then run the task.
 
         Raises:
@@ -69,6 +71,7 @@ class PrivacyBudgetedProgram:
             cost=max_cost,
         )
         self.ledgers.charge(self.limits, entry)
+        on_charged()
         run = replace(
             run,
             env={**run.env, COST_MODE_VARIABLE: REPORT_MODE},
