@@ -19,10 +19,10 @@ from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.manager.bindings import load
+from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
 from roost.protocol.round.topics import TOPICS as ROUND_TOPICS
 from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.acl import mosquitto_acl
-from roost.site.workload_topics import WorkloadTopics, topics_of
 from roost.wire.blob import TOPICS as BLOB_TOPICS
 from roost.wire.service_messages import TOPICS as SERVICE_TOPICS
 from roost.wire.topic import Topic

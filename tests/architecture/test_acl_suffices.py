@@ -21,8 +21,8 @@ from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from roost.client_wasm import guest_path
 from roost.manager.bindings import load
+from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
-from roost.site.workload_topics import topics_of
 
 ROOT = Path(__file__).parents[2]
 GUEST = ROOT / "examples" / "word-count" / "word-count.wasm"

@@ -17,8 +17,8 @@ from roost.chassis.transfer.blobs import build_manifest
 from roost.chassis.transfer.fetcher import RetainedFetcher
 from roost.chassis.transfer.server import BlobServer
 from roost.manager.bindings import load
+from roost.manager.core.bindings.topics import topics_of
 from roost.site.acl import mosquitto_acl
-from roost.site.workload_topics import topics_of
 
 CONTENT = random.Random(1).randbytes(100_000)
 WAIT_S = 20.0

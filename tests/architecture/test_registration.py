@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from roost.manager.core.bindings.topics import WorkloadTopics
 from roost.site import acl
 from roost.site.acl import mosquitto_acl
 from roost.site.service_registry import SERVICES, ServiceDefinition, StartPolicy
-from roost.site.workload_topics import WorkloadTopics
 
 from tests.deploy import compose, dockerfile
 

@@ -6,8 +6,8 @@ import re
 from pathlib import Path
 
 import pytest
+from roost.manager.core.bindings.topics import WorkloadTopics
 from roost.site.acl import proplet_owned_topics
-from roost.site.workload_topics import WorkloadTopics
 from roost.wire.topic import matches
 
 ROOT = Path(__file__).parents[2]

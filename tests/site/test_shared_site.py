@@ -44,6 +44,7 @@ from tests.support.success_messages import breaks
 __all__ = ["postgresql"]
 pytestmark = pytest.mark.system
 
+PASSPHRASE = "correct horse battery staple"
 BINDING = """
 [[launch]]
 topic = "greetings/start"
@@ -470,3 +471,57 @@ def test_teams_and_a_second_local_broker_are_refused(
     monkeypatch.setenv("ROOST_STORE_URL", url)
     with Location(first.state.service("manager"), url, "manager").backend():
         assert f"is running on {first.member.place}" in roost("up", "--port", free_port()).err
+
+
+def test_doctor_reports_a_server_with_only_a_few_blocks_left(first, second, monkeypatch):
+    """Services that yield to a standby delete some files, so a small probe succeeds again."""
+    usage = shutil.disk_usage(first.state.root)._replace(free=262_144)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _path: usage)
+    with closing(SiteDatabase(first.member)) as database:
+        SettingsFollower(first.folder, first.member).poll(database)
+        finding = next(f for f in check_machines(second.state) if f.what.endswith("/first"))
+    assert "Free up disk space" in finding.found
+
+
+def readable_keys(host: Host) -> list[str]:
+    with closing(SiteDatabase(host.member)) as database:
+        paths = database.stamps(SETTINGS)
+        return [path for path in paths if b"PRIVATE KEY" in b"".join(database.read(SETTINGS, path))]
+
+
+@pytest.mark.parametrize("is_existing", [False, True])
+def test_passphrase_encrypts_the_ca_key_for_all_servers(tmp_path, url, is_existing):
+    if is_existing:
+        assert "authority/ca-key.pem" in readable_keys(server(tmp_path / "a", url))
+    one, other = (server(tmp_path / name, url, passphrase=PASSPHRASE) for name in "ab")
+    assert redeem(other, invite(one, "attic"))
+    assert readable_keys(one) == ["server-key.pem"]
+    assert other.folder.paths.ca_key.read_bytes() == one.folder.paths.ca_key.read_bytes()
+    assert broker(tmp_path / "broker", url).folder.exists
+
+
+@pytest.mark.parametrize(("given", "problem"), [(None, "not set"), (PASSPHRASE + "!", "wrong")])
+def test_server_without_the_passphrase_is_refused(tmp_path, url, given, problem):
+    server(tmp_path / "a", url, passphrase=PASSPHRASE)
+    with pytest.raises(UsageError, match=f"ROOST_CA_PASSPHRASE is {problem}"):
+        server(tmp_path / "b", url, passphrase=given)
+
+
+def test_running_server_without_the_passphrase_cannot_store_a_plain_key(tmp_path, url, first):
+    server(tmp_path / "b", url, passphrase=PASSPHRASE)
+    with pytest.raises(UsageError, match="is not set"), first.folder.locked():
+        first.folder.paths.ca_key.write_text("a new PRIVATE KEY")
+    assert readable_keys(first) == ["server-key.pem"]
+
+
+@pytest.mark.parametrize(("given", "is_readable"), [(None, False), ("", True)])
+def test_republished_site_keeps_its_passphrase_unless_cleared(tmp_path, url, given, is_readable):
+    server(tmp_path / "a", url, passphrase=PASSPHRASE)
+    execute(url, f"DROP SCHEMA {parse_store_url(url).schema('site')} CASCADE")
+    host = server(tmp_path / "a", url, passphrase=given)
+    assert ("authority/ca-key.pem" in readable_keys(host)) is is_readable
+
+
+def test_short_passphrase_is_refused(tmp_path, url):
+    with pytest.raises(UsageError, match="at least 16 characters, got 6"):
+        server(tmp_path / "a", url, passphrase="secret")

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 from roost.cli.tasks.acl_check import unreadable_topics_warning
+from roost.manager.core.bindings.topics import topics_of
 from roost.protocol.task.request import TaskInput, TaskRequest, TaskStream
 from roost.site.broker_folder import BrokerFolder
 from roost.site.state_dir import StateDir
-from roost.site.workload_topics import topics_of
 
 from tests.manager.world import bindings_of
 from tests.support.secured_broker import NOW, make_site

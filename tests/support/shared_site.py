@@ -39,10 +39,14 @@ class Host:
                 sync_assets(self.state, database)
 
 
-def server(root: Path, url: str, address: SiteAddress = ADDRESS) -> Host:
+def server(
+    root: Path, url: str, address: SiteAddress = ADDRESS, passphrase: str | None = None
+) -> Host:
     """Prepare a server as `roost up` does. Its own bindings are in `workloads-NAME`."""
     state, own = StateDir.at(root), str(root.with_name(f"workloads-{root.name}"))
-    wanted = Membership(url, SERVER, describe_folder(root), "127.0.0.1", own, BUILTIN)
+    wanted = Membership(
+        url, SERVER, describe_folder(root), "127.0.0.1", own, BUILTIN, passphrase=passphrase
+    )
     return Host(state, join_as_server(state, wanted, address, datetime.now(UTC))[0])
 
 

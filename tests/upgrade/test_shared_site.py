@@ -1,5 +1,6 @@
 """A shared site's recorded tables and files are still read (BROKER-100)."""
 
+import json
 import os
 import shutil
 from dataclasses import replace
@@ -35,3 +36,15 @@ def test_a_recorded_server_follows_its_recorded_site(tmp_path: Path, postgresql:
     settings = host.folder.read_environment("services", "manager")
     assert settings["ROOST_CA_FILE"] == str(state.broker / "ca.pem")
     assert [file.read_bytes() for file in state.images.iterdir()] == [b"\0asm"]
+
+
+def test_recorded_encrypted_key_is_decrypted(tmp_path: Path, postgresql: Server) -> None:
+    url, state = postgresql.new_store_url(), StateDir(tmp_path)
+    create = f"CREATE SCHEMA {parse_store_url(url).schema('site')};"
+    tables = "".join((RECORDED / f"format-{number}.sql").read_text() for number in (1, 2))
+    Location(tmp_path, url, "site").execute(create + tables)
+    file = shutil.copytree(RECORDED, state.broker) / "shared.json"
+    own = {"store_url": url, "passphrase": "correct horse battery staple"}
+    file.write_text(json.dumps(json.loads(file.read_text()) | own))
+    Host(state, Membership.read(state.broker)).sync()
+    assert (state.broker / "authority/ca-key.pem").read_text() == "placeholder for a key\n"

@@ -8,8 +8,11 @@ from dataclasses import replace
 import pytest
 from roost.chassis.errors import InvalidSettingError, StoreError, StoreUnavailableError
 from roost.chassis.storage.postgres import Database, parse_store_url
+from roost.client.errors import UsageError
 from roost.site.shared.database import SiteDatabase
 from roost.site.shared.membership import SERVER, Membership
+from roost.site.shared.status import require_only_server
+from roost.site.state_dir import StateDir
 
 from tests.support.ports import free_port, wait_open
 from tests.support.postgresql import PASSWORD
@@ -145,3 +148,8 @@ def test_required_channel_binding_refuses_a_login_without_it(postgresql):
 def test_an_invalid_value_is_named(option):
     with pytest.raises(InvalidSettingError, match="{} must be .*{}".format(*option.split("="))):
         parse_store_url(f"postgresql://roost@localhost/roost?{option}")
+
+
+def test_site_behind_a_transaction_pooler_is_refused_before_services_start(postgresql, tmp_path):
+    with pgbouncer(postgresql, "transaction") as url, pytest.raises(UsageError, match="direct URL"):
+        require_only_server(url, StateDir(tmp_path))

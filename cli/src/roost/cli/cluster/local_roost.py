@@ -58,6 +58,7 @@ from roost.site.broker_folder import BrokerFolder
 from roost.site.mosquitto import MOSQUITTO_ENV
 from roost.site.service_registry import always_started_services
 from roost.site.shared.membership import FILE_NAME as MEMBERSHIP_FILE
+from roost.site.shared.membership import PASSPHRASE_VARIABLE
 from roost.site.state_dir import StateDir
 
 if TYPE_CHECKING:
@@ -334,7 +335,7 @@ def _storage_secrets() -> tuple[str, ...]:
     """Return the variables that give access to the site's storage, which proplets must not have."""
     urls = {"ROOST_STORE_URL": "PG", "ROOST_BLOB_URL": "AWS_"}
     prefixes = tuple(prefix for url, prefix in urls.items() if os.environ.get(url))
-    return (*urls, *(name for name in os.environ if name.startswith(prefixes)))
+    return (*urls, PASSPHRASE_VARIABLE, *(name for name in os.environ if name.startswith(prefixes)))
 
 
 def _daily_backups(state: StateDir, folder: Path) -> ProcessSpec:

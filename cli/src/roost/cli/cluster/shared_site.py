@@ -33,7 +33,13 @@ from roost.site.settings import (
     parse_listen_address,
 )
 from roost.site.shared import status
-from roost.site.shared.membership import BROKER, SERVER, DatabaseUnavailableError, Membership
+from roost.site.shared.membership import (
+    BROKER,
+    PASSPHRASE_VARIABLE,
+    SERVER,
+    DatabaseUnavailableError,
+    Membership,
+)
 from roost.site.shared.settings_mirror import REPLACED_PREFIX
 from roost.site.standby.bindings import has_unpublished_bindings, site_layers
 from roost.site.standby.joining import SiteAddress, join_as_broker, join_as_server
@@ -99,6 +105,7 @@ def join_site(
         own_address,
         str(workloads.folder),
         str(workloads.builtin or ""),
+        passphrase=os.environ.get(PASSPHRASE_VARIABLE),
     )
     earlier = set(state.broker.glob(f"{REPLACED_PREFIX}*"))
     member, others = _retry(out, lambda: join_as_server(state, wanted, address, datetime.now(UTC)))

@@ -82,8 +82,8 @@ def add(
             f"`roost schedule add {name} '0 3 * * *' program:backup`"
         )
     request = build_task_request(file, {**task, "task_id": name}, call.state.broker)
-    warn_unreadable_topics(call, request)
     with call.connect() as connection:
+        warn_unreadable_topics(call, connection, request)
         devices = known_devices(connection)
         request = use_secure_sum_if_required(call, devices, request)
         require_enough_devices(request)

@@ -94,9 +94,9 @@ def run(call: CommandContext, detach: bool, file: Path | None, **options: Any) -
     command exits with 0 and lists the devices missing from it, or with 1 if there is no sum.
     """
     request = build_task_request(file, options, call.state.broker)
-    warn_unreadable_topics(call, request)
     name, several = request.task_id, request.proplets is not None
     with call.connect() as connection:
+        warn_unreadable_topics(call, connection, request)
         earlier = get_task_state(connection, name)
         if request.update is not None and earlier is not None and not earlier.state.final:
             return follow_rolling_update(call, connection, request, detach=detach)

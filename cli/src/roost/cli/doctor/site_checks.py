@@ -9,6 +9,7 @@ from roost.cli.doctor import (
     queued_tasks,
     round_failures,
     schedules,
+    streams,
     task_failures,
 )
 from roost.cli.doctor.finding import Finding
@@ -19,7 +20,8 @@ from roost.protocol.task.presence import PresenceStatus
 from roost.protocol.task.proplet_state import PropletState
 from roost.protocol.task.reason_codes import OfflineCode
 from roost.protocol.task.schedule import ScheduleState
-from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE
+from roost.protocol.task.topics import PROPLET_STATE, SCHEDULE_STATE, WORKLOADS_STATE
+from roost.protocol.task.workloads import WorkloadsState
 
 
 def check_site(site: ReadModel, explained: Collection[str], now: float) -> Iterator[Finding]:
@@ -81,6 +83,7 @@ def check_site(site: ReadModel, explained: Collection[str], now: float) -> Itera
         current, {schedule.schedule_id for schedule in planned}, now
     )
     yield from queued_tasks.check_queued_tasks(launched, unavailable - {*explained}, now)
+    yield from streams.check_streams(launched, site.read(WORKLOADS_STATE, WorkloadsState))
     slots = {presence.proplet_id: presence.slots for presence in presences if presence.slots}
     yield from queued_tasks.check_saturated_devices(
         launched, {name: slots[name] for name in slots.keys() - unavailable}

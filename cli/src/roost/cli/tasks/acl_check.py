@@ -4,11 +4,11 @@ A broker accepts a subscription that the ACL denies, and silently delivers nothi
 """
 
 from roost.cli.errors import UsageError
+from roost.manager.core.bindings.topics import WorkloadTopics
 from roost.protocol.task.request import TaskRequest
 from roost.site.acl import proplet_readable_topics, proplet_writable_topics
 from roost.site.broker_folder import BrokerFolder, workload_topics
 from roost.site.state_dir import StateDir
-from roost.site.workload_topics import WorkloadTopics
 from roost.wire.topic import matches, overlaps
 
 _SOME_DEVICE = ""

@@ -11,7 +11,9 @@ from roost.cli.message_field_options import Option, OptionSpec, field_options, m
 from roost.cli.options import CommandContext, combine_options, parse_key_values
 from roost.cli.request_fields import read_json
 from roost.client.ids import generate_id, require_id
+from roost.client.mqtt.connection import BrokerConnection
 from roost.client.requests.defaults import build_request, check_image_reference
+from roost.client.tasks import warn_of_denied_stream
 from roost.protocol.task.request import MAX_DEADLINE_S, LineFormat, Readers, Restart, TaskRequest
 from roost.protocol.task.runtimes import PROGRAM_SCHEME
 from roost.protocol.task.script_names import SCRIPT
@@ -248,7 +250,9 @@ def build_task_request(
     return build_request(TaskRequest, given)
 
 
-def warn_unreadable_topics(call: CommandContext, request: TaskRequest) -> None:
+def warn_unreadable_topics(
+    call: CommandContext, connection: BrokerConnection, request: TaskRequest
+) -> None:
     """Warn about input topics that devices may not read, before the user waits for the task."""
     if request.stream is None and not any(item.topic for item in request.inputs):
         return
@@ -256,6 +260,8 @@ def warn_unreadable_topics(call: CommandContext, request: TaskRequest) -> None:
 
     if (note := unreadable_topics_warning(request, call.state)) is not None:
         call.out.note(note)
+    else:  # Only the server has the site's files.
+        warn_of_denied_stream(connection, request, call.out.note)
 
 
 def _placement_fields(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -82,6 +82,12 @@ class StartedExperiment(ExperimentItem):
     notes: tuple[str, ...] = ()
 
 
+class LaunchedTask(TaskItem):
+    """A newly launched task, with warnings such as topics that the broker's ACL denies."""
+
+    notes: tuple[str, ...] = ()
+
+
 class CreatedModel(ModelVersion):
     """Version 0 of a model, with notes on the devices and columns that it leaves out."""
 
@@ -180,15 +186,15 @@ def _stop(watch: LiveModelDep, experiment_id: str, body: StopReason | None = Non
     return entity_response(watch, EntityKind.EXPERIMENT, experiment_id)
 
 
-@router.post("/tasks", status_code=201, response_model=TaskItem, summary="Launch a task")
+@router.post("/tasks", status_code=201, response_model=LaunchedTask, summary="Launch a task")
 def _launch(
     watch: LiveModelDep, machine: LocalStorageDep, body: TaskBody, wait: WaitSeconds = 0
 ) -> Response:
     """Responds once the manager accepts the request. Only `program` or `image` is required."""
     with limit_concurrency_and_map_errors():
-        fields = resolve_program_image(watch, machine, body)
-        name = watch.sharing.roost().tasks.launch(**fields).task_id
-    return created_response(watch, EntityKind.TASK, name, wait)
+        fields, notes = resolve_program_image(watch, machine, body), list[str]()
+        name = watch.sharing.roost().tasks.submit(fields, notes.append).task_id
+    return created_response(watch, EntityKind.TASK, name, wait, notes=notes)
 
 
 @router.post(

@@ -1,5 +1,6 @@
 """Listing, launching, watching and cancelling tasks."""
 
+import warnings
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
@@ -21,7 +22,9 @@ from roost.client.rounds import (
     watch_existing,
 )
 from roost.client.state.queries import task_states
+from roost.client.state.service_faults import Notify
 from roost.client.state.status_reader import raise_if_rejected
+from roost.client.state.stream_permissions import denied_stream_warning
 from roost.client.state.watch import subscribe_task, task_changes
 from roost.protocol.task.request import CancelTask, RerunTask, TaskRequest
 from roost.protocol.task.state import TaskState, TaskStatus
@@ -198,6 +201,14 @@ def update_task(
     yield from filter(ours, task_changes(wire, order.task_id, timeout_s, answers=ours))
 
 
+def warn_of_denied_stream(wire: BrokerConnection, request: TaskRequest, warn: Notify) -> None:
+    """Warn if the site's ACL denies devices a topic of a task's stream."""
+    if request.stream is not None:
+        workloads = get_retained(wire, WORKLOADS_STATE, WorkloadsState)
+        if warning := denied_stream_warning(request, workloads):
+            warn(warning)
+
+
 def _topic_of_output(state: TaskState, wanted: str | None) -> str:
     """Validate the requested output topic of a task, defaulting to the task's only output topic."""
     topics = [output.topic for output in state.outputs or ()]
@@ -240,13 +251,19 @@ class Tasks:
             RoostError: If the manager rejects the request, or the ID is already used.
             WaitTimeoutError: If no manager responds.
         """
-        fields: RequestFields = {**request, "image": image, "task_id": task_id or generate_id("t")}
+        fields: RequestFields = {**request, "image": image, "task_id": task_id}
+        return self.submit(fields, lambda text: warnings.warn(text, stacklevel=5))
+
+    def submit(self, fields: RequestFields, tell: Notify) -> TaskState:
+        """Launch a task from the fields of its request, and pass any warnings to `tell`."""
+        fields = {**fields, "task_id": fields.get("task_id") or generate_id("t")}
         if isinstance(policy := fields.get("update"), Mapping):
             fields = {**fields, "update": {"id": generate_id("u"), **policy}}
         name = require_id("task", fields["task_id"])
-        check_image_reference(image)
+        check_image_reference(fields["image"])
         task_request = build_request(TaskRequest, fields)
         with self._connect() as wire:
+            warn_of_denied_stream(wire, task_request, tell)
             earlier = None if task_request.update is None else get_task_state(wire, name)
             if earlier is not None and not earlier.state.final:
                 return next(update_task(wire, task_request, RESPONSE_TIMEOUT_S))

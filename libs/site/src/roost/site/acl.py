@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from roost.manager.core.bindings.topics import RESULTS, USER, WorkloadTopics
 from roost.protocol.phone.topics import BRIDGE as BRIDGE_ROLE
 from roost.protocol.phone.topics import OWNTRACKS
 from roost.protocol.phone.topics import PHONE as PHONE_ROLE
@@ -32,7 +33,6 @@ from roost.protocol.task.topics import TOPICS as TASK_TOPICS
 from roost.site.service_registry import SERVICES as ALL_SERVICES
 from roost.site.service_registry import ServiceDefinition, service_names
 from roost.site.topic_filters import ANY, template_to_filter
-from roost.site.workload_topics import USER, WorkloadTopics
 from roost.wire.blob import BLOB_REQUEST
 from roost.wire.blob import TOPICS as ALL_BLOB_TOPICS
 from roost.wire.requester import Requester, RequesterRole, attributed_filters, attributed_topic
@@ -57,8 +57,6 @@ _OWN_NAME_FIELDS: Final = frozenset({"proplet_id", "owner", "service"})
 """Topic fields that hold the user's own name."""
 _PUBLIC_OWNERS: Final = (OPERATOR, MANAGER, *service_names(_OTHER_SERVICES))
 """Owners whose blobs (images, inputs, models) are public. A proplet's blobs are private results."""
-_RESULTS: Final = f"outputs/{USER}/#"
-"""Where a proplet may publish the output files of tasks that no binding describes."""
 _TASK_SIDE: Final = (*TASK_TOPICS, *BLOB_TOPICS, *SERVICE_TOPICS)
 _SERVED: Final = (*_TASK_SIDE, *ROUND_TOPICS)
 _ALL_TOPICS: Final = (*_SERVED, *PHONE_TOPICS)
@@ -188,7 +186,7 @@ def _role_permissions(service: ServiceDefinition, workloads: WorkloadTopics) -> 
     if OPERATOR not in service.roles:
         rights = _table_permissions(_SERVED, *service.roles, OWNER, SERVICE, ANYONE)
         if SUM_SERVER in service.roles:  # it publishes for devices
-            rights.write += (*workloads.totals, _RESULTS)
+            rights.write += (*workloads.totals, RESULTS)
         return _for_user(rights, service.name)
     operator_rights = _table_permissions(_ALL_TOPICS, *service.roles, OWNER, SERVICE, ANYONE)
     # Programs and large models that it uploads for people belong to `operator`, like theirs.
@@ -220,7 +218,7 @@ def _with_workloads(rights: _Permissions, workloads: WorkloadTopics) -> _Permiss
 
     Read access is added only for outputs that no topic table covers.
     """
-    written = (_RESULTS, *workloads.outputs, *workloads.totals, *workloads.destinations)
+    written = (RESULTS, *workloads.outputs, *workloads.totals, *workloads.destinations)
     results = (pattern.replace(USER, ANY) for pattern in written)
     tables = [topic.filter for topic in _ALL_TOPICS]
     readable = [pattern for pattern in results if not any(overlaps(pattern, t) for t in tables)]
@@ -243,8 +241,8 @@ def _viewer_permissions(name: str, workloads: WorkloadTopics) -> _Permissions:
 def _proplet_permissions(workloads: WorkloadTopics) -> _Permissions:
     """Return a proplet's permissions: its own topics (%u is its name) and public topics."""
     rights = _table_permissions(_STATES, PROPLET, SERVICE, ANYONE)
-    rights.read += (*_public_blobs(workloads), *workloads.inputs, _RESULTS)
-    rights.write += (*_table_permissions(BLOB_TOPICS, OWNER).write, *workloads.outputs, _RESULTS)
+    rights.read += (*_public_blobs(workloads), *workloads.inputs, RESULTS)
+    rights.write += (*_table_permissions(BLOB_TOPICS, OWNER).write, *workloads.outputs, RESULTS)
     return rights
 
 
@@ -256,7 +254,7 @@ def _bridge_permissions(workloads: WorkloadTopics, proplets: Iterable[str]) -> _
     """
     as_proplet = _table_permissions((*TASK_TOPICS, *ROUND_TOPICS), PROPLET, ANYONE)
     as_proplet.read += workloads.inputs
-    as_proplet.write += (*workloads.outputs, _RESULTS)
+    as_proplet.write += (*workloads.outputs, RESULTS)
     blobs = _table_permissions(BLOB_TOPICS, OWNER).write
     per_proplet = [topic for topic in (*as_proplet.read, *as_proplet.write) if USER in topic]
     per_proplet += () if _is_chained(workloads) else blobs

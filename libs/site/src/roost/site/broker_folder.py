@@ -24,6 +24,7 @@ from roost.chassis.audit import ANONYMOUS, BINDING_FILE
 from roost.client.errors import RoostError, UsageError
 from roost.manager.binding_layers import BindingLayers
 from roost.manager.bindings import InvalidBindingsError
+from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
 from roost.site.acl import BRIDGE, FORWARDER, MANAGER, OPERATOR, PHONES, mosquitto_acl
 from roost.site.certificate_renewal import ensure_certificates, needs_renewal
 from roost.site.dashboard_users import update_dashboard
@@ -54,7 +55,6 @@ from roost.site.users import (
     hash_password,
     new_password,
 )
-from roost.site.workload_topics import WorkloadTopics, topics_of
 
 _PASSWORD = "ROOST_PASSWORD"  # noqa: S105 - the name of a variable
 REQUESTER_VARIABLE = "ROOST_REQUESTER"

@@ -1,5 +1,5 @@
-"""An alias of `roost.site.workload_topics` for programs written against earlier releases."""
+"""An alias of `roost.manager.core.bindings.topics` for programs that use earlier releases."""
 
-from roost.site.workload_topics import WorkloadTopics, topics_of
+from roost.manager.core.bindings.topics import WorkloadTopics, topics_of
 
 __all__ = ["WorkloadTopics", "topics_of"]

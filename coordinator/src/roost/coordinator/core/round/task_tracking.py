@@ -65,15 +65,20 @@ def on_task_changed(context: RoundContext, event: TaskStateChanged) -> None:
         MODEL_TOO_LARGE.name
     ):
         context.emit(build_cancel_request(task, "the model does not fit on the device"))
-    elif task.awaits_confirmation and round_.base is not None:
+    elif _may_confirm(round_, participant, task):
         context.emit(_build_resend_request(task))
+
+
+def _may_confirm(round_: Round, participant: Participant, task: TaskInfo) -> bool:
+    has_opened = round_.base is not None
+    return task.awaits_confirmation and has_opened and participant.failed is None
 
 
 def confirm_held_tasks(context: RoundContext) -> None:
     """Let the manager start an open round's tasks on devices with a privacy budget (BIND-027)."""
     for proplet_id, participant in context.participants_without_update():
         task = context.task(proplet_id)
-        if task is not None and task.awaits_confirmation and participant.failed is None:
+        if task is not None and _may_confirm(context.round, participant, task):
             context.emit(_build_resend_request(task))
 
 
@@ -207,8 +212,7 @@ def request_missing_data(context: RoundContext) -> None:
     ]
     overdue = [task for task in owing if context.at >= task.at + UPDATE_TRANSIT_S]
     context.emit(*map(_build_resend_request, overdue))
-    if round_.base is not None:
-        confirm_held_tasks(context)
+    confirm_held_tasks(context)
     if (total := context.secure_sum) is not None and total.is_lost:
         context.emit(build_secure_total_request(SUM_RESEND, round_.round_id))
     context.update_round(checks=round_.checks + 1)

@@ -7,7 +7,7 @@ from pydantic import Field
 from roost.protocol.task.field_types import Attempt, Images, ShortText, TopicName
 from roost.protocol.task.health import ServiceStatus
 from roost.protocol.task.report import FailureReason, Usage
-from roost.protocol.task.request import TaskOutput
+from roost.protocol.task.request import TaskOutput, TaskStream
 from roost.protocol.task.rolling_update import UpdateStatus
 from roost.wire.ids import DerivedId, Id, Sha256
 from roost.wire.message import AnyJson, Count, Message, MessagePart, SafeInt, Seconds
@@ -125,3 +125,4 @@ class TaskState(Message):
         default=None,
         description="published outputs and their topics; absent until the task succeeds",
     )
+    stream: TaskStream | None = Field(default=None, description="its stream, until the task ends")

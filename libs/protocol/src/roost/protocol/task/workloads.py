@@ -37,6 +37,13 @@ class RefusedLaunch(MessagePart):
     reason: str
 
 
+class DeviceTopics(MessagePart):
+    """Topic filters that the broker's ACL grants to tasks; `{proplet}` is the device's id."""
+
+    read: tuple[str, ...] = ()
+    write: tuple[str, ...] = ()
+
+
 class WorkloadsState(Message):
     """Retained list of the active workload bindings."""
 
@@ -58,6 +65,9 @@ class WorkloadsState(Message):
         default=(),
         description="most recent launch messages that bindings rejected and that have not "
         "been accepted since",
+    )
+    device_topics: DeviceTopics | None = Field(
+        default=None, description="absent unless the broker enforces the ACL that Roost generates"
     )
 
 

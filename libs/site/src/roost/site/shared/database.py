@@ -39,6 +39,7 @@ CREATE VIEW broker_files WITH (security_barrier) AS SELECT * FROM files
         ('site.json', 'users.json', 'acl', 'ca.pem', 'server.pem', 'server-key.pem'))
 """  # noqa: S608 - only constants are inserted
 _FORMAT: Final = 1
+_ENCRYPTED_FORMAT: Final = 2
 
 
 @dataclass(frozen=True)
@@ -132,12 +133,16 @@ class SiteDatabase:
         if not self._exists():
             return None
         [(stored_format, site_id, version)] = self._run("SELECT format, id, version FROM site")
-        if stored_format != _FORMAT:
+        if stored_format not in (_FORMAT, _ENCRYPTED_FORMAT):
             raise UsageError(
                 f"the site's tables have format {stored_format}, but this Roost reads format "
-                f"{_FORMAT}: upgrade Roost on this machine"
+                f"{_ENCRYPTED_FORMAT}: upgrade Roost on this machine"
             )
         return Head(site_id, version)
+
+    def mark_encrypted(self) -> None:
+        """Lock out earlier releases, which would mistake an encrypted key for the key itself."""
+        self._run("UPDATE site SET format = :format", format=_ENCRYPTED_FORMAT)
 
     def advance(self) -> None:
         """Increment the version, so that the other machines copy the settings again."""

@@ -13,6 +13,7 @@ from roost.site.secret_files import write_private
 FILE_NAME: Final = "shared.json"
 WORKLOADS: Final = "workloads"
 """The subdirectory of the broker directory that holds the site's workload bindings."""
+PASSPHRASE_VARIABLE: Final = "ROOST_CA_PASSPHRASE"  # noqa: S105 - a name
 SERVER: Final = "server"
 BROKER: Final = "broker"
 
@@ -37,6 +38,7 @@ class Membership:
         run_as: The user that a broker's Mosquitto switches to, or None not to switch.
         site_id: The random id of the site in the database.
         machine_id: The random id of this copy, since host names need not be unique.
+        passphrase: Encrypts the site's keys in the database. None keeps a server's stored one.
     """
 
     store_url: str = field(repr=False)
@@ -49,6 +51,7 @@ class Membership:
     run_as: str | None = None
     site_id: str = ""
     machine_id: str = ""
+    passphrase: str | None = field(default=None, repr=False)
 
     @classmethod
     def read(cls, root: Path) -> Membership | None:
@@ -69,4 +72,7 @@ class Membership:
 
     def write(self, root: Path) -> None:
         """Store the membership in a broker directory."""
-        write_private(root / FILE_NAME, json.dumps(asdict(self), indent=1) + "\n")
+        fields = asdict(self)
+        if not self.passphrase:  # Earlier releases reject unknown fields.
+            del fields["passphrase"]
+        write_private(root / FILE_NAME, json.dumps(fields, indent=1) + "\n")

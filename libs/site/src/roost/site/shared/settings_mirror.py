@@ -5,7 +5,6 @@ commits the differences, so changes on different machines are serialized and eac
 """
 
 import hashlib
-import io
 import secrets
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -18,6 +17,7 @@ from roost.site.acl import OPERATOR
 from roost.site.secret_files import lock_folder, make_private_folder, write_private_files
 from roost.site.shared.assets import SYNCED_FILE_NAME
 from roost.site.shared.database import SETTINGS, Head, SiteDatabase, require_head
+from roost.site.shared.key_encryption import apply_passphrase, read_setting, write_setting
 from roost.site.shared.membership import SERVER, WORKLOADS, Membership
 from roost.site.users import RESERVED_NAMES
 
@@ -41,14 +41,17 @@ def attach(root: Path, member: Membership) -> tuple[Membership, bool]:
         The stored membership, and whether the database had no settings before.
 
     Raises:
-        UsageError: If the directory belongs to a different site than the database.
+        UsageError: If the directory belongs to a different site, or the passphrase is wrong.
         DatabaseUnavailableError: If the database is unreachable.
     """
+    if member.passphrase is None and (stored := Membership.read(root)) is not None:
+        member = replace(member, passphrase=stored.passphrase)
     with closing(SiteDatabase(member)) as database, lock_folder(make_private_folder(root)):
         database.create()
         with database.locked(SETTINGS):
             head, before = database.head(), Membership.read(root)
             assert head is not None
+            apply_passphrase(database)
             is_known = before is not None and before.site_id == head.site_id
             if head.version == 0:
                 _push(root, database)
@@ -149,7 +152,7 @@ def _pull(root: Path, member: Membership, database: SiteDatabase) -> None:
             continue  # A later release may share more files.
         content = local.pop(path, None)
         if content is None or _digest(content) != stamp:
-            content = b"".join(database.read(SETTINGS, path))
+            content = read_setting(database, path)
             if path.endswith(".env"):
                 content = content.replace(_ROOT, f"={root}/".encode())
             changed[root / path] = content
@@ -165,7 +168,7 @@ def _push(root: Path, database: SiteDatabase) -> None:
     changed = [path for path, content in local.items() if _digest(content) != stamps.get(path)]
     deleted = [path for path in stamps if path not in local and _is_site_file(path)]
     for path in changed:
-        database.write(SETTINGS, path, _digest(local[path]), io.BytesIO(local[path]))
+        write_setting(database, path, _digest(local[path]), local[path])
     for path in deleted:
         database.delete(SETTINGS, path)
     if changed or deleted:

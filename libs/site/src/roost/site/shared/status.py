@@ -7,6 +7,7 @@ from typing import Final
 
 from roost.chassis.errors import ChassisError
 from roost.chassis.storage.postgres.backend import describe_folder, lease_holders
+from roost.chassis.storage.postgres.database import SharedSessionError
 from roost.client.errors import RoostError, UsageError
 from roost.site.acl import BRIDGE
 from roost.site.shared.database import LEASED_SERVICES, Machine, SiteDatabase
@@ -60,10 +61,12 @@ def require_only_server(url: str, state: StateDir) -> None:
     """Check that no other server runs the services of a site that cannot have a standby.
 
     Raises:
-        UsageError: If one does.
+        UsageError: If one does, or a transaction pooler makes it impossible to tell.
     """
     try:
         leaders = lease_holders(url, LEASED_SERVICES)
+    except SharedSessionError as error:
+        raise UsageError(f"ROOST_STORE_URL: {error}") from None
     except ChassisError:
         return  # The services report it.
     places = {folder.rpartition("/")[0] for folder in leaders.values()}

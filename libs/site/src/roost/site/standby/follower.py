@@ -19,6 +19,8 @@ from roost.site.state_dir import StateDir
 
 _POLL_S: Final = 0.5
 _POLLS_PER_HEARTBEAT: Final = 4
+_MIN_FREE_BYTES: Final = 16_000_000
+"""A disk with less counts as full: services that fail or yield free a little space."""
 
 
 class SettingsFollower:
@@ -44,7 +46,8 @@ class SettingsFollower:
                 self._users = self._folder.users()
             self._copied = version, files
         if is_changed or self._polls % _POLLS_PER_HEARTBEAT == 0:
-            database.report_disk(is_writable=writable_bytes(root) != 0)
+            free = writable_bytes(root)
+            database.report_disk(is_writable=free is None or free >= _MIN_FREE_BYTES)
             database.heartbeat(version)
         self._polls += 1
 

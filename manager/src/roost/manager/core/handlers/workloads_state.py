@@ -8,6 +8,7 @@ from roost.chassis.effects import Publish, SetTimer, note
 from roost.manager.core.bindings.launch_expansion import render
 from roost.manager.core.bindings.model import Binding, LaunchRule, TemplateObject
 from roost.manager.core.bindings.string_templates import TemplateContext
+from roost.manager.core.bindings.topics import device_topics
 from roost.manager.core.changes import ManagerChanges
 from roost.manager.core.effects import ApplyBindings
 from roost.manager.core.events import BindingsApplied, BindingsRead, BindingsRefused, ForwardDropped
@@ -102,6 +103,7 @@ def publish(changes: ManagerChanges, at: float) -> None:
         refusals=dict(state.refusals),
         last_refusal=state.last_refusal,
         refused_launches=state.refused_launches,
+        device_topics=device_topics(changes.bindings) if changes.generated_acl else None,
     )
     changes.emit(Publish(WORKLOADS_STATE.template, message.encode(), retain=True))
 

@@ -194,6 +194,7 @@ def _state_message(task: Task, at: float) -> TaskState:
         group=task.group,
         tally=task.tally,
         outputs=(task.outputs or None) if task.status is TaskStatus.SUCCEEDED else None,
+        stream=None if task.status.final else task.stream,
     )
 
 

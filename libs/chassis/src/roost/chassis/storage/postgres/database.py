@@ -77,6 +77,10 @@ def connect(url: str | StoreUrl, timeout_s: float = STATEMENT_TIMEOUT_S) -> Any:
     return connection
 
 
+class SharedSessionError(StoreError):
+    """The URL leads to a pooler that shares sessions between its clients."""
+
+
 def _backend_pid(connection: Any) -> int:
     return int(connection.run("SELECT pg_backend_pid()")[0][0])
 
@@ -140,7 +144,7 @@ class Database:
                     others |= {_backend_pid(other), _backend_pid(other)}
                     own.add(_backend_pid(self._connection))
         if len(own) > 1 or len(others) > 1 or own == others:
-            raise StoreError(
+            raise SharedSessionError(
                 f"PostgreSQL at {self.url.server} is behind a pooler in transaction or statement "
                 "mode, where two servers could hold one lease; use the database's direct URL"
             )

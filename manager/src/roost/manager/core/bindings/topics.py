@@ -1,4 +1,4 @@
-"""Extract the topics that workload bindings use, as parsed by the manager's own loader."""
+"""The topics that workload bindings use, from which the broker's ACL is generated."""
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -15,8 +15,11 @@ from roost.manager.core.bindings.model import (
 from roost.manager.core.bindings.string_templates import FieldPlaceholder, Template
 from roost.manager.core.task.group import PROPLET_FIELD
 from roost.protocol.task.request import TaskRequest
+from roost.protocol.task.workloads import DeviceTopics
 
 USER: Final = "%u"
+RESULTS: Final = f"outputs/{USER}/#"
+"""Where a proplet may publish the output files of tasks that no binding describes."""
 _ANY: Final = "+"
 
 
@@ -84,6 +87,16 @@ def topics_of(bindings: Bindings) -> WorkloadTopics:
             [*totals, *(out.topic for task in planned for out in task.outputs if out.sum)]
         ),
     )
+
+
+def device_topics(bindings: Bindings) -> DeviceTopics:
+    """Return the topics that the generated ACL grants to tasks, apart from Roost's own."""
+    topics = topics_of(bindings)
+    read, write = (
+        tuple(topic.replace(USER, PROPLET_FIELD) for topic in (*filters, RESULTS))
+        for filters in (topics.inputs, topics.outputs)
+    )
+    return DeviceTopics(read=read, write=write)
 
 
 def _unique(topics: Iterable[str]) -> tuple[str, ...]:
