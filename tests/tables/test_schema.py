@@ -323,3 +323,20 @@ def test_a_date_is_no_number_of_another_device(tmp_path: Path) -> None:
             encode_table(file, schema, ReadOptions())
     numbers = schema_from_json(merge_schemas({"a": plain("d", d={"kind": "yes/no"})})[0].to_json())
     assert describe_schema_mismatch(numbers, plain("d")) == ""
+
+
+@pytest.mark.parametrize(
+    ("own", "others"), [(["no"], ["N", "V"]), (["yes"], ["x", "y"]), (["no", "yes"], ["N", "S"])]
+)
+def test_a_letter_that_was_read_as_boolean_does_not_become_an_extra_class(own, others) -> None:
+    lone, full = plain("x", k={"classes": own}), plain("x", k={"classes": others})
+    schema, left_out = merge_schemas({"a": lone, "b": full})
+    assert schema.output.classes == tuple(others)
+    assert "--words 'k'" in left_out["a"]
+
+
+def test_a_label_of_only_f_among_boolean_labels_does_not_become_an_extra_class() -> None:
+    lone, full = plain("x", k={"classes": ["f"]}), plain("x", k={"classes": ["no", "yes"]})
+    schema, left_out = merge_schemas({"a": lone, "b": full})
+    assert schema.output.classes == ("no", "yes")
+    assert "write true or false" in left_out["a"]

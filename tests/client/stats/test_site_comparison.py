@@ -211,3 +211,28 @@ def test_a_comparison_obeys_every_rule_of_its_query(fleet, query):
         {"devices": ["a"]},
     ):
         assert run_query(folder, query | invalid, {"PROPLET_ID": "a"}).code == 2
+
+
+@pytest.mark.parametrize("letters", [("N", "S", "E"), ("xyz", "xyz", "y")])
+def test_a_lone_letter_that_was_read_as_boolean_is_reported_with_the_fix(tmp_path, letters):
+    sites = [{"zone": np.resize([*own], 30), "x": np.arange(30) / 3} for own in letters]
+    warning = LocalFleet(tmp_path, sites).describe(DATA, ["zone"]).notes[0]
+    assert "'zone' is yes/no on 1 of 3 devices" in warning
+    assert "--words 'zone'" in warning
+
+
+@pytest.mark.parametrize("others", [["Y", "N"], ["yes", "no", "unsure"]])
+def test_a_lone_n_among_answers_is_pooled_as_no(tmp_path, others):
+    sites = [{"a": np.resize(own, 30), "x": np.arange(30) / 3} for own in (others, others, ["N"])]
+    result = LocalFleet(tmp_path, sites).describe(DATA, ["a"])
+    assert result.tables["categories"][0]["count"] == 30 + 60 / len(others)
+    assert "Warning" not in str(result)
+
+
+def test_a_count_that_is_withheld_with_custom_levels_is_in_no_other_total(tmp_path):
+    sizes = [(20, 5, 9, 0, 1), (20, 6, 0, 10, 1), (20, 6, 0, 0, 0)]
+    sites = [{"k": np.repeat([*"abcdr"], size), "x": np.arange(sum(size)) / 3} for size in sizes]
+    fleet = LocalFleet(tmp_path, sites)
+    rows = fleet.histogram(DATA, "k", levels={"k": ["a", "b", "r"]}).rows()
+    assert [row["count"] for row in rows] == [60, None, None, 19]
+    assert not any("17" in total.split() for total in fleet.totals[1:])

@@ -38,6 +38,7 @@ class Column:
         empty: The number of devices on which the column has no value.
         stated_unit: The unit that some or all devices state; `unit` requires all.
         unitless: The number of devices that state no unit, if others do.
+        read_as_boolean: The number of devices that have yes/no where the others have letters.
     """
 
     name: str
@@ -52,6 +53,7 @@ class Column:
     empty: int = 0
     stated_unit: str = ""
     unitless: int = 0
+    read_as_boolean: int = 0
 
     @property
     def is_categorical(self) -> bool:
@@ -155,6 +157,9 @@ def _merge(
         column = replace(column, unit="" if unitless else unit, stated_unit=unit, unitless=unitless)
     if has_many_values or kind in ("date", "time"):
         return column
+    answers = [count for word, count in words.items() if word.lower() in _DIGITS]
+    if answers and max(answers) <= kinds[YES_NO] and any(len(word) == 1 for word in words):
+        column = replace(column, read_as_boolean=kinds[YES_NO])
     ordered = _sort_levels(names)
     named = tuple((level, counts[level]) for level in ordered)
     return replace(

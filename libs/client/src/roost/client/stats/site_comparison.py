@@ -36,7 +36,14 @@ class _SkippedError(Exception):
 
 def schema_warnings(column: Column, devices: int) -> Iterator[str]:
     """Yield the warnings that follow from the types, units and categories that devices named."""
-    if column.mixed_codings:
+    if column.read_as_boolean:
+        yield (
+            f"Warning: the devices may code {column.name!r} differently, so one category may be "
+            f"split in two: {_list_categories(column)}. {column.name!r} is yes/no on "
+            f"{column.read_as_boolean} of {devices} devices, which is how a column of only y or n "
+            f"is read. To keep the letters, the owners must import it with --words {column.name!r}."
+        )
+    elif column.mixed_codings:
         yield _coding_warning(column)
     if column.unitless:
         yield (

@@ -376,6 +376,8 @@ class Study:
         repeats_counts = self.analysis in ("describe", "histogram") and self.block_count == 1
         may_count = repeats_counts or (uses_all_rows and not self._has_withheld)
         countable = (set(self._compared) if may_count else self._counted) - filtered
+        if self._has_withheld:  # Other levels would be withheld in another pattern.
+            countable -= self.options.levels.keys()
         counted = [c for c in analysed if c.name in countable]
         refuted = tables.refuted_warnings([*analysed, *filter_only])
         self.notes = [text for text in self.notes if text not in refuted]

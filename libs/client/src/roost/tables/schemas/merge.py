@@ -54,6 +54,7 @@ def merge_schemas(tables: Mapping[str, Mapping[str, Any]]) -> tuple[Schema, dict
             table, first
         ):
             left_out[name] = reason
+    left_out |= _boolean_label_mismatches({n: t for n, t in tables.items() if n not in left_out})
     fitting = [table for name, table in tables.items() if name not in left_out]
     device_columns = {
         name: [
@@ -78,6 +79,32 @@ def _class_coding_mismatch(table: Mapping[str, Any], other: Mapping[str, Any]) -
     name = table["output"]["name"]
     shown = (", ".join(classes[:_MAX_NAMES_SHOWN]) for classes in (own, others))
     return f"has {name} = {next(shown)}, others have {next(shown)}: use the same class names"
+
+
+def _boolean_label_mismatches(tables: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
+    """Describe, by device, the labels whose letters are yes/no on only some devices."""
+    classes = {
+        device: {name.lower() for name in table["output"].get("classes", ())}
+        for device, table in tables.items()
+    }
+    boolean = [device for device, own in classes.items() if own and own <= {"no", "yes"}]
+    others = {name for device, own in classes.items() if device not in boolean for name in own}
+    if not boolean or others & {"no", "yes"}:
+        return {}
+    label = tables[boolean[0]]["output"]["name"]
+    if others <= {"f", "t"}:
+        return {
+            device: f"has only {label} = {', '.join(sorted(own))}, others have yes/no: write true "
+            "or false, and import it again"
+            for device, own in classes.items()
+            if own and device not in boolean
+        }
+    return {
+        device: f"has {label} as yes/no, others have the class {min(letters)}: use the same class "
+        f"names, and import it again with --words {label!r}"
+        for device in boolean
+        if (letters := others & {name[0] for name in classes[device]})
+    }
 
 
 def _is_number(name: str) -> bool:
