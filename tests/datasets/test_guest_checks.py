@@ -3,9 +3,11 @@
 import json
 import math
 import random
+from dataclasses import replace
 
 import numpy as np
 import pytest
+from roost.cli.commands.data_media import describe_dataset
 from roost.datasets import SeriesOptions, Tokenizer, import_images, import_series, import_text
 
 from tests.client_wasm.runner import random_layers, safetensors_model
@@ -196,3 +198,20 @@ def test_a_damaged_description_never_traps(series):
         content[at : at + rng.randrange(4)] = rng.choices(b'[]{},:"9-\0\xff', k=1)
         file.write_bytes(content)
         assert run_on(linear((2,), (2,), "mse"), series, lr=1e-30).code in (0, 2)
+
+
+@pytest.mark.parametrize("pixel_range", [(0, 4095), (-1024.5, 3071)])
+def test_images_imported_without_the_models_pixel_range_are_rejected(tmp_path, pixel_range):
+    """DATASET-016. An earlier release writes the same description as an import without a model."""
+
+    def model_with(values):
+        declared = replace(spec(linear(SHAPE, (2,), kind="image")), pixel_range=values)
+        return linear(SHAPE, (2,), **json.loads(declared.to_json()))
+
+    model, folder = model_with(pixel_range), images(tmp_path, "0", "1")
+    assert_rejected(run_on(model, folder), "import the data again with `roost data import --model`")
+    imported = import_images(tmp_path / "in", folder, spec(model))
+    assert describe_dataset(imported.description).startswith("2 images")
+    assert run_on(model, folder).code == 0
+    for other in ((), (pixel_range[0], 1023)):
+        assert_rejected(run_on(model_with(other), folder), "but the model needs")

@@ -93,7 +93,7 @@ def test_devices_use_the_pixel_range_of_the_model(tmp_path):
     model = model_from_torch(
         dense(4, 4), tmp_path, "mse", pixel_range=(290, 320), notify=notes.append
     )
-    assert any("earlier releases ignore it" in note for note in notes)
+    assert any("training rejects other imports" in note for note in notes)
     import_images(tmp_path, tmp_path / "out", spec(model))
     assert load(tmp_path / "out")[0].ravel().tolist() == [0, 85, 170, 255]
     assert run_on(model, tmp_path / "out").code == 0

@@ -24,13 +24,15 @@ def test_a_recorded_dataset_evaluates_alike(folder):
     for subset, expected in json.loads((folder / "evaluation.json").read_text()).items():
         assert evaluate(model.read_bytes(), folder / "data", subset) == pytest.approx(expected)
     description = json.loads((folder / "data/dataset.json").read_bytes())
-    assert ModelInput.from_file(model).kind == description["kind"] == folder.name
+    assert ModelInput.from_file(model).kind == description["kind"].partition(":")[0] == folder.name
     assert describe_dataset(description)
 
 
-def test_a_recorded_pixel_range_converts_an_image_alike():
+@pytest.mark.parametrize("version", [2, 3])
+def test_a_recorded_pixel_range_converts_an_image_alike(version):
     """DATASET-015."""
-    folder = Path(__file__).parent / "datasets/2/image"
+    folder = Path(__file__).parent / f"datasets/{version}/image"
     spec = ModelInput.from_file(folder / "model.safetensors")
     pixels = prepare_image(folder / "12-bit.png", spec.shape, spec.pixel_range)
     assert list(pixels) == np.load(folder / "data/x.npy").ravel().tolist() == [0, 85, 170, 255]
+    assert spec.image_kind == json.loads((folder / "data/dataset.json").read_bytes())["kind"]

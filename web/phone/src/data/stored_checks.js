@@ -4,6 +4,7 @@
 const MAX_NAMES = 10;
 const MIN_ROWS = 20;
 const MANY_COLUMNS = 32;
+const PERIOD = /^(year|month|day)$/i; // constant in any short recording
 const [FAR_VALUE, FAR_COLUMN, FILL_VALUE] = [100, 10, 1e30];
 const [FLAT_LEVELS, MIN_PIXELS] = [16, 64];
 const [EXCERPT_CHARS, CHECKED_CHARS] = [40, 4096];
@@ -39,7 +40,7 @@ const about = (code, names, describe) => (names.length === 0 ? [] : [{ code, tex
 
 /** @param {Stored} stored */
 function checkValues({ columns = [], isScaled }) {
-  const constant = columns.filter(({ low, high, rows }) => low === high && rows >= MIN_ROWS).map(({ name }) => name);
+  const constant = columns.filter(({ name, low, high, rows }) => low === high && rows >= MIN_ROWS && !PERIOD.test(name)).map(({ name }) => name);
   const extreme = columns.filter(({ low, high }) => (isScaled ? Math.max(-low, high) > FAR_VALUE || Math.max(low, -high) > FAR_COLUMN : Math.max(-low, high) >= FILL_VALUE));
   return [
     ...about("constant", columns.length <= Math.max(MANY_COLUMNS, constant.length) ? constant : [], (names) => `Every row has the same value in ${names}.`),

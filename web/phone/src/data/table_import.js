@@ -8,7 +8,7 @@ import { askAboutIdentifiers, exposureNotes, leakageNotes } from "./identifiers.
 import { encodeTarget } from "./target_column.js";
 import { needsFloat64 } from "./npy.js";
 import { areRowNumbers, endsWithTotals, isIndex } from "./row_filters.js";
-import { codeNotes, storedNotes } from "./table_notes.js";
+import { codeNotes, holdoutNotes, storedNotes } from "./table_notes.js";
 import { firstDayOfMonth, parseDate, detectDateOrder, parseTime, isMissing, isNumber, isBoolean, parseNumber, parseBoolean } from "./cell_values.js";
 
 /** @import { Row } from "./csv_parser.js" */
@@ -289,7 +289,7 @@ export function samplesOf(table, label, answers = {}) {
   const x = new (isFloat64 ? Float64Array : Float32Array)(labeledRows.length * parsedColumns.length);
   parsedColumns.forEach(({ values }, index) => labeledRows.forEach((row, n) => (x[n * parsedColumns.length + index] = values[row])));
   if (empty.length > 0) notes.push(`Empty columns: ${quoted(empty)}.`);
-  notes.push(...storedNotes([...parsedColumns, target]), ...codeNotes(parsedColumns, columns));
+  notes.push(...storedNotes([...parsedColumns, target]), ...codeNotes(parsedColumns, columns), ...holdoutNotes(output, y));
   notes.push(...exposureNotes(parsedColumns.map(({ column }) => column)));
   notes.push(...leakageNotes(table.columns.filter(({ name }) => name !== label), labeledRows));
   const samples = { x, y, features: parsedColumns.length, columns: parsedColumns.map(({ column }) => column), output };

@@ -28,6 +28,18 @@ for (const { name, text, classes = null, training, heldOut, warnings } of vector
   });
 }
 
+for (const { name, rows, rare, warning } of vectors.tables) {
+  test(`table split: ${name}`, () => {
+    const lines = Array.from({ length: rows }, (_, n) => `${n % 7},${rare.includes(n) ? "rare" : "usual"}`);
+    const { notes } = samplesOf(openTable(utf8(["a,y", ...lines].join("\n"))), "y");
+    assert.deepEqual(notes.filter((note) => note.includes("‘rare’")).map((note) => note.includes(warning)), warning ? [true] : []);
+  });
+}
+
+test("pasted readings are ordered by their year, month and day", () => {
+  assert.deepEqual(parseReadings("year,month,day,v\n2026,1,1,7\n2025,12,31,6\n2025,12,30,5", { columns: ["v"] }, { rows: 2, columns: 1 }), [[6], [7]]);
+});
+
 test("garbled text and several sources are reported before a model is known", () => {
   const library = new MediaLibrary(null, null, null);
   library.texts = [{ text: "cafÃ©" }];

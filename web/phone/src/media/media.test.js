@@ -78,7 +78,7 @@ test("photos get the model's class by name, and an error never quotes their labe
 });
 
 test("a model with a pixel range is refused for training and prediction (DATASET-015)", async () => {
-  const scans = model([1, 1, 1], [2], { kind: "image", pixel_range: [0, 4095] });
+  const scans = model([1, 1, 1], [2], { kind: "image:0,4095", pixel_range: [0, 4095] });
   await assert.rejects(photoFolder(scans, [{ label: "0" }], async () => image(1, [RED])), /pixel range/);
   await assert.rejects(predictPhoto(scans, image(1, [RED]), async () => [{}]), /pixel range/);
 });

@@ -61,7 +61,7 @@ function describe(metadata) {
   const tokenizer = input.tokenizer ?? defaultTokenizer(rows);
   if ((graph.input === "token") !== (tokenizer !== null)) return null;
   const { classes = null, columns = null, units = null, targets = null, mean = null, scale = null } = input;
-  const kind = tokenizer === null ? (input.kind ?? null) : "text";
+  const kind = tokenizer === null ? (input.kind?.split(":")[0] ?? null) : "text";
   const declared = { kind, shape, outputShape, classes, tokenizer, columns, units, targets, mean, scale, hasPixelRange: "pixel_range" in input };
   return { ...declared, ...describeOutput(declared, graph.loss, rows) };
 }

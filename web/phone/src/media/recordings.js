@@ -3,8 +3,8 @@
 /** @import { SeriesColumn } from "./series_import.js" */
 
 export const SOURCE_NAME = new RegExp(
-  "^(id|(entity|sensor|device|unit|engine|machine|station|meter|node|host|subject|user|patient|participant|person|session|recording" +
-    "|run|trial|series|symbol|ticker|channel|variable|metric|source|site|store|item|vehicle|trip|file)[ _.-]?(id|no|nr|number|name)?)$",
+  "^(id|name|(entity|sensor|device|unit|engine|machine|station|meter|node|host|subject|user|patient|participant|person|session|recording" +
+    "|run|trial|series|symbol|ticker|channel|variable|metric|source|site|store|item|vehicle|trip|file|country|city|firm|company)[ _.-]?(id|no|nr|number|name)?)$",
   "i",
 );
 export const COUNTER_NAME = /^((time[ _]?)?(cycle|step|frame|sample|tick|elapsed|milli)s?|t)$/i;
@@ -73,9 +73,10 @@ export function splitAtRestarts(times, readings, rows) {
   const runs = splitAt(rows, backs);
   const restarts = backs.filter((at, n) => {
     const [start, end] = [Math.max(times[runs[n][0]], times[rows[at]]), times[rows[at - 1]]];
-    const [before, after] = runs.slice(n, n + 2).map((run) => run.filter((row) => start <= times[row] && times[row] <= end).slice(0, MIN_ROWS));
-    const differs = (/** @type {Float64Array} */ values) => before.some((row, index) => Math.abs(values[row] - values[after[index]]) > 0);
-    return Math.min(before.length, after.length) === MIN_ROWS && (differs(times) || readings.some(({ values }) => differs(values)));
+    const [before, after] = runs.slice(n, n + 2).map((run) => run.filter((row) => start <= times[row] && times[row] <= end));
+    const columns = [times, ...readings.map(({ values }) => values)];
+    const differs = before.slice(0, after.length).map((row, index) => columns.some((values) => Math.abs(values[row] - values[after[index]]) > 0));
+    return differs.length >= MIN_ROWS && (differs.slice(0, MIN_ROWS).includes(true) || 2 * differs.filter(Boolean).length > differs.length);
   });
   return splitAt(rows, restarts);
 }

@@ -3,6 +3,7 @@
 import { firstDayOfMonth } from "../data/cell_values.js";
 import { InvalidTableError } from "../data/import_errors.js";
 import { openTable, parseColumns } from "../data/table_import.js";
+import { combineCalendar, mayBeCalendarField } from "./calendar_columns.js";
 import { changesWithMostRows, holdsNumericTimes } from "./numeric_times.js";
 import { resolveClockChanges } from "./series_times.js";
 
@@ -24,7 +25,7 @@ const TIME_NAME = /^(unix|epoch)?[ _]?(time|time[ _]?stamp|date|date[ _]?time|ts
 const hasTimeName = ({ name, values }) => TIME_NAME.test(name) || (/^t$/i.test(name) && values.every((value, n) => n === 0 || value > values[n - 1]));
 
 /** Check whether a column has the name of a time, or a cell like a date or a time. @param {RawColumn} column */
-export const mayHoldTimes = ({ name, cells }) => TIME_NAME.test(name) || /^t$/i.test(name) || cells.some((cell) => /\d:\d\d|\d[-/.]\w+[-/.]\d/.test(cell) || firstDayOfMonth(cell)) || holdsNumericTimes(name, cells);
+export const mayHoldTimes = ({ name, cells }) => TIME_NAME.test(name) || /^t$/i.test(name) || mayBeCalendarField(name, cells) || cells.some((cell) => /\d:\d\d|\d[-/.]\w+[-/.]\d/.test(cell) || firstDayOfMonth(cell)) || holdsNumericTimes(name, cells);
 
 /** Return the time column's name, or "". Like `roost data import`, prefer dates, then times of day. @param {SeriesColumn[]} columns @param {(column: SeriesColumn) => string[]} cellsOf */
 function findTimeColumn(columns, cellsOf) {
@@ -61,7 +62,12 @@ export function parseSeries(file, table, answers) {
     return { ...column, ...spelling, values: Float64Array.from(values) };
   });
   const columns = parsed.map((column) => (column.kind === "date" ? { ...column, values: resolveClockChanges(column, cellsOf(column), parsed) } : column));
-  return { file, columns, time: findTimeColumn(columns, (column) => cellsOf(column).filter(Boolean)), label: "" };
+  const time = findTimeColumn(columns, (column) => cellsOf(column).filter(Boolean));
+  const calendar = combineCalendar(columns, time);
+  if (calendar === null) return { file, columns, time, label: "" };
+  // A numeric time column does not become a reading by being extended.
+  const others = columns.map((column) => (column.name === time && column.kind === "number" ? { ...column, kind: "time field" } : column));
+  return { file, columns: [...others, { ...calendar, values: resolveClockChanges(calendar, [], [calendar]) }], time: calendar.name, label: "" };
 }
 
 /**
@@ -87,5 +93,5 @@ export function readPrepared(files) {
   }
   if (description?.v !== 1) throw new InvalidTableError("dataset.json has an unknown version; upgrade the Roost that you are connected to");
   if (description.classes?.length || description.targets?.length) find("y.npy");
-  return { files, kind: String(description.kind), samples: Number(samples) };
+  return { files, kind: String(description.kind).split(":")[0], samples: Number(samples) };
 }

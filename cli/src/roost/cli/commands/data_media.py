@@ -301,7 +301,7 @@ def select_importer(
 
 def describe_dataset(description: Mapping[str, Any]) -> str:
     """Summarize a `dataset.json`, as in `120 images of 3 × 32 × 32, 20 held out`."""
-    kind, samples = description["kind"], description["samples"]
+    kind, samples = str(description["kind"]).partition(":")[0], description["samples"]
     noun = {"image": "image", "text": "sequence", "series": "window"}[kind] + "s" * (samples != 1)
     parts = [f"{samples} {noun} of {' × '.join(map(str, description['shape']))}"]
     if "tokenizer" in description:

@@ -286,4 +286,4 @@ def import_images(
                     thumbnails[caption] = _make_thumbnail(pixels, shape)
         writer.preview = preview_images(list(thumbnails.items()))
         writer.notes += [*layout.notes, *layout.skipped.notes(), *depth.check()]
-        return writer.commit(folder, "image")
+        return writer.commit(folder, model.image_kind if model else "image")

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from roost.datasets.errors import DatasetError
-from roost.datasets.pixel_depth import check_pixel_range
+from roost.datasets.pixel_depth import check_pixel_range, kind_with_range
 from roost.datasets.tokenizers import BYTE_TOKENS, Tokenizer
 
 INPUT_KEY: Final = "input"
@@ -49,6 +49,7 @@ class ModelInput:
         scale: The divisor of each column; empty for none.
         units: The unit of each column, or an empty string; empty if no unit is known.
         pixel_range: The values of black and white in images of more than 8 bits; empty by default.
+        image_kind: The `kind` that the guest expects of imported images.
     """
 
     shape: Shape
@@ -64,6 +65,7 @@ class ModelInput:
     scale: tuple[float, ...] = ()
     units: tuple[str, ...] = ()
     pixel_range: tuple[float, ...] = ()
+    image_kind: str = "image"
 
     @classmethod
     def from_metadata(cls, metadata: Mapping[str, Any]) -> ModelInput:
@@ -96,6 +98,9 @@ class ModelInput:
     def _parse(cls, metadata: Mapping[str, Any]) -> ModelInput:
         graph = json.loads(metadata["graph"])
         declared = json.loads(metadata.get(INPUT_KEY, '{"v": 1}'))
+        image_kind = "image"
+        if "pixel_range" in declared and declared.get("kind", "").startswith("image:"):
+            image_kind, declared["kind"] = declared["kind"], "image"
         if declared["v"] != 1 or declared.get("kind", "image") not in KINDS:
             raise DatasetError("the model was created by a newer Roost; upgrade this one")
         output = json.loads(metadata.get(OUTPUT_SHAPE_KEY, "null"))
@@ -112,6 +117,7 @@ class ModelInput:
             "text" if graph["input"] == "token" else declared.get("kind"),
             tokenizer=tokenizer,
             embedding_rows=rows,
+            image_kind=image_kind,
             **{key: tuple(declared.get(key, ())) for key in _LISTS},
         )
 
@@ -138,6 +144,8 @@ class ModelInput:
         """Return the value of the metadata's `input`."""
         fields = {key: getattr(self, key) for key in ("kind", *_LISTS)}
         fields["tokenizer"] = self.tokenizer and self.tokenizer.to_json()
+        if self.pixel_range:
+            fields["kind"] = kind_with_range(self.pixel_range)
         stated = {key: value for key, value in fields.items() if value}
         return json.dumps({"v": 1, **stated}, ensure_ascii=False, separators=(",", ":"))
 

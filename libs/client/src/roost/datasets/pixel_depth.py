@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import zlib
 from typing import TYPE_CHECKING, Final, cast
 
 from roost.datasets.errors import DatasetError
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
 
 _OVERSHOOT: Final = 0.1
 """The fraction of the range by which values may exceed it, as they do after filtering."""
+_MAX_KIND_LENGTH: Final = 15
+"""The longest `kind` that every release of the training guest can read."""
 
 
 def check_pixel_range(values: Sequence[float]) -> tuple[float, ...]:
@@ -25,6 +28,12 @@ def check_pixel_range(values: Sequence[float]) -> tuple[float, ...]:
         case (low, high) if -math.inf < low < high < math.inf:
             return low, high
     raise DatasetError(f"--pixel-range must be LOW,HIGH, such as 0,4095; got {tuple(values)}")
+
+
+def kind_with_range(pixel_range: Sequence[float]) -> str:
+    """Return a `kind` that names the range, so that every guest compares it (DATASET-016)."""
+    kind = "image:{:.15g},{:.15g}".format(*pixel_range)
+    return kind if len(kind) <= _MAX_KIND_LENGTH else f"image:{zlib.crc32(kind.encode()):08x}"
 
 
 class DepthConverter:

@@ -13,9 +13,10 @@ Values = Sequence[float]
 Rows = Sequence[int]
 
 SOURCE_NAME: Final = re.compile(
-    r"id|(?:entity|sensor|device|unit|engine|machine|station|meter|node|host|subject|user|patient"
+    r"id|name|(?:entity|sensor|device|unit|engine|machine|station|meter|node|host|subject|user"
     r"|participant|person|session|recording|run|trial|series|symbol|ticker|channel|variable|metric"
-    r"|source|site|store|item|vehicle|trip|file)[ _.-]?(?:id|no|nr|number|name)?",
+    r"|patient|source|site|store|item|vehicle|trip|file|country|city|firm|company)"
+    r"[ _.-]?(?:id|no|nr|number|name)?",
     re.IGNORECASE,
 )
 COUNTER_NAME: Final = re.compile(
@@ -87,13 +88,16 @@ def split_at_restarts(times: Values, readings: Collection[Values], rows: Rows) -
 
 def _is_restart(times: Values, readings: Collection[Values], before: Rows, after: Rows) -> bool:
     start, end = max(times[before[0]], times[after[0]]), times[before[-1]]
-    old, new = (
-        run[bisect_left(run, start, key=times.__getitem__) :][:_MIN_ROWS] for run in (before, after)
-    )
-    if min(len(old), len(new)) < _MIN_ROWS or times[new[-1]] > end:
+    old, new = (run[bisect_left(run, start, key=times.__getitem__) :] for run in (before, after))
+    if min(len(old), len(new)) < _MIN_ROWS or times[new[_MIN_ROWS - 1]] > end:
         return False
-    pairs = list(zip(old, new, strict=True))  # Overlapping exports repeat whole rows.
-    return any(abs(values[a] - values[b]) > 0 for values in (times, *readings) for a, b in pairs)
+    # Overlapping exports repeat whole rows, but the first rows may also be equal by chance.
+    differs = [
+        any(abs(values[a] - values[b]) > 0 for values in (times, *readings))
+        for a, b in zip(old, new, strict=False)
+        if times[b] <= end
+    ]
+    return any(differs[:_MIN_ROWS]) or 2 * sum(differs) > len(differs)
 
 
 def split_at_counter(counter: Values, rows: Rows) -> list[Rows]:

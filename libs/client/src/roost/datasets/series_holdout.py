@@ -25,10 +25,11 @@ def split_rows(
         return [range(len(series))], []
     tail = min(len(series) - round(holdout * len(series)), usable[-1].stop - length)
     if usable[0].start + length > tail:
-        raise DatasetError(
+        problem = (
             f"the series is too short for a training window and a held-out window of {length} rows "
             "each; add rows, or use --holdout 0"
         )
+        raise DatasetError("; ".join([problem, *series.notes]))
     classes = _find_class_runs(series.labels, usable, length)
     ends = [rows for runs in classes for rows in _end_of_class(runs, length, holdout)]
     if not ends or all(

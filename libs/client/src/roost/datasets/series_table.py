@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from roost.datasets.calendar_columns import combine_calendar_fields, find_calendar_fields
 from roost.datasets.errors import DatasetError
 from roost.datasets.numeric_times import (
     changes_with_most_rows,
@@ -154,9 +155,13 @@ def read_series(
     if label is not None:
         series.labels = _read_labels(form.columns[label], sink.values[label])
         notes += map(str, marker_notes([form.columns[label]]))
-    if clock:
+    fields = _find_calendar(form, time, clock, options)
+    if combined := _set_calendar_times(series, sink, fields, clock, source):
+        clock = combined
+    elif clock:
         _set_times(series, [(form.columns[at], sink.values[at]) for at in clock])
         series.is_utc = form.columns[clock[0]].name in sink.with_offsets
+    if clock:
         used = " and ".join(repr(form.name(at)) for at in clock)
         notes += [] if time else [f"the time is in {used} (override with --time)"]
     elif time is None:
@@ -183,7 +188,8 @@ def _restrict_options(
             find_column(form, name)
         return options
     used = {find_column(form, name) for name in (*columns, *filter(None, [options.label]))}
-    used |= {*_find_time_columns(form, time, used, options.leave_out)}
+    clock = _find_time_columns(form, time, used, options.leave_out)
+    used |= {*clock, *_find_calendar(form, time, clock, options).values()}
     unused = {column.name for at, column in enumerate(form.columns) if at not in used}
     return replace(options, leave_out=frozenset(unused - {form.columns[at].name for at in used}))
 
@@ -214,6 +220,37 @@ def _find_time_columns(
     if found and dates and times and found[0] in (dates[0], times[0]):
         return [dates[0], times[0]]
     return found
+
+
+def _find_calendar(
+    form: TableFormat, requested: str | None, clock: Sequence[int], options: ReadOptions
+) -> dict[str, int]:
+    """Return the columns of a date's fields, unless another column holds the time."""
+    fields = find_calendar_fields(form.columns, options.leave_out)
+    return fields if requested != NO_TIME and {*clock} <= {*fields.values()} else {}
+
+
+def _set_calendar_times(
+    series: Series,
+    sink: _ColumnSink,
+    fields: dict[str, int],
+    clock: Sequence[int],
+    source: str | None,
+) -> list[int]:
+    """Set the times from fields that include any `clock` column; return their columns, if any."""
+    sources = [
+        v for name, v in series.keys.items() if name == source or SOURCE_NAME.fullmatch(name)
+    ]
+    values = {field: (sink.form.columns[at], sink.values[at]) for field, at in fields.items()}
+    names, times = combine_calendar_fields(values, sources) or ([], None)
+    used = [fields[name] for name in names]
+    if not {*clock} < {*used}:
+        return []
+    series.times, series.has_dates = times, "year" in names
+    for at in used:
+        if sink.form.name(at) != source:
+            series.keys.pop(sink.form.name(at), None)
+    return used
 
 
 def _find_numeric_columns(

@@ -12,6 +12,8 @@ _MAX_NAMES_SHOWN: Final = 10
 _MIN_ROWS: Final = 20
 _MANY_COLUMNS: Final = 32
 """Wider data, such as pixels or indicators, normally has some constant columns."""
+_PERIODS: Final = ("year", "month", "day")
+"""Columns that are constant in any short recording."""
 _FAR_VALUE, _FAR_COLUMN = 100, 10
 """The suspicious distance from a model's mean in standard deviations: of one value, and of all."""
 _FILL_VALUE: Final = 1e30
@@ -103,6 +105,7 @@ class StoredSummary:
 
     def _check_values(self) -> Iterator[Finding]:
         constant = [c.name for c in self.columns if c.low == c.high and c.rows >= _MIN_ROWS]
+        constant = [name for name in constant if name.lower() not in _PERIODS]
         if constant and len(self.columns) <= max(_MANY_COLUMNS, len(constant)):
             yield Finding("constant", f"every row has the same value in {format_names(constant)}")
         if extreme := [column for column in self.columns if self._is_extreme(column)]:

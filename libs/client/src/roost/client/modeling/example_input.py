@@ -234,8 +234,8 @@ def declare_input(
         if declared.pixel_range:
             declared.require_kind("image")
             notify(
-                "devices need Roost 0.3.0 or later to import images with this pixel range; earlier "
-                "releases ignore it, and the phone page refuses the model"
+                "with a pixel range, devices must import their images with --model and Roost 0.3.0 "
+                "or later; training rejects other imports, and the phone page refuses the model"
             )
         if declared.columns:
             forecast_layout(declared, WindowLayout.of(declared.shape, declared.columns))

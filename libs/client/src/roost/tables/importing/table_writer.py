@@ -18,6 +18,7 @@ from roost.tables.importing.analysis_table import (
     is_changed_by_float32,
 )
 from roost.tables.importing.column_selection import ColumnSelection
+from roost.tables.importing.holdout_check import holdout_notes
 from roost.tables.importing.identifier_detection import RepeatedIdDetector, may_be_group_id
 from roost.tables.importing.imported_table import ImportedTable, StoredTable
 from roost.tables.importing.label_column import LabelColumn, PredictionType, infer_label
@@ -239,6 +240,8 @@ class TableWriter:
         yield from quality_notes(self._features, self._label, encoding, only_analyzed)
         yield from [finder.note() for finder in self._repeats.values() if finder.found][:1]
         yield from self._ids.notes()
+        if label:
+            yield from holdout_notes(label, self._labels, self._labeled_people)
         if label and len(label.classes) == 1 and unlabeled:
             message = f"every labeled row has {name!r} = {next(iter(label.classes))!r}"
             yield ImportNote(f"{message}: if an empty cell means no, fill it in")

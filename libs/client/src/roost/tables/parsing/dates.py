@@ -217,17 +217,22 @@ def _parse_date(cell: str) -> _Date | None:
     )
 
 
-def _date_with_month_name(name: str, day: str, year: str, time: float) -> _Date | None:
-    """Build a date whose month is a name, either in full or as an unambiguous prefix."""
+def month_number(name: str) -> int | None:
+    """Return the month, from 1, for a full name or an unambiguous prefix; otherwise None."""
     name = name.lower()
     months = [
         month
         for month, names in enumerate(_MONTHS, 1)
         if any(m.startswith(name) for m in names.split())
     ]
-    if len(months) != 1 or not day.isdigit():
+    return months[0] if len(months) == 1 else None
+
+
+def _date_with_month_name(name: str, day: str, year: str, time: float) -> _Date | None:
+    """Build a date whose month is a name, either in full or as an unambiguous prefix."""
+    if (month := month_number(name)) is None or not day.isdigit():
         return None
-    return _Date((year, str(months[0]), day), is_ambiguous=False, sign="", time=time)
+    return _Date((year, str(month), day), is_ambiguous=False, sign="", time=time)
 
 
 def _hours(hour: str, minute: str | None, second: str | None, half: str | None) -> float:

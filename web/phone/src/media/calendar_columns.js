@@ -1,0 +1,85 @@
+// Combines columns such as year, month and day into one time (specs/datasets.md, DATASET-039).
+
+import { firstDayOfMonth } from "../data/cell_values.js";
+import { SOURCE_NAME } from "./recordings.js";
+
+/** @import { SeriesColumn } from "./series_import.js" */
+
+const NAMES = {
+  year: /^(year|yr|yyyy|yy|jahr|année|annee|año|ano|anno|jaar|年)$/i,
+  month: /^(month|mon|mo|mm|mnth|monat|mois|mes|mês|mese|maand|月)$/i,
+  quarter: /^(quarter|qtr|quartal)$/i,
+  day: /^(day|dy|dd|day[ _]?of[ _]?month|tag|jour|día|dia|giorno|dag|日)$/i,
+  ordinal: /^(doy|yday|day[ _]?of[ _]?year)$/i,
+  hour: /^(hour|hr|hh|stunde|heure|hora|ora|uur)$/i,
+  minute: /^(minute|min|mi|mn|mm|minuto)$/i,
+  second: /^(second|sec|ss|sekunde)$/i,
+  hhmm: /^(time|hhmm)$/i,
+};
+const DATES = ["year month day", "year ordinal", "year day"];
+const CLOCKS = [" clock", " hour minute second", " hour minute", " hour", " hhmm", ""];
+const COMBINATIONS = [...DATES.flatMap((date) => CLOCKS.map((clock) => date + clock)), "year month", "year quarter", "year", "day hhmm", "ordinal hhmm"];
+const LIMITS = Object.entries({ ordinal: 366, hour: 24, minute: 59, second: 60 });
+const [MIN_YEAR, MAX_YEAR] = [1500, 2199];
+const MAX_UNUSABLE = 0.05;
+const SECONDS_PER_DAY = 86_400;
+
+/** Return the fields of a date or time that a column's name may mean. @param {string} name */
+const calendarFields = (name) => Object.entries(NAMES).flatMap(([field, pattern]) => (pattern.test(name) ? [field] : []));
+
+/** Check whether a column is named for a field, and holds integers or month names. @param {string} name @param {string[]} cells */
+export const mayBeCalendarField = (name, cells) => calendarFields(name).length > 0 && cells.every((cell) => /^\d*$/.test(cell) || firstDayOfMonth(`${cell} 2000`));
+
+/** @param {SeriesColumn[]} columns */
+function findFields(columns) {
+  /** @type {Record<string, SeriesColumn>} */
+  const fields = {};
+  for (const column of columns) {
+    const { name, kind, values, words = [] } = column;
+    const fits = (/** @type {string} */ field) => kind === "number" || (kind === "words" && ["month", "quarter"].includes(field));
+    const unused = (kind === "time" ? ["clock"] : calendarFields(name).filter(fits)).find((field) => !(field in fields));
+    if (unused === undefined) continue;
+    const numbers = words.map((word) => Number(/^q([1-4])$/i.exec(word)?.[1] ?? firstDayOfMonth(`${word} 2000`)?.split("-")[1]));
+    fields[unused] = kind === "words" ? { ...column, values: values.map((code) => numbers[code]) } : column;
+  }
+  return fields;
+}
+
+/** Return a row's time in days, since 1970 if it has a year; NaN if it is invalid. @param {Record<string, number>} row */
+function toDays(row) {
+  if ("hhmm" in row) [row.hour, row.minute] = [Math.floor(row.hhmm / 100), row.hhmm % 100];
+  if ("day" in row && !("month" in row)) [row.ordinal, row.day] = [row.day, 1];
+  const { year = 1970, quarter = 1, month = 3 * quarter - 2, day = 1, ordinal = 1, hour = 0, clock = hour, minute = 0, second = 0 } = row;
+  const date = new Date(Date.UTC(year, month - 1, day));
+  const isDate = date.getUTCFullYear() === year && date.getUTCMonth() === month - 1 && date.getUTCDate() === day;
+  if (!isDate || year < MIN_YEAR || year > MAX_YEAR || LIMITS.some(([field, limit]) => row[field] < 0 || row[field] > limit)) return NaN;
+  return ordinal - 1 + (date.getTime() / 1000 + (clock * 60 + minute) * 60 + second) / SECONDS_PER_DAY;
+}
+
+/** Rule out a year that is an attribute, and days without a year that restart each month. @param {string[]} names @param {Float64Array} times */
+function isOrderedEnough(names, times) {
+  const changes = [1, -1].map((sign) => times.filter((time, row) => sign * (time - times[row - 1]) > 0).length);
+  return names.includes("year") ? names.length > 1 || 3 * Math.min(...changes) < Math.max(...changes) : changes.includes(0);
+}
+
+/**
+ * Return a column of the combined times, or null if no combination tells the rows apart.
+ * @param {SeriesColumn[]} columns
+ * @param {string} time the time column, if there is one; it can only be extended
+ * @returns {SeriesColumn | null}
+ */
+export function combineCalendar(columns, time) {
+  const fields = findFields(columns);
+  const sources = columns.filter(({ name }) => SOURCE_NAME.test(name));
+  if (time !== "" && !Object.values(fields).some(({ name }) => name === time)) return null;
+  for (const combination of COMBINATIONS) {
+    const names = combination.split(" ");
+    if (!names.every((name) => name in fields) || ("month" in fields && combination.startsWith("year day"))) continue;
+    const times = columns[0].values.map((_, row) => toDays(Object.fromEntries(names.map((name) => [name, fields[name].values[row]]))));
+    const unusable = times.filter((day, row) => Number.isNaN(day) || (day === times[row - 1] && sources.every(({ values }) => values[row] === values[row - 1])));
+    if (unusable.length > MAX_UNUSABLE * times.length || !isOrderedEnough(names, times)) continue;
+    const used = names.map((name) => fields[name].name);
+    return time === "" || (used.length > 1 && used.includes(time)) ? { name: `${used.join(", ")} (as a date)`, kind: "date", values: times } : null;
+  }
+  return null;
+}
